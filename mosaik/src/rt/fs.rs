@@ -311,3 +311,22 @@ fn write_at(file: &fs::File, mut at: u64, mut bytes: &[u8]) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rt::simulated;
+
+    #[test]
+    fn new_directories_survive_a_power_cut() {
+        for seed in 0..20 {
+            simulated(seed, async |machine| {
+                let dir = Path::new("a/b");
+                create_dir_all(dir).unwrap();
+                store(dir, &dir.join("file"), b"kept").unwrap();
+                machine.disk().crash();
+                assert_eq!(read(&dir.join("file")).unwrap(), b"kept", "seed {seed}");
+            });
+        }
+    }
+}

@@ -16,6 +16,8 @@ pub(crate) mod machine;
 mod panics;
 mod patience;
 mod tasks;
+#[cfg(test)]
+mod testing;
 pub(crate) mod watch;
 
 use std::{
@@ -33,6 +35,8 @@ use machine::Machine;
 pub(crate) use panics::caught;
 pub(crate) use patience::{PATIENCE, Patience};
 pub(crate) use tasks::Tasks;
+#[cfg(test)]
+pub(crate) use testing::simulated;
 pub(crate) use tokio::time::{Instant, error::Elapsed};
 
 /// Locks `mutex`, also after a panic of whoever held it: for state that is whole at every point.

@@ -24,9 +24,9 @@ use super::{
     types::{self, Proposal, RaftEntry, RaftLogId, Reply, Types},
 };
 use crate::{
-    groups::storage::{LogId, Storage, simulated},
+    groups::storage::{LogId, Storage},
     id::{GroupId, MemberId, PeerId},
-    rt::Tasks,
+    rt::{Tasks, simulated},
 };
 
 impl From<u64> for MemberId {

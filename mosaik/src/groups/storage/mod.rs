@@ -32,8 +32,6 @@ pub(crate) use error::{Failure, ReadError, WriteError, is_full};
 pub(crate) use group::GroupLog;
 pub(crate) use record::{Kind, LogId, MAX_PAYLOAD, Record, Vote};
 pub(crate) use state::Op;
-#[cfg(test)]
-pub(crate) use tests::simulated;
 #[cfg_attr(
     not(test),
     expect(unused_imports, reason = "the driver of groups comes next")

@@ -9,8 +9,8 @@ use super::{
     *,
 };
 use crate::{
-    groups::storage::{Op, Storage, simulated},
-    rt::{Tasks, machine::Machine},
+    groups::storage::{Op, Storage},
+    rt::{Tasks, machine::Machine, simulated},
 };
 
 const DIR: &str = "d";

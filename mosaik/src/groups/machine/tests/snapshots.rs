@@ -13,9 +13,9 @@ use crate::{
             snapshot::{CHECK_LEN, CHUNK, HeaderError, MAX_MEMBERSHIP, MAX_SNAPSHOT},
         },
         notes::SNAPSHOT_NOTE,
-        storage::{GroupLog, Op, OpenError, Storage, simulated},
+        storage::{GroupLog, Op, OpenError, Storage},
     },
-    rt::{Tasks, fs},
+    rt::{Tasks, fs, simulated},
 };
 
 /// Snapshots and the log that they belong to; clones of the log go on with its storage.

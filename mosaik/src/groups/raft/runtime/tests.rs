@@ -36,11 +36,12 @@ use super::{
     JoinError, Runtime, text,
 };
 use crate::{
-    groups::storage::{Storage, simulated},
+    groups::storage::Storage,
     id::{GroupId, MemberId},
     rt::{
         self, Tasks, lock,
         machine::{Machine, Process},
+        simulated,
     },
 };
 

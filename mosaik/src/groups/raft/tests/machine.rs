@@ -33,9 +33,9 @@ use crate::{
             session::{Request, SessionId},
         },
         raft::machine::{Applied as Watched, RaftMachine},
-        storage::{GroupLog, Kind, Op, Record, simulated},
+        storage::{GroupLog, Kind, Op, Record},
     },
-    rt::{self, watch},
+    rt::{self, simulated, watch},
     wire::{self, Rules, Unwritable},
 };
 

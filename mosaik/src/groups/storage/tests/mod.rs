@@ -6,8 +6,6 @@ mod length;
 mod service;
 
 use std::{
-    future::Future,
-    net::{IpAddr, Ipv4Addr},
     path::Path,
     sync::{
         Arc,
@@ -17,7 +15,6 @@ use std::{
 
 use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use tokio::sync::mpsc;
 
 use super::{
     GroupLog, GroupState, Kind, LogId, Op, OpenError, Record, Storage, Vote, WriteError,
@@ -26,29 +23,11 @@ use super::{
 };
 use crate::{
     id::{GroupId, MemberId, PeerId},
-    rt::{Tasks, machine::Machine},
+    rt::{Tasks, simulated},
 };
 
 /// Where the simulated files lie.
 const DIR: &str = "d";
-
-/// Runs `scenario` in virtual time, as a program on a machine with a disk of its own.
-pub(crate) fn simulated<F: Future>(seed: u64, scenario: impl FnOnce(Machine) -> F) -> F::Output {
-    struct Outside(Option<Machine>);
-    impl Drop for Outside {
-        fn drop(&mut self) {
-            Machine::set_outside(self.0.take());
-        }
-    }
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().start_paused(true).build().unwrap();
-    runtime.block_on(async move {
-        let (panics, _) = mpsc::channel(1);
-        let machine = Machine::new("m", IpAddr::V4(Ipv4Addr::LOCALHOST), seed, panics);
-        let _outside = Outside(Machine::set_outside(Some(machine.clone())));
-        scenario(machine).await
-    })
-}
 
 /// A run of a program: its storage, and the tasks behind it.
 struct Run {
