@@ -25,6 +25,17 @@ impl Discovery {
         self.status().fault(is_apart)
     }
 
+    /// Why peers refuse this node, if it knows no other node. A stranger that this node refuses does not count.
+    pub(crate) fn exclusion(&self) -> Option<String> {
+        if !self.catalog().is_empty() {
+            return None;
+        }
+        let status = self.status();
+        let dials = status.recent_refusals();
+        let mut dials = dials.filter(|refusal| matches!(refusal.reason, Refusal::Dial(_)));
+        dials.find_map(lasting_refusal)
+    }
+
     /// Why no other node is known; `None` if one is.
     pub(crate) fn alone(&self) -> Option<String> {
         let is_alone = self.catalog().is_empty();
@@ -49,11 +60,16 @@ impl DiscoveryStatus {
         if let RendezvousStatus::Taken(rival) = &self.rendezvous {
             return Some(rival.clone());
         }
-        let now = rt::now();
-        let late = self.refusals.iter().rev();
-        let late = late.take_while(|refusal| now < refusal.at + LATELY);
-        let mut of_others = late.filter(|refusal| is_apart(&refusal.peer));
+        let recent = self.recent_refusals();
+        let mut of_others = recent.filter(|refusal| is_apart(&refusal.peer));
         of_others.find_map(lasting_refusal)
+    }
+
+    /// The refusals of the last minute, the latest first.
+    fn recent_refusals(&self) -> impl Iterator<Item = &RefusalStatus> {
+        let now = rt::now();
+        let latest = self.refusals.iter().rev();
+        latest.take_while(move |refusal| now < refusal.at + LATELY)
     }
 
     /// Why no other node is known.

@@ -182,6 +182,9 @@ pub enum Unavailable {
         /// Those that are not.
         missing: Vec<PeerId>,
     },
+    /// This node knows no other node, and a peer refuses its connections: the shared secrets or the networks differ, for
+    /// example. The text names the peer and the cause. The error is transient, because that peer may be the wrong one.
+    NotAdmitted(String),
 }
 
 impl Unavailable {
@@ -197,6 +200,7 @@ impl fmt::Display for Unavailable {
             Self::NotFounded => write!(f, "it is not founded yet, or not joined yet"),
             Self::NoLeader => write!(f, "no leader is known"),
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
+            Self::NotAdmitted(why) => write!(f, "{why}"),
             Self::Restoring => write!(f, "the state is being restored"),
             Self::RolledBack(why) => write!(
                 f,

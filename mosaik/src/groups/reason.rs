@@ -20,7 +20,7 @@ use crate::{
 pub(crate) struct Obstacle {
     /// What the group lacks, as errors say it.
     pub(crate) lacks: Unavailable,
-    /// Why it does, where more is known. Errors have no place for it, and programs match what they have.
+    /// Why it does, where more is known. Released variants of [`Unavailable`] have no field for it.
     pub(crate) cause: Option<String>,
 }
 
@@ -45,7 +45,13 @@ impl Shared {
     /// What the group lacks, for the error of a call that began then. Its cause is logged.
     pub(super) fn lacks(&self, began: Instant) -> Option<Unavailable> {
         self.report_cause(began);
-        what_lacks(&self.status().borrow())
+        let lacks = what_lacks(&self.status().borrow())?;
+        if matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember)
+            && let Some(why) = self.discovery().and_then(|discovery| discovery.exclusion())
+        {
+            return Some(Unavailable::NotAdmitted(why));
+        }
+        Some(lacks)
     }
 
     /// The error of a call that is to fail at once, since there is no quorum.

@@ -113,10 +113,9 @@ fn refused_secret_is_logged_for_each_call_that_fails() {
         let client = stranger.groups().connect::<Counter>("counter");
         let error = within(client.query(())).await.unwrap_err();
         assert!(error.is_transient(), "{error}");
-        let no_member =
-            |error: &GroupError| matches!(error, GroupError::Unavailable(Unavailable::NoMember));
-        assert!(no_member(&error), "{error}");
-        assert!(error.to_string().contains("explain()"), "{error}");
+        let names_cause =
+            |error: &GroupError| error.to_string().contains("the shared secrets differ");
+        assert!(names_cause(&error), "{error}");
         let cause = cause(&stranger);
         assert!(cause.contains("the shared secrets differ"), "{cause}");
         // Both nodes dial, so that either may be the one that was refused last.
@@ -131,8 +130,45 @@ fn refused_secret_is_logged_for_each_call_that_fails() {
         let hasty = stranger.groups().builder::<Counter>("counter");
         let hasty = hasty.command_timeout(Duration::from_secs(1)).connect();
         let error = within(hasty.query(())).await.unwrap_err();
-        assert!(no_member(&error), "{error}");
+        assert!(names_cause(&error), "{error}");
         assert_eq!(logged(), 2);
+    });
+}
+
+#[test]
+fn wrong_network_is_named_by_error_and_log() {
+    logged(|world, log| async move {
+        let hosts = world.make_hosts(2);
+        let refusing = build(&hosts[0], hosts[0].builder("right", &hosts[..1])).await;
+        let refused = build(&hosts[1], hosts[1].builder("wrong", &hosts)).await;
+        let map = Map::<u64, u64>::builder(&refused, "map")
+            .founders(3)
+            .writer();
+        let error = within(map.insert(1, 1)).await.unwrap_err();
+        let GroupError::Unavailable(Unavailable::NotAdmitted(why)) = &error else {
+            panic!("{error}");
+        };
+        assert!(why.contains("belongs to another network"), "{why}");
+        assert!(cause(&refused).contains(why), "{}", cause(&refused));
+        assert!(!log.warnings(why).is_empty());
+        // A stranger does not change the errors of the node that refuses it.
+        let client = refusing.groups().connect::<Counter>("counter");
+        let error = within(client.query(())).await.unwrap_err();
+        assert!(
+            matches!(error, GroupError::Unavailable(Unavailable::NoMember)),
+            "{error}"
+        );
+    });
+}
+
+#[test]
+fn lonely_consumer_logs_why_it_waits() {
+    logged(|world, log| async move {
+        let network = simulated(&world, &world.host("a")).await;
+        let mut consumer = network.streams().topic::<u64>("prices").consume();
+        assert!(tokio::time::timeout(LONG, consumer.next()).await.is_err());
+        let warnings = log.warnings("no other node of this network was found");
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
     });
 }
 
@@ -282,6 +318,21 @@ fn full_disk_is_named_and_left_behind() {
         host.disk().repair();
         within(group.when().online()).await;
         execute().await.unwrap();
+    });
+}
+
+#[test]
+fn disk_that_is_full_before_founding_is_named() {
+    let world = World::new(1);
+    world.run(async {
+        let host = world.host("a");
+        let builder = host.builder("full", &world.hosts()).data_dir("data");
+        let network = build(&host, builder).await;
+        host.disk().fail_writes(Some(io::ErrorKind::StorageFull));
+        let options = network.groups().builder::<Counter>("counter");
+        let executed = host.run(async move { options.join().execute(1).await });
+        let error = within(executed).await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("the disk is full"), "{error}");
     });
 }
 
