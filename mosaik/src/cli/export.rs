@@ -45,6 +45,14 @@ pub(super) async fn run(args: Export, interrupt: &Interrupt) -> anyhow::Result<E
 async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     let failed = || format!("cannot export `{}`", args.group);
     let key = args.key.key.as_deref();
+    if args.at.is_none() {
+        // If no node takes part in the group, the advice to name a member would be wrong.
+        network
+            .groups()
+            .report(&args.group)
+            .await
+            .with_context(failed)?;
+    }
     let exporting = network.groups().export(&args.group, args.at, key);
     let mut exporting = exporting.await.with_context(failed)?;
     let header = exporting.header().clone();

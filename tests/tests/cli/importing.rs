@@ -204,3 +204,18 @@ async fn a_state_of_something_else_is_refused() {
     let why = "holds the state of group `counts`, not of `orders`";
     assert!(notes.iter().any(|note| note.contains(why)), "{notes:#?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_of_an_unknown_group_asks_for_no_member() {
+    let world = World::new("no group");
+    let file = world.runtime.path().join("state");
+    let export = world.start(&["group", "export", "nobody", file.to_str().unwrap()]);
+    let (_, code, notes) = run(export).await;
+    let notes = notes.join("\n");
+    assert_eq!(code, 1, "{notes}");
+    assert!(
+        notes.contains("no node that takes part in group `nobody` is known"),
+        "{notes}"
+    );
+    assert!(!notes.contains("name the member"), "{notes}");
+}
