@@ -52,6 +52,11 @@ async fn one_of_two_charters_ends_and_resumes_as_an_operator_says() {
     let charter = said.and_then(|said| said.charter).unwrap();
     let charter: String = charter.iter().map(|byte| format!("{byte:02x}")).collect();
     let ticket = between.local().ticket().to_string();
+    let (listed, _, _) = run(world.start(&["groups", "--bootstrap", &ticket])).await;
+    assert!(
+        format!("{listed:?}").contains("logs of different charters"),
+        "{listed:#?}"
+    );
     let start = |args: &[&str]| -> Mosaik {
         let order = ["--charter", &charter[..24], "--bootstrap", &ticket];
         world.start(&[&["group"], args, &order].concat())

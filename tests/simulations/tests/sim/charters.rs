@@ -215,6 +215,30 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
 }
 
 #[test]
+fn newcomers_name_the_forgotten_disk_that_they_wait_for() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(6);
+        forgotten(&world, &hosts[..3], None).await;
+        let old = Member::join(&world, &hosts[2], None).await;
+        // A charter without a quorum can be ended after ten seconds.
+        world.sleep(DECLARED).await;
+        let mut new = Vec::new();
+        for host in &hosts[3..] {
+            new.push(Member::join(&world, host, None).await);
+        }
+        let holder = format!("held by {}", hosts[2].peer().short());
+        for member in &new {
+            member.explained(&world, &holder).await;
+            member.explained(&world, "mosaik group end counter").await;
+        }
+        new[0].end(old.charter().await).await.unwrap();
+        within(new[0].group.when().online()).await;
+        assert_eq!(new[0].execute(1).await.unwrap(), 1);
+    });
+}
+
+#[test]
 fn members_of_an_empty_charter_join_the_one_that_has_commands() {
     let world = World::new(3);
     world.run(async {

@@ -190,6 +190,21 @@ fn charter_ends_by_order_and_resumes_with_its_state() {
 }
 
 #[test]
+fn charter_stopped_by_the_first_release_resumes() {
+    let (journal, mut replica) = (Journal::default(), fresh());
+    let mut apply = |items| replica.apply(&journal.push(items)).unwrap();
+    let winner = charter(Epoch::from_bytes([1; 16]));
+    apply(vec![
+        open(),
+        batch(0, &[Add(1, 1)]),
+        Item::Verdict { winner },
+    ]);
+    assert_eq!(apply(vec![batch(1, &[Add(1, 1)])]), [ItemReply::Superseded]);
+    let after = apply(vec![Item::Resume, batch(1, &[Add(1, 1)])]);
+    assert_eq!(after, [ItemReply::Verdict, applied(&[Output::Number(2)])]);
+}
+
+#[test]
 fn empty_charter_ends_and_can_dissolve() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let winner = charter(Epoch::from_bytes([1; 16]));
