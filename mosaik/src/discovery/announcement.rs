@@ -24,8 +24,8 @@ const MAX_INTERVAL: Duration = Duration::from_millis(250);
 const BURST: u32 = 8;
 /// Time between refreshes of an unchanged entry in a small network.
 const REFRESH: Duration = Duration::from_secs(15);
-/// Peers at which that time doubles.
-const REFRESH_PEERS: u32 = 50;
+/// Time between refreshes for each peer of a larger network: a node receives two refreshes in three seconds.
+const REFRESH_PEER: Duration = Duration::from_millis(1500);
 /// Longest time between refreshes: a quarter of the time to expiry, so that three may be lost.
 const MAX_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() / 4);
 
@@ -112,11 +112,12 @@ fn interval(peers: usize) -> Duration {
     grown.clamp(COALESCE, MAX_INTERVAL)
 }
 
-/// Time between refreshes in a network of `peers`: each peer's gossip load stays about the same.
+/// Time between refreshes in a network of `peers`: up to 50 peers, each peer's gossip load stays the same.
 pub(super) fn refresh_interval(peers: usize) -> Duration {
     let peers = u32::try_from(peers).unwrap_or(u32::MAX);
-    let grown = REFRESH.saturating_mul(peers.saturating_add(REFRESH_PEERS)) / REFRESH_PEERS;
-    grown.min(MAX_REFRESH)
+    REFRESH_PEER
+        .saturating_mul(peers)
+        .clamp(REFRESH, MAX_REFRESH)
 }
 
 #[cfg(test)]
@@ -144,7 +145,7 @@ mod tests {
     #[test]
     fn the_refresh_interval_grows_and_stays_below_expiry() {
         assert_eq!(refresh_interval(0), REFRESH);
-        assert_eq!(refresh_interval(50), 2 * REFRESH);
+        assert_eq!(refresh_interval(20), 2 * REFRESH);
         assert_eq!(refresh_interval(usize::MAX), MAX_REFRESH);
         assert!(MAX_REFRESH.mul_f64(1.5) * 2 < EXPIRE);
     }

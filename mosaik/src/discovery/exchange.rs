@@ -58,7 +58,7 @@ async fn run(
     let FrameLink { mut tx, mut rx } = link;
     let (mut exchange, mut out) = (Exchange::new(), Vec::new());
     exchange.handle(first, &holdings, &mut out);
-    // Greeting first, one step at a time; then both directions stream at once, or two full windows
+    // Hello and ranges first, one step at a time; then both directions stream at once, or two full windows
     // would wait for each other.
     let (ours, mut finished) = 'greeted: loop {
         for output in out.drain(..) {

@@ -29,13 +29,15 @@ use crate::{
 };
 
 /// Neighbours that a peer aims for (HyParView's active view).
-pub(super) const ACTIVE_VIEW: usize = 5;
+const ACTIVE_VIEW: usize = 5;
 /// Largest message that carries a payload or promises, in bytes: 4 KiB.
 const MAX_MESSAGE: usize = 4096;
 /// Largest message that is taken in: 16 KiB, more than the introductions in any honest answer to a shuffle.
 const MAX_RECEIVED: usize = 16 * 1024;
 /// Neighbours, and others, that a peer tells of when views are shuffled.
 const SHUFFLED: (usize, usize) = (3, 4);
+/// Time between shuffles. Each costs a new connection, and the catalog has spare neighbours too.
+const SHUFFLE_INTERVAL: Duration = Duration::from_secs(600);
 /// Most peers that a message introduces: those, and its sender.
 const MAX_PEERS: usize = SHUFFLED.0 + SHUFFLED.1 + 1;
 /// Most payloads that a message promises: as many ids and hops as fit one.
@@ -296,6 +298,7 @@ fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
     };
     config.membership.active_view_capacity = ACTIVE_VIEW;
     config.membership.neighbor_request_timeout = NEIGHBOUR_TIMEOUT;
+    config.membership.shuffle_interval = SHUFFLE_INTERVAL;
     config.membership.shuffle_active_view_count = SHUFFLED.0;
     config.membership.shuffle_passive_view_count = SHUFFLED.1;
     config.broadcast.message_cache_retention = memory::PAYLOAD_RETENTION;

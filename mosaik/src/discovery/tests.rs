@@ -1,6 +1,7 @@
 //! Discovery as a whole, on both carriers: how peers meet, hear of each other, and are missed.
 
 mod faults;
+mod growth;
 mod hostile;
 mod many_topics;
 
@@ -576,15 +577,4 @@ async fn nothing_is_left_when_the_network_ends() {
     within(async { while snapshots.next().await.is_some() {} }).await;
     let ended = nodes[0].discovery.sync_with(nodes[1].addr().await).await;
     assert_eq!(ended, Err(SyncError::ShutDown));
-}
-
-/// Not run by default: a measurement wants the machine for itself.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "a measurement: run alone, with --release"]
-async fn measurement_of_fifty_nodes() {
-    let began = rt::now();
-    let nodes = network(&loopback(), 50).await;
-    let took = rt::now() - began;
-    assert!(took < Duration::from_secs(8), "{took:?}");
-    drop(nodes);
 }

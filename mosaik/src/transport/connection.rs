@@ -124,6 +124,11 @@ impl Connection {
         carried!(&self.carrier, c => c.rtt())
     }
 
+    /// A number that changes when a packet of the peer arrives, a keep-alive included.
+    pub(crate) fn activity(&self) -> u64 {
+        carried!(&self.carrier, c => c.activity())
+    }
+
     /// Whether anything arrives from the peer within `limit`, which is asked to answer.
     pub(super) async fn answers(&self, limit: Duration) -> bool {
         match &self.carrier {

@@ -277,16 +277,19 @@ impl Connection {
             .map(|path| path.rtt())
     }
 
+    pub(super) fn activity(&self) -> u64 {
+        self.0.stats().udp_rx.datagrams
+    }
+
     /// Whether anything arrives from the peer within `limit`. The peer acknowledges a datagram, which nobody reads.
     pub(super) async fn answers(&self, limit: Duration) -> bool {
-        let received = || self.0.stats().udp_rx.datagrams;
-        let before = received();
+        let before = self.activity();
         if let Err(error) = self.0.send_datagram(Bytes::new()) {
             // Keep-alives arrive all the same.
             tracing::debug!(%error, "a peer is not asked to answer");
         }
         let arrives = async {
-            while received() <= before && self.close_reason().is_none() {
+            while self.activity() <= before && self.close_reason().is_none() {
                 rt::sleep(LOOK).await;
             }
         };

@@ -32,7 +32,6 @@ impl Driver {
                 Output::Discovered(record) => {
                     tracing::info!(peer = %record.peer().short(), "peer discovered");
                     self.introduced.remove(&record.peer());
-                    self.settle_soon();
                     self.changed = true;
                     let entry = self.entry(record);
                     self.pending.push(Event::Discovered(entry));
@@ -81,6 +80,7 @@ impl Driver {
             }
             let peer = record.peer();
             let first_hand = from == Some(peer);
+            let (before, events) = (self.catalog.live(&peer).cloned(), self.pending.len());
             self.update_catalog(Input::Received {
                 record,
                 age,
@@ -88,6 +88,15 @@ impl Driver {
                 unix_millis,
             });
             self.fetch_pages(peer, from);
+            if let Some(from) = from
+                && self.catalog.live(&peer) != before.as_ref()
+            {
+                self.join_if_apart(from, first_hand && before.is_none(), age);
+                // A mere refresh causes no event, and can wait.
+                if self.pending.len() > events {
+                    self.settle_soon();
+                }
+            }
         }
     }
 
@@ -134,7 +143,6 @@ impl Driver {
             entries: entries
                 .map(|(record, born)| (record.peer(), (record.clone(), born)))
                 .collect(),
-            digest: self.catalog.digest(),
             buried: burials.refutable(&peer).map(|r| r.signed().clone()),
             gone: burials.iter_latest().collect(),
         };

@@ -17,7 +17,7 @@ use crate::{
         Catalog, Event, announcement,
         gossip::{self, Gossip},
         outbound::PROBE_TIMEOUT,
-        proto::{catalog, entry::Version, liveness, rival::Rival},
+        proto::{catalog, entry::Version, liveness, rival::Rival, silence::CHECK_INTERVAL},
         shared::{Input, Shared},
         timers::Timers,
     },
@@ -28,11 +28,10 @@ use crate::{
 
 /// Time between looks after connections, round-trip times and neighbours.
 pub(super) const MAINTENANCE: Duration = Duration::from_secs(1);
-/// Mean time between heartbeats, each to the next neighbour: a peer with five neighbours is asked about
-/// every second.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Mean time between exchanges with a random peer.
-pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(20);
+/// Mean time between heartbeats, each to the next neighbour. They find a peer that hangs while its keep-alives continue.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
+/// Mean time between periodic exchanges.
+pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20);
 /// How long hearsay about a peer waits that has proved to live.
 const ANSWERED: Duration = Duration::from_secs(5);
 /// Time between tellings that a boot of a peer cannot be dialed.
@@ -53,7 +52,7 @@ pub(super) enum Timer {
     Announce,
     /// Sign our entry anew, so that it does not expire.
     Refresh,
-    /// Exchange catalogs with a random peer.
+    /// Exchange catalogs with some peer.
     Sync,
     /// Look for a peer that was lost.
     Revisit,
@@ -61,11 +60,13 @@ pub(super) enum Timer {
     Supersede,
     /// Look again at a hint that came too soon: the peer, its version, and who says so.
     Hint(PeerId, Version, PeerId),
-    /// The same, because peers have appeared and their announcements may have missed somebody.
+    /// Exchange catalogs with all neighbours.
     Settle,
     Maintain,
     /// Ask the next neighbour whether it lives.
     Heartbeat,
+    /// Look for connections whose keep-alives have stopped.
+    CheckSilence,
 }
 
 /// Discovery's state.
@@ -87,7 +88,7 @@ pub(in crate::discovery) struct Driver {
     pub(super) to_sync: BTreeSet<PeerId>,
     /// The neighbour that was asked last whether it lives.
     pub(super) asked: Option<PeerId>,
-    /// Whether an exchange is due because peers have appeared.
+    /// Whether exchanges with all neighbours are due.
     pub(super) settling: bool,
     pub(super) fetching: BTreeSet<PeerId>,
     /// Whose entries were fetched lately, and whose hints wait because of it.
@@ -190,6 +191,7 @@ impl Driver {
         driver.carry_out(out);
         driver.timers.set(MAINTENANCE, Timer::Maintain);
         driver.timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
+        driver.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
         driver.timers.set(rt::jitter(SYNC_INTERVAL), Timer::Sync);
         driver.schedule_refresh();
         driver
@@ -252,7 +254,7 @@ impl Driver {
                 Timer::Liveness(timer) => self.suspect(liveness::Input::TimerFired(timer)),
                 Timer::Announce => self.announce(),
                 Timer::Refresh => self.refresh(),
-                Timer::Sync => self.sync_with_random(),
+                Timer::Sync => self.sync_periodically(),
                 Timer::Settle => self.settle(),
                 Timer::Revisit => self.revisit(),
                 Timer::Supersede => self.supersede_now(),
@@ -262,6 +264,7 @@ impl Driver {
                 }
                 Timer::Maintain => self.maintain(),
                 Timer::Heartbeat => self.heartbeat(),
+                Timer::CheckSilence => self.check_silence(),
             }
         }
         self.update_catalog(catalog::Input::Tick);

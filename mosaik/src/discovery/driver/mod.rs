@@ -17,3 +17,5 @@ mod suspicion;
 mod tests;
 
 pub(super) use event_loop::Driver;
+#[cfg(test)]
+pub(super) use {event_loop::SYNC_INTERVAL, peers::MIN_NEIGHBOURS};

@@ -14,9 +14,9 @@ use super::event_loop::{Driver, MAINTENANCE, Timer};
 use crate::{
     discovery::{
         Refusal,
-        gossip::{ACTIVE_VIEW, Output},
+        gossip::Output,
         outbound::{self, Target},
-        proto::{catalog, entry::Record},
+        proto::{catalog, entry::Record, silence::Silence},
         serve,
     },
     id::{PeerAddr, PeerId},
@@ -26,8 +26,10 @@ use crate::{
 
 /// How long a connection that nobody needs stays open.
 const IDLE: Duration = Duration::from_secs(30);
+/// The age at which gossip should have delivered an entry.
+const GOSSIP_OVERDUE: Duration = Duration::from_secs(5);
 /// Neighbours below which more are looked for, if more peers are known.
-const MIN_NEIGHBOURS: usize = 3;
+pub(in crate::discovery) const MIN_NEIGHBOURS: usize = 3;
 /// Addresses remembered of peers whose entries have not arrived; any goes when there are more.
 const MAX_INTRODUCED: usize = 1024;
 
@@ -38,6 +40,7 @@ pub(super) struct Connected {
     used: rt::Instant,
     /// When something of it was heard last.
     pub(super) heard: rt::Instant,
+    pub(super) silence: Silence,
 }
 
 /// A peer that we send gossip to.
@@ -56,6 +59,7 @@ impl Driver {
             stable_id: connection.stable_id(),
             used: now,
             heard: now,
+            silence: Silence::default(),
         };
         self.connected.insert(peer, connected);
         self.answered.note(peer, now);
@@ -77,8 +81,10 @@ impl Driver {
             return;
         }
         // The dialer greets, so that the two do not do everything twice.
-        self.sync_soon(peer);
-        if !linked && (found || self.gossip.neighbours().len() < ACTIVE_VIEW) {
+        if !self.syncing.contains(&peer) {
+            self.sync_soon(peer);
+        }
+        if found && !linked {
             self.join(peer);
         }
     }
@@ -175,6 +181,7 @@ impl Driver {
                 }
                 Output::NeighbourUp(peer) => {
                     tracing::debug!(peer = %peer.short(), "gossip neighbour up");
+                    self.settle_soon();
                     if self.gossip.neighbours().len() == 1 {
                         self.announce_soon();
                     }
@@ -247,6 +254,18 @@ impl Driver {
         let mut out = Vec::new();
         self.gossip.disconnected(peer, &mut out);
         self.carry_out(out);
+    }
+
+    /// Joins the gossip of `from` if an entry that it sent shows that the two are in separate overlays.
+    ///
+    /// That is so if `from` was a stranger until this node dialed it, or if gossip should have delivered the entry long ago.
+    /// Other connections cause no join: each join displaces neighbours at several peers, which then dial others.
+    pub(super) fn join_if_apart(&mut self, from: PeerId, was_stranger: bool, age: Duration) {
+        let dialed = || self.shared.pool.get(&from).is_some_and(|c| c.dialed());
+        let is_apart = age >= GOSSIP_OVERDUE || (was_stranger && dialed());
+        if is_apart && !self.departed && !self.links.contains_key(&from) {
+            self.join(from);
+        }
     }
 
     fn join(&mut self, peer: PeerId) {

@@ -22,9 +22,11 @@ use crate::{
     metrics as names, rt, wire,
 };
 
-/// Mean time from a peer's appearance to an exchange that makes up for announcements that were missed,
-/// in a small network; it grows like the time between refreshes.
-const SETTLE: Duration = Duration::from_millis(1000);
+/// Mean wait before exchanges with all neighbours, in a small network. It grows by as much for every 50 peers.
+const SETTLE: Duration = Duration::from_millis(250);
+/// One in this many periodic exchanges is with any peer, which finds a split of the gossip overlay. The others are with a
+/// neighbour, because a new connection costs far more than an exchange.
+const ANY_PEER_ONE_IN: u64 = 4;
 /// Exchanges that we have under way at once.
 const MAX_SYNCS: usize = 4;
 /// Peers that wait for an exchange; periodic exchanges make up for the rest.
@@ -223,17 +225,18 @@ impl Driver {
 
     fn begin_syncs(&mut self) {
         while self.syncing.len() < MAX_SYNCS && !self.departed {
-            let Some(peer) = self.to_sync.pop_first() else {
+            // An exchange in flight lacks what has arrived since it began, so the next one waits for it.
+            let Some(peer) = self.to_sync.difference(&self.syncing).next().copied() else {
                 return;
             };
+            self.to_sync.remove(&peer);
             let lost = || self.catalog.burials().lost(&peer);
             let target = self.target(&peer).or_else(|| {
                 let addr = lost()?.body().addr.clone();
                 Some(Target { addr, boot: None })
             });
-            if let Some(target) = target
-                && self.syncing.insert(peer)
-            {
+            if let Some(target) = target {
+                self.syncing.insert(peer);
                 let shared = self.shared.clone();
                 self.shared.tasks.spawn(async move {
                     if let Err(error) = outbound::sync(shared, target, true).await {
@@ -263,14 +266,19 @@ impl Driver {
         });
     }
 
-    pub(super) fn sync_with_random(&mut self) {
+    pub(super) fn sync_periodically(&mut self) {
         self.timers.set(rt::jitter(SYNC_INTERVAL), Timer::Sync);
-        if let Some(peer) = self.random_peer() {
+        let neighbours = self.gossip.neighbours();
+        let neighbour = draw(neighbours.iter().copied(), neighbours.len());
+        let neighbour = neighbour.filter(|_| !rt::random_u64().is_multiple_of(ANY_PEER_ONE_IN));
+        if let Some(peer) = neighbour.or_else(|| self.random_peer()) {
             self.sync_soon(peer);
         }
     }
 
-    /// Peers have appeared: while a network forms, its broadcast tree does too, and loses messages.
+    /// Exchanges catalogs with all neighbours soon, because a neighbour is new or a change has not come by gossip.
+    ///
+    /// Gossip loses messages while neighbours change. A neighbour that learns something by the exchange passes it on likewise.
     pub(super) fn settle_soon(&mut self) {
         if !std::mem::replace(&mut self.settling, true) {
             let peers = u32::try_from(self.catalog.live_len()).unwrap_or(u32::MAX);
@@ -282,7 +290,7 @@ impl Driver {
 
     pub(super) fn settle(&mut self) {
         self.settling = false;
-        if let Some(peer) = self.random_peer() {
+        for peer in self.gossip.neighbours().clone() {
             self.sync_soon(peer);
         }
     }
@@ -316,9 +324,12 @@ impl Driver {
 
     /// A live peer, drawn at random.
     pub(super) fn random_peer(&self) -> Option<PeerId> {
-        let live = self.catalog.live_len();
-        let draw = rt::random_u64().checked_rem(live as u64)?;
-        let at = usize::try_from(draw).ok()?;
-        self.catalog.iter_live().nth(at).map(|record| record.peer())
+        draw(self.catalog.iter_live(), self.catalog.live_len()).map(|record| record.peer())
     }
+}
+
+/// Draws one of `len` items at random.
+pub(super) fn draw<T>(mut items: impl Iterator<Item = T>, len: usize) -> Option<T> {
+    let at = rt::random_u64().checked_rem(len as u64)?;
+    items.nth(usize::try_from(at).ok()?)
 }

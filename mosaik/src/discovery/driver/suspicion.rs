@@ -1,21 +1,26 @@
-//! The driver's suspicions: heartbeats, probes, hearsay, burials, and looking for those who were lost.
+//! The driver's suspicions: heartbeats, silent connections, probes, hearsay, burials, and looking for those who were lost.
 
 use std::time::Duration;
 
 use metrics::counter;
 
-use super::event_loop::{Driver, HEARTBEAT, SYNC_INTERVAL, Timer};
+use super::{
+    event_loop::{Driver, HEARTBEAT, SYNC_INTERVAL, Timer},
+    spread::draw,
+};
 use crate::{
     discovery::{
         announcement::{Announcement, News},
         outbound::{self, Target},
-        proto::{catalog, entry::Version, liveness},
+        proto::{catalog, entry::Version, liveness, silence::CHECK_INTERVAL},
     },
     id::{PeerAddr, PeerId},
     metrics as names, rt,
-    transport::CloseCode,
+    transport::{CloseCode, KEEP_ALIVE},
 };
 
+/// How late a keep-alive may be before its peer is suspected. Three round trips are added, for a packet that is sent again.
+const KEEP_ALIVE_GRACE: Duration = Duration::from_millis(400);
 /// Around this long a suspicion that was heard waits for a probe of our own, in a small network.
 const SUSPECT_JITTER: Duration = Duration::from_millis(100);
 /// By this much it grows for every peer, so that a suspect that lives has refuted before most have
@@ -30,6 +35,8 @@ const HEARD: Duration = Duration::from_secs(2);
 const REVISIT: Duration = Duration::from_secs(2);
 /// Peers at which the first look comes after twice that time.
 const REVISIT_PEERS: u32 = 50;
+/// The largest factor by which later looks are rarer, where many peers live and few are lost.
+const MAX_SHARERS: u32 = 15;
 /// Most lost peers that are dialed without a pause. The others are looked for one at a time.
 const MAX_REDIALED: usize = 64;
 
@@ -82,6 +89,21 @@ impl Driver {
         {
             let heartbeat = outbound::heartbeat(self.shared.clone(), connection);
             self.shared.tasks.spawn(heartbeat);
+        }
+    }
+
+    /// Suspects the peers whose keep-alives have stopped. Their connections would break too, but later.
+    pub(super) fn check_silence(&mut self) {
+        self.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
+        for connection in self.shared.pool.connections() {
+            let peer = connection.peer();
+            let rtt = self.shared.rtts.get(&peer).unwrap_or_default();
+            let limit = KEEP_ALIVE + KEEP_ALIVE_GRACE + rtt * 3;
+            if let Some(connected) = self.connected.get_mut(&peer)
+                && connected.silence.check(connection.activity(), limit)
+            {
+                self.lost(peer, connection.boot(), true);
+            }
         }
     }
 
@@ -183,14 +205,15 @@ impl Driver {
         }
         let wait = self.revisit_wait;
         self.revisit_wait = (wait * 2).min(SYNC_INTERVAL);
-        self.revisit_in(rt::jitter(wait));
+        // All live peers look for the same lost ones, so they share the work.
+        let lost = u32::try_from(burials.lost_len()).unwrap_or(u32::MAX);
+        let sharers = (self.live_len() / lost / 2).clamp(1, MAX_SHARERS);
+        self.revisit_in(rt::jitter(wait * sharers));
         if self.revisited.is_some_and(|p| self.syncing.contains(&p)) {
             return;
         }
         let burials = self.catalog.burials();
-        let draw = rt::random_u64().checked_rem(burials.lost_len() as u64);
-        let at = draw.and_then(|draw| usize::try_from(draw).ok());
-        let lost = at.and_then(|at| burials.iter_lost().nth(at));
+        let lost = draw(burials.iter_lost(), burials.lost_len());
         self.revisited = lost.map(|record| record.peer());
         if let Some(peer) = self.revisited {
             self.sync_soon(peer);

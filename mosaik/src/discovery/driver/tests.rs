@@ -150,3 +150,17 @@ async fn lost_peer_is_dialed_as_long_as_a_link_may_be_broken() {
     driver.on_input(given_up);
     assert!(driver.redialed.is_empty());
 }
+
+#[tokio::test]
+async fn overdue_news_from_an_exchange_joins_its_sender() {
+    let (mut driver, _inputs) = driver().await;
+    let sender = known(&mut driver, &SecretKey::generate(), 1, 1).peer;
+    let key = SecretKey::generate();
+    // Fresh news, an old entry that is known, and old news.
+    for (boot, age, joins) in [(1, 0, false), (1, 30, false), (2, 30, true)] {
+        let body = Body::new(NETWORK, PeerAddr::new(key.peer()), boot, boot);
+        let record = Arc::new(Record::sign(body, &key).unwrap());
+        driver.merge(vec![(record, Duration::from_secs(age))], Some(sender));
+        assert_eq!(driver.links.contains_key(&sender), joins, "{boot}, {age}");
+    }
+}

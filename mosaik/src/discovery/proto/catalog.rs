@@ -21,7 +21,6 @@ use super::{
     entry::{Record, Version},
     millis,
     pages::{Page, PageId},
-    sync::Digest,
 };
 use crate::id::PeerId;
 
@@ -231,20 +230,6 @@ impl Catalog {
         let records = self.slots.values().map(|slot| &slot.record);
         let mut pages = records.chain(&self.own).flat_map(|record| record.pages());
         pages.find(|page| page.id() == id)
-    }
-
-    /// The digest of everything that is passed on.
-    pub(crate) fn digest(&self) -> Digest {
-        let mut digest = Digest::default();
-        for record in self
-            .slots
-            .values()
-            .map(|slot| &slot.record)
-            .chain(&self.own)
-        {
-            digest.toggle(record);
-        }
-        digest
     }
 
     /// The peers that are buried here, or were not long ago.
@@ -642,7 +627,6 @@ mod tests {
             for slot in a.slots.values_mut().chain(b.slots.values_mut()) {
                 slot.skewed = false;
             }
-            prop_assert_eq!(a.digest(), b.digest());
             prop_assert_eq!(a, b);
         }
 

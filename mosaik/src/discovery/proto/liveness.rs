@@ -1,6 +1,6 @@
 //! One rule of suspicion: who is said or seen to be gone is probed, and believed gone if it is silent.
 //!
-//! A connection that ends without a good-bye, or a heartbeat without an answer, is evidence of our own:
+//! A connection that falls silent or ends without a good-bye, or an unanswered heartbeat, is evidence of our own:
 //! the peer is probed at once, and the others are told, who probe it too, after a jitter. Only a probe
 //! of our own buries a peer, so one peer's bad link convinces nobody else (after the suspicion mechanism
 //! of SWIM, Das, Gupta and Motivala, 2002).
@@ -22,7 +22,7 @@ pub(crate) const RECHECK: Duration = Duration::from_secs(2);
 /// What the rule is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Input {
-    /// A connection to a boot of a peer ended without a good-bye, a dial failed, or a heartbeat was not
+    /// A connection to a boot of a peer fell silent or ended without a good-bye, a dial failed, or a heartbeat was not
     /// answered.
     Lost {
         /// The peer.

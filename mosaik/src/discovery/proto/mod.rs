@@ -1,10 +1,10 @@
 //! What discovery decides, without clocks, sockets or chance.
 //!
 //! [`entry`] is what a peer says of itself, and [`pages`] have what an entry has no room for. [`catalog`] merges entries of
-//! many peers, [`sync`] brings two catalogs together, [`burials`] remembers who was given up, [`liveness`] turns lost
-//! connections and hearsay into verdicts, [`rival`] says which of two nodes with one key gives way, [`rtt`] smooths
-//! round-trip times, and [`candidates`] chooses whom to dial of the peers that were found. `dht` says what is read and
-//! written in the DHT. Time arrives as a [`Time`], jitter as an input.
+//! many peers, and [`sync`] brings two catalogs together by [`ranges`]. [`silence`] notices missing keep-alives,
+//! [`liveness`] turns lost connections and hearsay into verdicts, and [`burials`] remembers who was given up. [`rival`] says
+//! which of two nodes with one key gives way, [`rtt`] smooths round-trip times, and [`candidates`] chooses whom to dial of
+//! the peers that were found. `dht` says what is read and written in the DHT. Time arrives as a [`Time`], jitter as an input.
 
 pub(crate) mod burials;
 pub(crate) mod candidates;
@@ -15,8 +15,10 @@ pub(crate) mod entry;
 pub(crate) mod info;
 pub(crate) mod liveness;
 pub(crate) mod pages;
+pub(crate) mod ranges;
 pub(crate) mod rival;
 pub(crate) mod rtt;
+pub(crate) mod silence;
 pub(crate) mod sync;
 
 use std::time::Duration;

@@ -1,11 +1,18 @@
 //! Anti-entropy: two peers bring their catalogs together.
 //!
-//! Both say [`Message::Hello`] with a [`Digest`] of all they hold. Where buckets differ, each sends its
-//! entries of those buckets, in batches, and then [`Message::Done`]; equal catalogs have exchanged one
-//! small frame each way. A hello also holds the entry under which the other side is buried here, if it
-//! is, so that a live peer that was taken for dead hears of it and signs a newer one; the entry rather
-//! than its version, so that nobody is made to believe in versions that he never signed. Burials are
-//! hearsay to the other side: it looks for itself.
+//! Both sides send [`Message::Hello`] with a summary of their catalog. If the summaries are equal, the exchange is over.
+//! Otherwise rounds of [`Message::Ranges`] find the [ranges](super::ranges) that differ. Then each side sends its entries
+//! of those ranges, in batches, and [`Message::Done`].
+//!
+//! If the other side is buried here, the hello also holds its entry. A live peer then signs a newer one. The hello holds
+//! the entry rather than its version, so that no peer believes in a version that it never signed. The other side checks
+//! burials of third peers by probes of its own.
+//!
+//! The first release knows no rounds. Its hello has a fingerprint for each first byte of the peer id, and it receives the
+//! entries where those differ. It takes our shorter digest for different everywhere, and sends all its entries.
+
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,6 +22,7 @@ use super::{
     Time,
     entry::{MAX_ENTRY, Record, SignedEntry, Version},
     millis,
+    ranges::{Range, Search, Summary},
 };
 use crate::id::PeerId;
 
@@ -25,39 +33,9 @@ pub(crate) const MAX_BATCH_ENTRIES: usize = 2048;
 /// Most burials that an exchange tells of, the latest first: the other side probes whom it has not
 /// buried itself.
 pub(crate) const MAX_GONE: usize = 32;
-/// Parts that a catalog's digest is made of, by the first byte of the peer id.
-pub(crate) const BUCKETS: usize = 256;
 
 // A batch that is one entry over its size still fits the 256 KiB it may have.
 const _: () = assert!(BATCH + MAX_ENTRY <= 256 * 1024);
-
-/// A digest of a set of entries, equal for equal sets: per bucket the exclusive or of their
-/// fingerprints.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Digest(Vec<u64>);
-
-impl Default for Digest {
-    fn default() -> Self {
-        Self(vec![0; BUCKETS])
-    }
-}
-
-impl Digest {
-    /// Adds an entry, or takes it away again.
-    pub(crate) fn toggle(&mut self, record: &Record) {
-        self.0[bucket(&record.peer())] ^= record.fingerprint();
-    }
-
-    /// Whether a peer is in a bucket in which the two differ. Digests of a strange length, which no
-    /// peer of this version makes, differ everywhere.
-    fn differs_at(&self, other: &Self, peer: &PeerId) -> bool {
-        self.0.get(bucket(peer)) != other.0.get(bucket(peer))
-    }
-}
-
-fn bucket(peer: &PeerId) -> usize {
-    usize::from(peer.as_bytes()[0])
-}
 
 /// An entry and how long ago its version increased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,8 +58,8 @@ impl Aged {
 pub(crate) enum Message {
     /// First, from both.
     Hello {
-        /// Digest of all that the sender holds.
-        digest: Digest,
+        /// The count and the fingerprint of the sender's entries. The first release sends 256 fingerprints.
+        digest: Vec<u64>,
         /// The entry under which the receiver is buried at the sender.
         buried: Option<SignedEntry>,
     },
@@ -91,6 +69,8 @@ pub(crate) enum Message {
     Gone(Vec<(PeerId, Version)>),
     /// There are no more.
     Done,
+    /// A summary of each open range.
+    Ranges(Vec<Summary>),
 }
 
 /// What one side holds, frozen when the exchange begins.
@@ -100,8 +80,6 @@ pub(crate) struct Holdings {
     pub(crate) at: Time,
     /// The entries with their births.
     pub(crate) entries: BTreeMap<PeerId, (Arc<Record>, Time)>,
-    /// Digest of the entries.
-    pub(crate) digest: Digest,
     /// The entry under which the other side is buried here.
     pub(crate) buried: Option<SignedEntry>,
     /// Who else is buried here, the latest first, and under which version.
@@ -144,72 +122,97 @@ pub(crate) enum Output {
 /// One exchange, from one side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Exchange {
-    greeted: bool,
-    heard: bool,
-    told: bool,
-    finished: bool,
+    phase: Phase,
+    search: Search,
+    /// Our summaries of the open ranges; empty before our hello.
+    summaries: Vec<Summary>,
+}
+
+/// The message that an exchange waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Hello,
+    Ranges,
+    /// Batches, then burials or the end.
+    Entries,
+    Done,
+    Finished,
 }
 
 impl Exchange {
     /// An exchange in which nothing was said yet.
     pub(crate) fn new() -> Self {
         Self {
-            greeted: false,
-            heard: false,
-            told: false,
-            finished: false,
+            phase: Phase::Hello,
+            search: Search::new(),
+            summaries: Vec::new(),
         }
     }
 
     /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input, holdings: &Holdings, out: &mut Vec<Output>) {
-        match input {
-            Input::Begin => self.greet(holdings, out),
-            Input::Received(Message::Hello { digest, buried }) if !self.heard => {
-                self.heard = true;
+        let Input::Received(message) = input else {
+            return self.greet(holdings, out);
+        };
+        match (self.phase, message) {
+            (Phase::Hello, Message::Hello { digest, buried }) => {
                 self.greet(holdings, out);
-                if let Some(entry) = buried {
-                    out.push(Output::Refute(entry));
-                }
-                if digest == holdings.digest {
-                    self.finished = true;
-                    out.push(Output::Finished);
+                out.extend(buried.map(Output::Refute));
+                if let [count, fingerprint] = digest[..] {
+                    self.compare(&[Summary { count, fingerprint }], holdings, out);
                 } else {
-                    out.push(Output::Stream {
-                        batches: batches(holdings, &digest),
-                        gone: gone(holdings, &digest),
-                    });
+                    self.phase = Phase::Entries;
+                    out.push(holdings.stream(&holdings.differing_buckets(&digest)));
                 }
             }
-            Input::Received(Message::Batch(entries)) if self.heard && !self.finished => {
-                if entries.len() > MAX_BATCH_ENTRIES {
-                    out.push(Output::Abort("too many entries in a batch"));
-                } else {
-                    out.push(Output::Merge(entries));
-                }
+            (Phase::Ranges, Message::Ranges(theirs)) if theirs.len() != self.summaries.len() => {
+                out.push(Output::Abort("wrong number of ranges"));
             }
-            Input::Received(Message::Gone(gone)) if self.heard && !self.finished => {
-                if gone.len() > MAX_GONE || std::mem::replace(&mut self.told, true) {
-                    out.push(Output::Abort("too many burials"));
-                } else {
-                    out.push(Output::Suspect(gone));
-                }
+            (Phase::Ranges, Message::Ranges(theirs)) => self.compare(&theirs, holdings, out),
+            (Phase::Entries, Message::Batch(entries)) if entries.len() > MAX_BATCH_ENTRIES => {
+                out.push(Output::Abort("too many entries in a batch"));
             }
-            Input::Received(Message::Done) if self.heard && !self.finished => {
-                self.finished = true;
+            (Phase::Entries, Message::Batch(entries)) => out.push(Output::Merge(entries)),
+            (Phase::Entries, Message::Gone(gone)) if gone.len() > MAX_GONE => {
+                out.push(Output::Abort("too many burials"));
+            }
+            (Phase::Entries, Message::Gone(gone)) => {
+                self.phase = Phase::Done;
+                out.push(Output::Suspect(gone));
+            }
+            (Phase::Entries | Phase::Done, Message::Done) => {
+                self.phase = Phase::Finished;
                 out.push(Output::Finished);
             }
-            Input::Received(_) => out.push(Output::Abort("message out of order")),
+            _ => out.push(Output::Abort("message out of order")),
         }
     }
 
     fn greet(&mut self, holdings: &Holdings, out: &mut Vec<Output>) {
-        if !self.greeted {
-            self.greeted = true;
+        if self.summaries.is_empty() {
+            let all = holdings.summary(Range::ALL);
+            self.summaries.push(all);
             out.push(Output::Send(Message::Hello {
-                digest: holdings.digest.clone(),
+                digest: vec![all.count, all.fingerprint],
                 buried: holdings.buried.clone(),
             }));
+        }
+    }
+
+    /// Completes a round, and begins the next round or sends the entries.
+    fn compare(&mut self, theirs: &[Summary], holdings: &Holdings, out: &mut Vec<Output>) {
+        self.search.compare(&self.summaries, theirs);
+        let Search { open, settled } = &self.search;
+        if !open.is_empty() {
+            self.phase = Phase::Ranges;
+            self.summaries = open.iter().map(|range| holdings.summary(*range)).collect();
+            out.push(Output::Send(Message::Ranges(self.summaries.clone())));
+        } else if settled.is_empty() {
+            self.phase = Phase::Finished;
+            out.push(Output::Finished);
+        } else {
+            self.phase = Phase::Entries;
+            out.push(holdings.stream(settled));
         }
     }
 }
@@ -224,17 +227,48 @@ impl Holdings {
         });
         Message::Batch(aged.collect())
     }
+
+    fn records(&self, range: Range) -> impl Iterator<Item = &Arc<Record>> {
+        self.entries
+            .range(range.ids())
+            .map(|(_, (record, _))| record)
+    }
+
+    fn summary(&self, range: Range) -> Summary {
+        Summary::of(self.records(range).map(|record| record.fingerprint()))
+    }
+
+    /// The ranges in which a digest of the first release differs from these entries.
+    fn differing_buckets(&self, digest: &[u64]) -> Vec<Range> {
+        let mut theirs = digest.iter();
+        let differs = |range: &Range| theirs.next() != Some(&self.summary(*range).fingerprint);
+        Range::ALL.split(u8::BITS).filter(differs).collect()
+    }
+
+    /// Sends the entries and burials of these ranges. In an equal range the other side lists no peer that is buried here.
+    fn stream(&self, ranges: &[Range]) -> Output {
+        let bounds: BTreeMap<_, _> = ranges
+            .iter()
+            .map(|range| range.ids().into_inner())
+            .collect();
+        let differs = |peer: &PeerId| {
+            let range = bounds.range(..=*peer).next_back();
+            range.is_some_and(|(_, last)| peer <= last)
+        };
+        let gone = self.gone.iter().filter(|(peer, _)| differs(peer));
+        Output::Stream {
+            batches: batches(ranges.iter().flat_map(|range| self.records(*range))),
+            gone: gone.take(MAX_GONE).copied().collect(),
+        }
+    }
 }
 
 /// The peers to send, cut so that each batch's entries stay within its limits.
-fn batches(holdings: &Holdings, theirs: &Digest) -> Vec<Vec<PeerId>> {
+fn batches<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> Vec<Vec<PeerId>> {
     let mut batches = Vec::new();
     let (mut batch, mut size) = (Vec::new(), 0);
-    for (peer, (record, _)) in &holdings.entries {
-        if !holdings.digest.differs_at(theirs, peer) {
-            continue;
-        }
-        batch.push(*peer);
+    for record in records {
+        batch.push(record.peer());
         size += record.signed().len();
         if size >= BATCH || batch.len() == MAX_BATCH_ENTRIES {
             batches.push(std::mem::take(&mut batch));
@@ -245,142 +279,4 @@ fn batches(holdings: &Holdings, theirs: &Digest) -> Vec<Vec<PeerId>> {
         batches.push(batch);
     }
     batches
-}
-
-/// The burials to tell of: where buckets are equal, the other side does not hold who is buried here.
-fn gone(holdings: &Holdings, theirs: &Digest) -> Vec<(PeerId, Version)> {
-    let gone = holdings.gone.iter();
-    let differ = gone.filter(|(peer, _)| holdings.digest.differs_at(theirs, peer));
-    differ.take(MAX_GONE).copied().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{super::entry::tests::*, *};
-
-    fn holdings(peers: impl IntoIterator<Item = u8>) -> Holdings {
-        let mut holdings = Holdings::default();
-        for n in peers {
-            let record = Arc::new(record(n, 1, 0, false));
-            holdings.digest.toggle(&record);
-            holdings.entries.insert(record.peer(), (record, Time(0)));
-        }
-        holdings
-    }
-
-    fn sent(out: &[Output]) -> Vec<Message> {
-        let sent = out.iter().filter_map(|output| match output {
-            Output::Send(message) => Some(message.clone()),
-            _ => None,
-        });
-        sent.collect()
-    }
-
-    /// Runs both sides; returns frames and entries that each sent.
-    fn exchange(a: &Holdings, b: &Holdings) -> [(usize, usize); 2] {
-        let mut sides = [(Exchange::new(), a), (Exchange::new(), b)];
-        let mut counts = [(0, 0); 2];
-        let mut finished = [false; 2];
-        let mut inbox = vec![(0, Input::Begin)];
-        while let Some((at, input)) = inbox.pop() {
-            let (exchange, holdings) = &mut sides[at];
-            let mut out = Vec::new();
-            exchange.handle(input, holdings, &mut out);
-            let mut frames = sent(&out);
-            for output in out {
-                match output {
-                    Output::Stream { batches, gone } => {
-                        let batches = batches.iter().map(|b| holdings.batch(b, Time(9)));
-                        let gone = Some(Message::Gone(gone));
-                        frames.extend(batches.chain(gone).chain([Message::Done]));
-                    }
-                    Output::Finished => finished[at] = true,
-                    Output::Abort(why) => panic!("{why}"),
-                    Output::Send(_) | Output::Merge(_) | Output::Suspect(_) | Output::Refute(_) => {
-                    }
-                }
-            }
-            for frame in frames.into_iter().rev() {
-                counts[at].0 += 1;
-                if let Message::Batch(entries) = &frame {
-                    counts[at].1 += entries.len();
-                    assert!(entries.iter().all(|aged| aged.age_millis == 9));
-                }
-                inbox.push((1 - at, Input::Received(frame)));
-            }
-        }
-        assert_eq!(finished, [true; 2]);
-        counts
-    }
-
-    #[test]
-    fn equal_catalogs_exchange_one_frame_each_way() {
-        assert_eq!(exchange(&holdings(1..9), &holdings(1..9)), [(1, 0); 2]);
-        assert_eq!(exchange(&holdings([]), &holdings([])), [(1, 0); 2]);
-    }
-
-    #[test]
-    fn only_buckets_that_differ_are_sent() {
-        let [(_, from_a), (_, from_b)] = exchange(&holdings(1..40), &holdings(1..41));
-        assert!((1..10).contains(&from_b), "{from_b}");
-        assert_eq!(from_b, from_a + 1);
-        assert_eq!(exchange(&holdings(1..9), &holdings([]))[0].1, 8);
-    }
-
-    #[test]
-    fn burials_are_told_of_where_catalogs_differ() {
-        let (mut a, b) = (holdings(1..4), holdings(1..6));
-        let buried = |n: u8| (key(n).peer(), record(n, 1, 0, false).version());
-        a.gone = vec![buried(5), buried(3), buried(4)];
-        let theirs = Input::Received(Message::Hello {
-            digest: b.digest.clone(),
-            buried: None,
-        });
-        let mut out = Vec::new();
-        Exchange::new().handle(theirs, &a, &mut out);
-        let [Output::Send(_), Output::Stream { gone, .. }] = &out[..] else {
-            panic!("{out:?}");
-        };
-        assert_eq!(gone, &[buried(5), buried(4)]);
-        // The other side takes no more than a few.
-        let mut exchange = Exchange::new();
-        exchange.handle(Input::Begin, &b, &mut Vec::new());
-        let digest = a.digest.clone();
-        let hello = Message::Hello {
-            digest,
-            buried: None,
-        };
-        exchange.handle(Input::Received(hello), &b, &mut Vec::new());
-        let mut told = |count| {
-            let mut out = Vec::new();
-            let gone = Message::Gone(vec![buried(5); count]);
-            exchange.handle(Input::Received(gone), &b, &mut out);
-            out
-        };
-        assert!(matches!(told(MAX_GONE + 1)[..], [Output::Abort(_)]));
-        assert!(matches!(told(MAX_GONE)[..], [Output::Suspect(_)]));
-        assert!(matches!(told(1)[..], [Output::Abort(_)]));
-    }
-
-    #[test]
-    fn what_is_out_of_order_aborts() {
-        let mut exchange = Exchange::new();
-        let holdings = holdings([1]);
-        for message in [Message::Done, Message::Batch(vec![]), Message::Gone(vec![])] {
-            let mut out = Vec::new();
-            exchange.handle(Input::Received(message), &holdings, &mut out);
-            assert!(matches!(out[..], [Output::Abort(_)]));
-        }
-        let strange = Message::Hello {
-            digest: Digest(vec![]),
-            buried: None,
-        };
-        let mut out = Vec::new();
-        exchange.handle(Input::Received(strange.clone()), &holdings, &mut out);
-        let begun = matches!(out[..], [Output::Send(_), Output::Stream { .. }]);
-        assert!(begun, "{out:?}");
-        out.clear();
-        exchange.handle(Input::Received(strange), &holdings, &mut out);
-        assert!(matches!(out[..], [Output::Abort(_)]));
-    }
 }

@@ -5,7 +5,7 @@ use crate::discovery::{
     frame::{Frame, FrameLink, MAX_FRAME},
     proto::{
         entry::{Body, Record, SignedEntry, Version},
-        sync::{Digest, Message},
+        sync::Message,
     },
 };
 
@@ -22,7 +22,7 @@ async fn say_buried(from: &Node, to: &Node, under: &SignedEntry) -> FrameLink {
     let connection = within(from.pool.connect(&to.addr().await)).await.unwrap();
     let mut link = FrameLink::open(&connection, MAX_FRAME).await.unwrap();
     let hello = Message::Hello {
-        digest: Digest::default(),
+        digest: vec![0; 256],
         buried: Some(under.clone()),
     };
     link.tx.send(&Frame::Sync(hello)).await.unwrap();
@@ -177,4 +177,21 @@ async fn exchanges_are_metered() {
     }
     // Nothing but the meter takes any of this time.
     assert!(rt::now() - began > Duration::from_secs(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
+    let fabric = Fabric::default();
+    let mut nodes = network(&CarrierConfig::memory(fabric.clone()), 12).await;
+    for _ in 0..3 {
+        let (crashed, began) = (nodes.remove(0), rt::now());
+        crashed.tasks.cancel();
+        fabric.crash_peer(crashed.id());
+        for node in &nodes {
+            node.until("it is gone", |c| !c.contains(&crashed.id()))
+                .await;
+        }
+        let took = rt::now() - began;
+        assert!(took <= Duration::from_secs(5), "{took:?}");
+    }
 }

@@ -9,7 +9,7 @@ use crate::{
         frame::{Frame, FrameLink, MAX_FRAME},
         proto::{
             entry::{Body, Record, SignedEntry},
-            sync::{Aged, Digest, Message},
+            sync::{Aged, Message},
         },
     },
     transport::Connection,
@@ -73,7 +73,7 @@ impl Liar {
     /// Tells of the entry in a batch of an exchange.
     async fn exchange(&self, entry: &SignedEntry) {
         let hello = Message::Hello {
-            digest: Digest::default(),
+            digest: vec![0; 256],
             buried: None,
         };
         let mut link = self.open(Frame::Sync(hello)).await;

@@ -4,7 +4,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -65,6 +65,8 @@ pub(super) struct End {
     out: watch::Sender<Passage>,
     /// Whether it hears the other.
     hears: watch::Sender<bool>,
+    /// Stands in for the number of packets that it has received.
+    activity: AtomicU64,
     /// Whether its host crashed.
     dead: AtomicBool,
     /// Streams that the other end opened.
@@ -81,6 +83,7 @@ impl End {
             closed: watch::Sender::new(None),
             out: watch::Sender::new(Passage::open(rt::now())),
             hears: watch::Sender::new(true),
+            activity: AtomicU64::new(0),
             dead: AtomicBool::new(false),
             opened,
             accept: tokio::sync::Mutex::new(accept),
@@ -253,6 +256,12 @@ impl Connection {
     pub(super) async fn answered(&self) {
         let due = self.end.wire.direction(1 - self.end.me).send(&[]);
         passage::arrived(&mut self.other().out.subscribe(), due).await;
+    }
+
+    /// Keep-alives are not simulated one by one. While the peer is heard, one has arrived at each call.
+    pub(in crate::transport) fn activity(&self) -> u64 {
+        let arrived = u64::from(*self.me().hears.borrow());
+        self.me().activity.fetch_add(arrived, Ordering::Relaxed) + arrived
     }
 
     /// Whether anything arrives from the peer within `limit`.
