@@ -3,7 +3,7 @@
 use mosaik::Network;
 use mosaik_tests::{Child, loopback};
 
-use crate::{collections, groups};
+use crate::{collections, discovery, groups};
 
 /// The first argument of a child. The second says for which subject it works, and what follows, what it does.
 pub(crate) const CHILD: &str = "--child";
@@ -18,6 +18,7 @@ pub(crate) async fn run(args: &[String]) -> anyhow::Result<()> {
     match args {
         [subject, args @ ..] if subject == groups::SUBJECT => groups::child(args).await,
         [subject, args @ ..] if subject == collections::SUBJECT => collections::child(args).await,
+        [subject, args @ ..] if subject == discovery::SUBJECT => discovery::child(args).await,
         other => anyhow::bail!("there are no children for {other:?}"),
     }
 }

@@ -4,6 +4,7 @@
 //! each row what the members hold is compared with what was acknowledged. A row that cannot be measured, or
 //! where something is lost, is reported, and fails the run once all others are measured. No other figure does.
 
+mod active;
 mod catch_up;
 mod child;
 mod commands;
@@ -28,7 +29,7 @@ use crate::{
 /// The subject's name on the command line.
 pub(crate) const SUBJECT: &str = "groups";
 
-const SECTIONS: [Section; 10] = [
+const SECTIONS: [Section; 11] = [
     Section {
         name: "start",
         run: |plan| start::run(plan).boxed(),
@@ -68,6 +69,10 @@ const SECTIONS: [Section; 10] = [
     Section {
         name: "idle",
         run: |plan| idle::run(plan).boxed(),
+    },
+    Section {
+        name: "active",
+        run: |plan| active::run(plan).boxed(),
     },
 ];
 

@@ -1,6 +1,6 @@
 //! Measures mosaik beside references of the same run: `cargo run --release -p mosaik-tests --bin bench`, with
-//! `-- streams`, `-- groups` or `-- collections` for one subject, `-- "32 B"` for the rows whose name holds that, and
-//! `-- --quick` for a short run.
+//! `-- streams`, `-- groups`, `-- collections` or `-- discovery` for one subject,
+//! `-- "32 B"` for the rows whose name holds that, and `-- --quick` for a short run.
 //!
 //! Every row prints the reference, ours, and the ratio, which is the figure that counts: machines differ. What
 //! is durable is measured in the directory for temporary files; say `TMPDIR` if that is no disk.
@@ -10,6 +10,7 @@
 mod child;
 mod collections;
 mod counters;
+mod discovery;
 mod disk;
 mod groups;
 mod measure;
@@ -38,5 +39,6 @@ async fn main() -> anyhow::Result<()> {
     let plan = Plan::parse(args)?;
     streams::run(&plan).await?;
     let groups = groups::run(&plan).await;
-    collections::run(&plan).await.and(groups)
+    let collections = collections::run(&plan).await;
+    discovery::run(&plan).await.and(groups).and(collections)
 }

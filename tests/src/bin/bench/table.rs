@@ -99,7 +99,7 @@ impl fmt::Display for Figure {
             Self::Rate(rate) => write!(f, "{:.2} k/s", rate / 1e3),
             Self::Size(bytes) if *bytes < 4096.0 => write!(f, "{bytes:.0} B"),
             Self::Size(bytes) => write!(f, "{:.0} KiB", bytes / 1024.0),
-            Self::Cores(cores) => write!(f, "{cores:.3} cores"),
+            Self::Cores(cores) => write!(f, "{cores:.4} cores"),
             Self::Count(count) => write!(f, "{count}"),
             Self::Times(times) => write!(f, "{times:.2}"),
         }

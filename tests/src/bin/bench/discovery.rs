@@ -1,0 +1,110 @@
+//! Discovery in networks of 10 to 100 nodes, and while short-lived peers come and go.
+//!
+//! Bytes are those of the loopback interface, with the headers of all layers. Other programs that use loopback add to them.
+
+mod churn;
+mod growth;
+
+use std::{env, time::Duration};
+
+use anyhow::{Context as _, bail, ensure};
+use futures::{FutureExt as _, future::try_join_all};
+use mosaik::{Catalog, Network, PeerAddr};
+use mosaik_tests::Child;
+
+use crate::{
+    child::{self, CHILD, line},
+    plan::Plan,
+    process,
+    sections::{self, Section},
+};
+
+/// The subject's name on the command line.
+pub(crate) const SUBJECT: &str = "discovery";
+/// How long catalogs may take to change before the run fails.
+const LIMIT: Duration = Duration::from_secs(60);
+
+const SECTIONS: [Section; 2] = [
+    Section {
+        name: "growth",
+        run: |plan| each_size(plan).boxed(),
+    },
+    Section {
+        name: "churn",
+        run: |plan| churn::run(plan).boxed(),
+    },
+];
+
+/// Measures what the plan wants.
+pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
+    sections::run(plan, SUBJECT, &SECTIONS).await
+}
+
+/// Measures each size in a new process, so that no size reuses the memory of another.
+async fn each_size(plan: &Plan) -> anyhow::Result<()> {
+    let (sizes, flag): (&[&str], _) = match plan.is_quick() {
+        true => (&["10"], Some("--quick")),
+        false => (&["10", "25", "50", "100"], None),
+    };
+    for size in sizes {
+        let mut command = tokio::process::Command::new(env::current_exe()?);
+        command.args([CHILD, SUBJECT, "size", size]).args(flag);
+        ensure!(command.status().await?.success(), "{size} nodes failed");
+    }
+    Ok(())
+}
+
+/// Does the work of a child process.
+pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
+    match args {
+        [job, size, flags @ ..] if job == "size" => {
+            growth::run(&Plan::parse(flags.to_vec())?, size.parse()?).await
+        }
+        [job, name, bootstrap @ ..] if job == "node" => {
+            let network = child::build(name, bootstrap).await?;
+            println!("{}", network.local().addr());
+            while line().await?.is_some() {
+                println!("{}", process::memory()?);
+            }
+            Ok(())
+        }
+        other => bail!("no child of discovery does {other:?}"),
+    }
+}
+
+/// A node in a process of its own.
+struct NodeProcess {
+    child: Child,
+    addr: PeerAddr,
+}
+
+impl NodeProcess {
+    fn start(name: &str, bootstrap: Option<&PeerAddr>) -> anyhow::Result<Self> {
+        let bootstrap = bootstrap.map(PeerAddr::to_string);
+        let args: Vec<_> = ["node", name]
+            .into_iter()
+            .chain(bootstrap.as_deref())
+            .collect();
+        let child = child::start(SUBJECT, &args);
+        let addr = child.line().context("the node has ended")?.parse()?;
+        Ok(Self { child, addr })
+    }
+
+    /// Bytes that the process holds.
+    fn memory(&mut self) -> anyhow::Result<f64> {
+        self.child.tell("memory");
+        Ok(self.child.line().context("the node has ended")?.parse()?)
+    }
+}
+
+/// Waits until the catalog of each node has met a condition.
+async fn until(nodes: &[Network], holds: impl Fn(&Catalog) -> bool) -> anyhow::Result<()> {
+    let holds = &holds;
+    let each = nodes.iter().map(|node| async move {
+        let mut catalogs = node.discovery().watch();
+        while !holds(&catalogs.next().await.context("a node has ended")?) {}
+        anyhow::Ok(())
+    });
+    let all = tokio::time::timeout(LIMIT, try_join_all(each)).await;
+    all.context("the catalogs did not converge")?.map(drop)
+}

@@ -1,0 +1,56 @@
+//! The memory of a node while a thousand short-lived peers, each with a new key, connect to it and leave.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mosaik::PeerAddr;
+use mosaik_tests::{loopback, unique};
+use tokio::time::{Instant, sleep_until};
+
+use super::{NodeProcess, until};
+use crate::{
+    plan::Plan,
+    table::{Figure, Row},
+};
+
+/// Time between two peers. iroh keeps the state of a peer for a minute after it has left, so a round takes that long.
+const GAP: Duration = Duration::from_millis(250);
+/// How often the memory is printed.
+const ROUNDS: u32 = 4;
+/// Most peers that live at once.
+const AT_ONCE: usize = 16;
+
+/// Measures.
+pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
+    let name = unique("bench");
+    let mut resident = NodeProcess::start(&name, None)?;
+    let peers = if plan.is_quick() { 3 } else { 250 };
+    let mut reference = None;
+    for round in 1..=ROUNDS {
+        let (began, addr) = (Instant::now(), &resident.addr);
+        let visits = stream::iter(0..peers).map(|n| visit(&name, addr, began + GAP * n));
+        visits.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        let ours = Figure::Size(resident.memory()?);
+        Row {
+            case: &format!("memory after {} short-lived peers", round * peers),
+            reference,
+            ours,
+            target: None,
+        }
+        .print();
+        reference.get_or_insert(("first row", ours));
+    }
+    Ok(())
+}
+
+/// Starts a peer at a time. The peer leaves as soon as it knows the resident.
+async fn visit(name: &str, resident: &PeerAddr, at: Instant) -> anyhow::Result<()> {
+    sleep_until(at).await;
+    let peer = loopback(name).bootstrap([resident.clone()]).build().await?;
+    until(std::slice::from_ref(&peer), |catalog| {
+        catalog.contains(&resident.peer)
+    })
+    .await?;
+    peer.shutdown().await;
+    Ok(())
+}
