@@ -101,11 +101,24 @@ async fn sixteen_nodes_that_start_together_know_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
+async fn sixty_four_nodes_over_a_minute_know_each_other() {
+    let dht = testnet();
+    let name = unique("dht minute");
+    let mut starts = tokio::time::interval(Duration::from_secs(60) / 64);
+    let mut nodes = Vec::new();
+    for _ in 0..64 {
+        starts.tick().await;
+        nodes.push(node(&name, &dht.bootstrap).await);
+    }
+    within(join_all(nodes.iter().map(|node| until_it_knows(node, 63)))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn dht_that_comes_up_late_is_found() {
-    let port = {
-        let free = UdpSocket::bind("127.0.0.1:0").expect("a free port");
-        free.local_addr().expect("its address").port()
-    };
+    // Keeps the port from other nodes until the DHT takes it.
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let port = silent.local_addr().expect("its address").port();
     let (name, addr) = (unique("late dht"), [format!("127.0.0.1:{port}")]);
     let (one, two) = (node(&name, &addr).await, node(&name, &addr).await);
     within(async {
@@ -118,6 +131,7 @@ async fn dht_that_comes_up_late_is_found() {
         }
     })
     .await;
+    drop(silent);
     let mut builder = Dht::builder();
     let builder = builder.server_mode().no_bootstrap().port(port);
     let dht = builder.bind_address(Ipv4Addr::LOCALHOST).build();

@@ -5,11 +5,14 @@
 //! address. One produces, and the other one has to receive a datum. `lan CASE` runs one of the [`CASES`].
 
 use std::{
-    env, thread,
+    env,
+    net::Ipv4Addr,
+    thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{bail, ensure};
+use mainline::Testnet;
 use mosaik::{Consumer, Network, Producer, streams::Event};
 use mosaik_tests::{
     Child,
@@ -17,7 +20,7 @@ use mosaik_tests::{
 };
 
 /// What the LAN is like.
-const CASES: [&str; 6] = [
+const CASES: [&str; 7] = [
     // The hosts have an IPv4 address each.
     "ipv4",
     // They have an IPv6 address each, and no IPv4.
@@ -30,7 +33,11 @@ const CASES: [&str; 6] = [
     "strangers",
     // One host's cable is pulled for some seconds while a subscription is under way.
     "unplugged",
+    // The nodes do not use multicast. They meet through a DHT that runs on the bridge.
+    "dht",
 ];
+/// The address of the bridge, where the DHT runs.
+const BRIDGE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// For how long the cable is pulled.
 const UNPLUGGED: Duration = Duration::from_secs(6);
 /// How long after that the subscription may take to go on, on a busy machine.
@@ -44,7 +51,7 @@ fn main() -> anyhow::Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args.as_slice() {
-        ["node", network, role] => node(network, role),
+        ["node", network, role, dht @ ..] => node(network, role, dht),
         [case] if env::var_os(INSIDE).is_some() => run(case),
         [] => {
             let cases = CASES.map(|case| [case]);
@@ -77,11 +84,13 @@ fn run(case: &str) -> anyhow::Result<()> {
             ))?;
         }
     }
+    let dht = (case == "dht").then(start_dht).transpose()?;
     let start = |host: usize, network: &str, role: &str| {
         let mut command = net.on(host);
         command
             .arg(env::current_exe()?)
-            .args(["node", network, role]);
+            .args(["node", network, role])
+            .args(dht.iter().flat_map(|dht| &dht.bootstrap));
         anyhow::Ok(Child::command(command))
     };
     let other = if case == "strangers" {
@@ -115,11 +124,21 @@ fn run(case: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A node that prints what `explain()` says of the LAN, each second.
+/// Starts a DHT that both hosts reach.
+fn start_dht() -> anyhow::Result<Testnet> {
+    ip(&format!("address add {BRIDGE}/24 dev bridge"))?;
+    Ok(Testnet::builder(10).bind_address(BRIDGE).build()?)
+}
+
+/// A node that prints what `explain()` says of the LAN, each second. With nodes of a `dht` it uses only that DHT.
 #[tokio::main]
-async fn node(network: &str, role: &str) -> anyhow::Result<()> {
+async fn node(network: &str, role: &str, dht: &[&str]) -> anyhow::Result<()> {
+    let node = Network::builder(network).offline();
+    let node = match dht {
+        [] => node.lan(true),
+        dht => node.dht_bootstrap(dht.iter().copied()),
+    };
     // The hosts share the file system, so another node could be found there.
-    let node = Network::builder(network).offline().lan(true);
     let node = node.local_rendezvous(false).build().await?;
     let explaining = node.clone();
     tokio::spawn(async move {
