@@ -19,7 +19,7 @@ use super::{
     signal::Interrupt,
 };
 use crate::{
-    groups::ExportHeader,
+    groups::{ExportError, ExportHeader},
     network::Network,
     rt::{
         self,
@@ -45,16 +45,13 @@ pub(super) async fn run(args: Export, interrupt: &Interrupt) -> anyhow::Result<E
 async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     let failed = || format!("cannot export `{}`", args.group);
     let key = args.key.key.as_deref();
-    if args.at.is_none() {
+    let groups = network.groups();
+    let exporting = groups.export(&args.group, args.at, key).await;
+    if let Err(ExportError::NoMember { .. }) = exporting {
         // If no node takes part in the group, the advice to name a member would be wrong.
-        network
-            .groups()
-            .report(&args.group)
-            .await
-            .with_context(failed)?;
+        groups.report(&args.group).await.with_context(failed)?;
     }
-    let exporting = network.groups().export(&args.group, args.at, key);
-    let mut exporting = exporting.await.with_context(failed)?;
+    let mut exporting = exporting.with_context(failed)?;
     let header = exporting.header().clone();
     note(format_args!(
         "exporting `{}` at version {} of charter {} from {}, {}",
