@@ -26,7 +26,7 @@ const BURST: u32 = 8;
 const REFRESH: Duration = Duration::from_secs(15);
 /// Time between refreshes for each peer of a larger network: a node receives two refreshes in three seconds.
 const REFRESH_PEER: Duration = Duration::from_millis(1500);
-/// Longest time between refreshes: a quarter of the time to expiry, so that three may be lost.
+/// Longest time between refreshes: a quarter of the time to expiry. Exchanges make up for a lost refresh.
 const MAX_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() / 4);
 
 /// A payload of the gossip.

@@ -11,7 +11,7 @@
 //! directory **remembers**, by the **names of hosts**, or by [`Discovery::dial`].
 //!
 //! A peer that leaves gracefully signs a tombstone and is gone within a round trip. One whose
-//! connections break is probed, and gone if it does not answer. No clocks are compared: entries age by
+//! connections break or fall silent is probed, and gone if it does not answer. No clocks are compared: entries age by
 //! what has passed since their version last increased, and expire after five minutes.
 //!
 //! Inside, `proto` decides and the `driver` acts; `handle` is what users hold.

@@ -123,6 +123,14 @@ pub(super) async fn heartbeat(shared: Arc<Shared>, connection: Connection) {
 /// Asks a suspect whether it lives.
 pub(super) async fn probe(shared: Arc<Shared>, addr: PeerAddr, probe: Probe) {
     let ask = async {
+        if let Some(open) = shared.pool.get(&addr.peer) {
+            match ask(&open, &Frame::Ping).await {
+                // The peer may live and have closed an idle connection, so it is dialed.
+                Err(LinkError::Connection(closed))
+                    if matches!(closed.code, CloseCode::Done | CloseCode::TimedOut) => {}
+                answer => return answer.map_err(SyncError::from),
+            }
+        }
         let connection = shared.pool.connect(&addr).await?;
         ask(&connection, &Frame::Ping)
             .await

@@ -74,6 +74,7 @@ impl Driver {
     /// Merges entries; the one that `from` itself sent of itself is proof of its life.
     pub(super) fn merge(&mut self, entries: Vec<(Arc<Record>, Duration)>, from: Option<PeerId>) {
         let unix_millis = rt::unix_millis();
+        let mut buried = Vec::new();
         for (record, age) in entries {
             if record.peer() == self.shared.me() && !self.speaks_for_us(&record) {
                 continue;
@@ -88,15 +89,22 @@ impl Driver {
                 unix_millis,
             });
             self.fetch_pages(peer, from);
-            if let Some(from) = from
-                && self.catalog.live(&peer) != before.as_ref()
-            {
+            // A fetch follows a hint, so its entry has come by gossip.
+            let Some(from) = from.filter(|_| !self.fetching.contains(&peer)) else {
+                continue;
+            };
+            if let Some(record) = self.catalog.burials().refutable(&peer) {
+                buried.push((peer, record.body().boot));
+            } else if self.catalog.live(&peer) != before.as_ref() {
                 self.join_if_apart(from, first_hand && before.is_none(), age);
                 // A mere refresh causes no event, and can wait.
                 if self.pending.len() > events {
                     self.settle_soon();
                 }
             }
+        }
+        if from.is_some_and(|from| self.gossip.neighbours().contains(&from)) {
+            self.dispute(buried);
         }
     }
 

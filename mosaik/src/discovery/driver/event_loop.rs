@@ -36,6 +36,8 @@ pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20)
 const ANSWERED: Duration = Duration::from_secs(5);
 /// Time between tellings that a boot of a peer cannot be dialed.
 const TELL_INTERVAL: Duration = Duration::from_secs(60);
+/// Time between suspicions of one buried peer that neighbours still list.
+const DISPUTE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between fetches of one peer's entry.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between tellings that a peer's connections are not admitted.
@@ -104,6 +106,8 @@ pub(in crate::discovery) struct Driver {
     pub(super) answered: Recent<PeerId>,
     /// Of which boots the others were told that they are suspected.
     pub(super) told: Recent<(PeerId, u64)>,
+    /// Buried peers whose suspicion was announced again lately.
+    pub(super) disputed: Recent<PeerId>,
     /// Whose connections were not admitted, which listeners were told of.
     pub(super) turned_away: Recent<PeerId>,
     /// Lost peers that are dialed without a pause.
@@ -170,6 +174,7 @@ impl Driver {
             asking: Recent::new(PROBE_TIMEOUT * 2),
             answered: Recent::new(ANSWERED),
             told: Recent::new(TELL_INTERVAL),
+            disputed: Recent::new(DISPUTE_INTERVAL),
             turned_away: Recent::new(TURNED_AWAY_INTERVAL),
             redialed: BTreeSet::new(),
             revisited: None,

@@ -278,7 +278,7 @@ impl Driver {
 
     /// Exchanges catalogs with all neighbours soon, because a neighbour is new or a change has not come by gossip.
     ///
-    /// Gossip loses messages while neighbours change. A neighbour that learns something by the exchange passes it on likewise.
+    /// Gossip loses messages while neighbours change. If an exchange changes a neighbour's catalog, that neighbour does the same.
     pub(super) fn settle_soon(&mut self) {
         if !std::mem::replace(&mut self.settling, true) {
             let peers = u32::try_from(self.catalog.live_len()).unwrap_or(u32::MAX);

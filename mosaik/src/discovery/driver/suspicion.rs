@@ -12,7 +12,7 @@ use crate::{
     discovery::{
         announcement::{Announcement, News},
         outbound::{self, Target},
-        proto::{catalog, entry::Version, liveness, silence::CHECK_INTERVAL},
+        proto::{catalog, entry::Version, liveness, silence::CHECK_INTERVAL, sync::MAX_GONE},
     },
     id::{PeerAddr, PeerId},
     metrics as names, rt,
@@ -31,12 +31,14 @@ const MAX_SUSPECT_JITTER: Duration = Duration::from_secs(5);
 /// How long hearsay about a peer waits that was heard on its connection just now.
 const HEARD: Duration = Duration::from_secs(2);
 /// Time from a loss to the first look for who was lost, in a network of no peers; it doubles with each
-/// look that follows, up to [`SYNC_INTERVAL`].
+/// look that follows, up to [`SYNC_INTERVAL`]. [`LIVE_PER_LOST`] lengthens it further.
 const REVISIT: Duration = Duration::from_secs(2);
 /// Peers at which the first look comes after twice that time.
 const REVISIT_PEERS: u32 = 50;
-/// The largest factor by which later looks are rarer, where many peers live and few are lost.
-const MAX_SHARERS: u32 = 15;
+/// Where more peers than this live for each lost peer, the waits after the first grow in proportion: all dial the same peers.
+const LIVE_PER_LOST: u32 = 2;
+/// The largest factor by which those waits grow.
+const MAX_REVISIT_FACTOR: u32 = 15;
 /// Most lost peers that are dialed without a pause. The others are looked for one at a time.
 const MAX_REDIALED: usize = 64;
 
@@ -165,12 +167,7 @@ impl Driver {
                     self.timers.set(delay, Timer::Liveness(timer));
                 }
                 liveness::Output::Probe(probe) => self.probe(probe),
-                liveness::Output::Tell { peer, boot } => {
-                    self.told.note((peer, boot), rt::now());
-                    let nonce = rt::random_u64();
-                    let news = News::Suspect { peer, boot };
-                    self.broadcast(&Announcement { nonce, news });
-                }
+                liveness::Output::Tell { peer, boot } => self.announce_suspicion(peer, boot),
                 liveness::Output::Bury {
                     peer,
                     boot,
@@ -178,6 +175,24 @@ impl Driver {
                 } => self.bury(peer, boot, witnessed),
             }
         }
+    }
+
+    /// Announces suspicions of peers that are buried here and that a neighbour lists.
+    ///
+    /// A live peer signs a newer entry then. So a node that was cut off lists its peers again without dialing each.
+    pub(super) fn dispute(&mut self, mut buried: Vec<(PeerId, u64)>) {
+        let now = rt::now();
+        buried.retain(|(peer, _)| !self.disputed.contains(peer, now));
+        for (peer, boot) in buried.into_iter().take(MAX_GONE) {
+            self.disputed.note(peer, now);
+            self.announce_suspicion(peer, boot);
+        }
+    }
+
+    fn announce_suspicion(&mut self, peer: PeerId, boot: u64) {
+        self.told.note((peer, boot), rt::now());
+        let (nonce, news) = (rt::random_u64(), News::Suspect { peer, boot });
+        self.broadcast(&Announcement { nonce, news });
     }
 
     /// A probe is over.
@@ -205,10 +220,9 @@ impl Driver {
         }
         let wait = self.revisit_wait;
         self.revisit_wait = (wait * 2).min(SYNC_INTERVAL);
-        // All live peers look for the same lost ones, so they share the work.
         let lost = u32::try_from(burials.lost_len()).unwrap_or(u32::MAX);
-        let sharers = (self.live_len() / lost / 2).clamp(1, MAX_SHARERS);
-        self.revisit_in(rt::jitter(wait * sharers));
+        let factor = (self.live_len() / lost / LIVE_PER_LOST).clamp(1, MAX_REVISIT_FACTOR);
+        self.revisit_in(rt::jitter(wait * factor));
         if self.revisited.is_some_and(|p| self.syncing.contains(&p)) {
             return;
         }

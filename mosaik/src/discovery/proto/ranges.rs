@@ -1,7 +1,7 @@
 //! Range-based set reconciliation: finds the ranges of peer ids in which two catalogs differ.
 //!
 //! In each round both sides send a [`Summary`] of every open range. A range with equal summaries is closed. A range in
-//! which one side has at most one entry is settled: both sides send their entries of it. Every other range is split for
+//! which one side has at most one entry is a leaf: both sides send their entries of it. Every other range is split for
 //! the next round. So the bytes grow with the difference, and only with the logarithm of the size (Meyer, *Range-Based Set
 //! Reconciliation*, 2023).
 //!
@@ -76,7 +76,7 @@ pub(crate) struct Search {
     /// The ranges that the next round compares. The search is over when there are none.
     pub(crate) open: Vec<Range>,
     /// The ranges whose entries both sides send.
-    pub(crate) settled: Vec<Range>,
+    pub(crate) leaves: Vec<Range>,
 }
 
 impl Search {
@@ -84,7 +84,7 @@ impl Search {
     pub(crate) fn new() -> Self {
         Self {
             open: vec![Range::ALL],
-            settled: Vec::new(),
+            leaves: Vec::new(),
         }
     }
 
@@ -99,7 +99,7 @@ impl Search {
             if can_split && ours.count.min(theirs.count) > 1 {
                 self.open.extend(range.split(SPLIT_BITS));
             } else {
-                self.settled.push(range);
+                self.leaves.push(range);
             }
         }
     }

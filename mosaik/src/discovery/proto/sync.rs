@@ -9,7 +9,7 @@
 //! burials of third peers by probes of its own.
 //!
 //! The first release knows no rounds. Its hello has a fingerprint for each first byte of the peer id, and it receives the
-//! entries where those differ. It takes our shorter digest for different everywhere, and sends all its entries.
+//! entries where those differ. That release finds no match in our shorter digest, so it sends all its entries.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -202,17 +202,17 @@ impl Exchange {
     /// Completes a round, and begins the next round or sends the entries.
     fn compare(&mut self, theirs: &[Summary], holdings: &Holdings, out: &mut Vec<Output>) {
         self.search.compare(&self.summaries, theirs);
-        let Search { open, settled } = &self.search;
+        let Search { open, leaves } = &self.search;
         if !open.is_empty() {
             self.phase = Phase::Ranges;
             self.summaries = open.iter().map(|range| holdings.summary(*range)).collect();
             out.push(Output::Send(Message::Ranges(self.summaries.clone())));
-        } else if settled.is_empty() {
+        } else if leaves.is_empty() {
             self.phase = Phase::Finished;
             out.push(Output::Finished);
         } else {
             self.phase = Phase::Entries;
-            out.push(holdings.stream(settled));
+            out.push(holdings.stream(leaves));
         }
     }
 }

@@ -195,3 +195,31 @@ async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
         assert!(took <= Duration::from_secs(5), "{took:?}");
     }
 }
+
+#[test]
+fn node_lists_all_peers_soon_after_a_long_outage() {
+    for seed in 0..3 {
+        rt::simulated(seed, async |_| {
+            let fabric = Fabric::new(seed);
+            let nodes = network(&CarrierConfig::memory(fabric.clone()), 20).await;
+            let (cut_off, others) = nodes.split_last().unwrap();
+            for other in others {
+                fabric.cut(cut_off.id(), other.id());
+            }
+            rt::sleep(Duration::from_secs(90)).await;
+            assert!(cut_off.discovery.catalog().is_empty());
+            for other in others {
+                fabric.heal(cut_off.id(), other.id());
+            }
+            let addr = others[0].addr().await;
+            within(async { while cut_off.discovery.dial(addr.clone()).await.is_err() {} }).await;
+            let began = rt::now();
+            for node in &nodes {
+                node.until("all are back", |c| c.len() == others.len())
+                    .await;
+            }
+            let took = rt::now() - began;
+            assert!(took < SOON, "seed {seed}: {took:?}");
+        });
+    }
+}

@@ -40,7 +40,7 @@ struct Cost {
     one_difference: usize,
 }
 
-/// The entry of node `n` after so many refreshes.
+/// The entry of node `n` after `update` refreshes.
 fn entry(n: usize, update: u64) -> Arc<Record> {
     let key = SecretKey::from_bytes(*blake3::hash(&n.to_le_bytes()).as_bytes());
     let addr = PeerAddr::new(key.peer()).with_ip(([10, 0, 0, 1], 40_000).into());
@@ -110,9 +110,10 @@ fn exchange_bytes_follow_the_difference() {
 }
 
 #[test]
-fn hundred_nodes_converge_within_their_budget() {
+fn gossip_of_hundred_nodes_is_fast_and_small() {
     let cost = cost(100);
-    assert!(cost.bytes < 2000.0, "{cost:?}");
+    // Headers, acknowledgements and keep-alives are not counted here.
+    assert!(cost.bytes < 800.0, "{cost:?}");
     assert!(cost.convergence < Duration::from_millis(500), "{cost:?}");
 }
 

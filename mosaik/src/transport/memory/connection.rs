@@ -258,7 +258,7 @@ impl Connection {
         passage::arrived(&mut self.other().out.subscribe(), due).await;
     }
 
-    /// Keep-alives are not simulated one by one. While the peer is heard, one has arrived at each call.
+    /// Keep-alives are not simulated one by one. While the peer's packets pass, each call counts a keep-alive.
     pub(in crate::transport) fn activity(&self) -> u64 {
         let arrived = u64::from(*self.me().hears.borrow());
         self.me().activity.fetch_add(arrived, Ordering::Relaxed) + arrived

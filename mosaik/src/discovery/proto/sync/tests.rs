@@ -166,6 +166,21 @@ fn first_release_gets_differing_buckets_and_no_ranges() {
 }
 
 #[test]
+fn first_release_answers_an_exchange_that_we_begin() {
+    let (ours, mut exchange) = (holdings(1..9), Exchange::new());
+    exchange.handle(Input::Begin, &ours, &mut Vec::new());
+    // The bytes of that release: a hello with 256 empty buckets and no burial, then `Done`.
+    let hello = [&[0, 0x80, 2][..], &[0; 256], &[0]].concat();
+    let out = receive(&mut exchange, &ours, wire::decode(&hello).unwrap());
+    let [Output::Stream { batches, .. }] = &out[..] else {
+        panic!("{out:?}");
+    };
+    assert_eq!(batches.concat().len(), 8);
+    let done = wire::decode(&[3]).unwrap();
+    assert_eq!(receive(&mut exchange, &ours, done), [Output::Finished]);
+}
+
+#[test]
 fn burials_are_sent_where_catalogs_differ() {
     let (mut a, b) = (holdings(1..4), holdings(1..6));
     let buried = |n: u8| (key(n).peer(), record(n, 1, 0, false).version());
