@@ -10,13 +10,15 @@ use tokio::time::{Instant, sleep_until};
 use super::{NodeProcess, until};
 use crate::{
     plan::Plan,
-    table::{Figure, Row},
+    table::{Figure, Row, Target},
 };
 
 /// Time between two peers. iroh keeps the state of a peer for a minute after it has left, so a round takes that long.
 const GAP: Duration = Duration::from_millis(250);
 /// How often the memory is printed.
 const ROUNDS: u32 = 4;
+/// The factor by which memory may grow after the first round. Tombstones stay for longer than the run takes.
+const MAX_GROWTH: f64 = 1.2;
 /// Most peers that live at once.
 const AT_ONCE: usize = 16;
 
@@ -25,20 +27,20 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let name = unique("bench");
     let mut resident = NodeProcess::start(&name, None)?;
     let peers = if plan.is_quick() { 3 } else { 250 };
-    let mut reference = None;
+    let mut first = None;
     for round in 1..=ROUNDS {
         let (began, addr) = (Instant::now(), &resident.addr);
         let visits = stream::iter(0..peers).map(|n| visit(&name, addr, began + GAP * n));
         visits.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-        let ours = Figure::Size(resident.memory()?);
+        let memory = resident.memory()?;
         Row {
             case: &format!("memory after {} short-lived peers", round * peers),
-            reference,
-            ours,
-            target: None,
+            reference: first.map(|first| ("first row", Figure::Size(first))),
+            ours: Figure::Size(memory),
+            target: first.map(|first| Target::AtMost(Figure::Size(first * MAX_GROWTH))),
         }
         .print();
-        reference.get_or_insert(("first row", ours));
+        first.get_or_insert(memory);
     }
     Ok(())
 }
