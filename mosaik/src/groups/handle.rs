@@ -529,8 +529,8 @@ impl Driving {
                 Ending::Refused(why) => (why.to_string(), Some(Ended::Refused(why))),
                 Ending::Storage(why) => (why, None),
             };
-            let mut status = self.shared.status().borrow().clone();
             let Some(ended) = ended else {
+                let mut status = self.shared.status().borrow().clone();
                 warn!(why = text, "the group waits for its storage");
                 status.online = false;
                 status.leader = None;
@@ -545,13 +545,11 @@ impl Driving {
                 Ended::Refused(why) => warn!(%why, "the group is refused"),
                 Ended::Superseded | Ended::Closed => {}
             }
-            status.end(text);
             // Whoever sees the status end may join again at once, and finds the old handle ended.
             lock(&self.groups.inner.state)
                 .joined
                 .remove(&self.shared.id());
-            self.shared.end(ended);
-            self.shared.set_status(status);
+            self.shared.close(ended, text);
             return;
         }
     }

@@ -307,8 +307,17 @@ impl Shared {
     /// This node may not take part, for this reason.
     pub(crate) fn refuse(&self, why: Refusal) {
         let text = why.to_string();
-        self.end(Ended::Refused(why));
-        self.status.send_modify(|status| status.end(text));
+        self.close(Ended::Refused(why), text);
+    }
+
+    /// Ends the calls and the status in one step. A caller that sees one of the two ended finds the other ended too.
+    pub(crate) fn close(&self, ended: Ended, text: String) {
+        self.status.send_modify(|status| {
+            let before = status.clone();
+            status.end(text);
+            event::count(&before, status);
+            self.end(ended);
+        });
     }
 
     /// How the group is doing.
