@@ -26,7 +26,7 @@ use crate::{
 const SETTLE: Duration = Duration::from_millis(250);
 /// One in this many periodic exchanges is with any peer, which finds a split of the gossip overlay. The others are with a
 /// neighbour, because a new connection costs far more than an exchange.
-const ANY_PEER_ONE_IN: u64 = 4;
+const ANY_PEER_ONE_IN: u64 = 12;
 /// Exchanges that we have under way at once.
 const MAX_SYNCS: usize = 4;
 /// Peers that wait for an exchange; periodic exchanges make up for the rest.
