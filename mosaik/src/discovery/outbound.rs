@@ -125,9 +125,12 @@ pub(super) async fn probe(shared: Arc<Shared>, addr: PeerAddr, probe: Probe) {
     let ask = async {
         if let Some(open) = shared.pool.get(&addr.peer) {
             match ask(&open, &Frame::Ping).await {
-                // The peer may live and have closed an idle connection, so it is dialed.
+                // The peer may live and have closed an idle or duplicate connection, so it is dialed.
                 Err(LinkError::Connection(closed))
-                    if matches!(closed.code, CloseCode::Done | CloseCode::TimedOut) => {}
+                    if matches!(
+                        closed.code,
+                        CloseCode::Done | CloseCode::Duplicate | CloseCode::TimedOut
+                    ) => {}
                 answer => return answer.map_err(SyncError::from),
             }
         }

@@ -205,6 +205,10 @@ impl Driver {
 
     fn on_suspicion(&mut self, peer: PeerId, boot: u64) {
         if peer != self.shared.me() {
+            if self.catalog.burials().refutable(&peer).is_some() {
+                // One announcement serves all nodes that have buried the peer.
+                self.disputed.note(peer, rt::now());
+            }
             self.on_hearsay(peer, boot);
             return;
         }

@@ -183,6 +183,10 @@ impl Driver {
     pub(super) fn dispute(&mut self, mut buried: Vec<(PeerId, u64)>) {
         let now = rt::now();
         buried.retain(|(peer, _)| !self.disputed.contains(peer, now));
+        if buried.len() > MAX_GONE {
+            // The next exchanges bring the rest.
+            self.settle_soon();
+        }
         for (peer, boot) in buried.into_iter().take(MAX_GONE) {
             self.disputed.note(peer, now);
             self.announce_suspicion(peer, boot);
