@@ -7,5 +7,5 @@ pub(crate) mod error;
 pub(crate) mod item;
 pub(crate) mod literal;
 pub(crate) mod options;
-pub(crate) mod own;
+pub(crate) mod replace_self;
 pub(crate) mod serde;

@@ -10,13 +10,13 @@ use syn::{
 use super::{
     beside,
     method::{self, Kind, Method},
-    own, peeled,
+    peeled, replace_self,
 };
 use crate::{
     common::{
         arguments::{self, Names, value},
         error,
-        own::in_generics,
+        replace_self::in_generics,
     },
     path::Runtime,
 };
@@ -47,7 +47,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
         return quote!(#error #block);
     };
     for method in &mut methods {
-        own::in_method(method, &block.self_ty);
+        replace_self::in_method(method, &block.self_ty);
     }
     let mut expansion = Expansion::new(&block, state, &methods, &runtime);
     expansion.taken = taken;

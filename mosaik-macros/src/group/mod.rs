@@ -4,7 +4,7 @@ mod application;
 mod handles;
 mod method;
 mod methods;
-mod own;
+mod replace_self;
 mod signature;
 mod state;
 mod valid;

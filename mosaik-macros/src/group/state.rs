@@ -9,7 +9,7 @@ use crate::common::{
     declaration, derives, error,
     item::{self, Declared},
     options::{self, Options},
-    own,
+    replace_self,
 };
 
 /// What an item of another kind gets.
@@ -72,7 +72,7 @@ impl<'a> Expansion<'a> {
         let (_, arguments, _) = declared.generics.split_for_impl();
         let state = quote!(#ident #arguments);
         let mut generics = declared.generics.clone();
-        own::in_generics(&mut generics, &parse_quote!(#state));
+        replace_self::in_generics(&mut generics, &parse_quote!(#state));
         Self {
             declared,
             options,

@@ -13,7 +13,7 @@ use crate::common::{
     declaration, error,
     item::{self, Declared},
     options::{self, Options},
-    own,
+    replace_self,
 };
 
 /// What an item of another kind gets.
@@ -86,7 +86,7 @@ impl<'a> Expansion<'a> {
         let content = content_of(ident);
         let content = quote!(#content #arguments);
         let mut generics = declared.generics.clone();
-        own::in_generics(&mut generics, &parse_quote!(#store));
+        replace_self::in_generics(&mut generics, &parse_quote!(#store));
         let mut replicated = generics.clone();
         let predicates = &mut replicated.make_where_clause().predicates;
         if declared.is_generic() {

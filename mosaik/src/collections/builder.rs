@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::{
     declared::enter_alone,
-    list::Stored,
     replica::{Alone, Replica},
+    store_layout::Stored,
 };
 use crate::groups::{Groups, Options, setters};
 

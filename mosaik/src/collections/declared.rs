@@ -4,14 +4,14 @@ use std::{fmt, marker::PhantomData};
 
 use super::{
     builder::Builder,
-    expiry,
-    list::{CollectionList, Stored, StoredList},
-    place::Shown,
+    double_buffer::Twin,
+    published::Shown,
     replica::{Layout, Replica, WRITE},
-    states::States,
     store::Store,
+    store_layout::{CollectionList, Stored, StoredList},
+    store_state::States,
     transaction::{Outcome, Proposal, transact},
-    twin::Twin,
+    ttl_task,
 };
 use crate::{
     declare::{self, Declaration, GroupDecl, Schema, SchemaError, SchemaSource},
@@ -78,7 +78,7 @@ pub(super) fn enter<L: Layout>(
     let shown = group.beside(Replica::shown);
     let store = Store::new(group.without_state(), shown.place().clone());
     if writer && shown.place().keep() {
-        expiry::start(store.clone());
+        ttl_task::start(store.clone());
     }
     (store, shown)
 }

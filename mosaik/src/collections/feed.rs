@@ -20,8 +20,8 @@ use futures::{
 
 use super::{
     handle::Handle,
-    list::Stored,
     state::{State, changes::Changes},
+    store_layout::Stored,
 };
 use crate::{groups::Version, rt::lock};
 

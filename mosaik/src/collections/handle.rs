@@ -4,7 +4,7 @@ use std::{fmt, pin::pin, sync::Arc};
 
 use super::{
     feed::Feed,
-    place::Place,
+    published::Place,
     state::{
         State,
         exchange::{Exchanged, Settled, settle},

@@ -27,24 +27,24 @@ mod builder;
 mod cell;
 mod counter;
 mod declared;
-mod expiry;
+mod double_buffer;
 mod feed;
 mod handle;
-mod list;
 mod lock;
 mod map;
 mod once;
-mod place;
+mod published;
 mod queue;
 mod replica;
 mod set;
 mod state;
-mod states;
 mod store;
+mod store_layout;
+mod store_state;
 #[cfg(test)]
 mod tests;
 pub mod transaction;
-mod twin;
+mod ttl_task;
 mod vec;
 
 pub use builder::Builder;
@@ -56,9 +56,6 @@ pub use declared::{
     DeclaredCollections, DeclaredStore, Entered, Replicated, builder_of_one, transaction_of,
     views_of,
 };
-#[doc(hidden)]
-pub use list::Stored;
-pub use list::{Collection, Reader, Transaction, View, Writer};
 pub use lock::{Lock, LockChange, LockGuard, LockHolder, LockReader, LockView, LockWriter};
 pub use map::{
     Map, MapChange, MapReader, MapView, MapWriter, SortedMap, SortedMapReader, SortedMapView,
@@ -70,10 +67,13 @@ pub use queue::{
     PriorityQueueWriter,
 };
 pub use set::{Set, SetChange, SetReader, SetView, SetWriter};
-pub use state::{
-    Key, Value,
-    queue::{End, Limit},
-    vec::OutOfBounds,
-};
 pub use store::Store;
+#[doc(hidden)]
+pub use store_layout::Stored;
+pub use store_layout::{Collection, Reader, Transaction, View, Writer};
 pub use vec::{Vec, VecChange, VecReader, VecView, VecWriter};
+pub use {
+    queue::state::{End, Limit},
+    state::{Key, Value},
+    vec::state::OutOfBounds,
+};

@@ -8,13 +8,13 @@ use std::{fmt, marker::PhantomData};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
-    place::Shown,
+    double_buffer::Twin,
+    published::Shown,
     state::{
         State,
         stamp::{Moment, Origin, Stamps},
     },
-    states::States,
-    twin::Twin,
+    store_state::States,
 };
 use crate::{
     declare::{Schema, SchemaSource},

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use super::place::Place;
+use super::published::Place;
 use crate::{
     groups::{
         Events, Group, GroupError, GroupExplanation, Member, RecoverError, TransferError, Version,

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    place::Place,
+    double_buffer::Twin,
+    map::state::{MapState, MapWrite},
+    published::Place,
     replica::{Alone, EXPIRE, Layout, Replica, TRANSACTION, WRITE},
     state::{
         State,
         changes::Changes,
-        deadlines::MOST_EXPIRED,
-        map::{MapState, MapWrite},
         stamp::{Origin, Stamps},
-        vec::{VecState, VecWrite},
+        ttl::MOST_EXPIRED,
     },
     transaction::{Draft, Proposal},
-    twin::Twin,
+    vec::state::{VecState, VecWrite},
 };
 use crate::{
     declare::{Schema, SchemaSource},
@@ -119,7 +119,7 @@ fn what_was_not_written_is_shown_as_it_was() {
     store.publish(2);
     let after = place.load_full();
     assert_eq!((before.version, after.version), (1, 2));
-    let trades = |shot: &super::place::Shot| shot.keep::<VecState<u64>>(1);
+    let trades = |shot: &super::published::Shot| shot.keep::<VecState<u64>>(1);
     assert!(Arc::ptr_eq(&trades(&before), &trades(&after)));
     assert_eq!(trades(&after).len(), 1);
 }
@@ -198,7 +198,7 @@ fn a_store_has_the_interface_of_its_collections() {
 fn propose(place: &Place, reads: &str) -> Vec<u8> {
     let shot = place.load();
     let mut proposal = Proposal::new(&shot);
-    let mut prices = super::transaction::MapTransaction::new(Draft::new(
+    let mut prices = super::map::transaction::MapTransaction::new(Draft::new(
         0,
         number("prices.write"),
         shot.keep(0),
@@ -206,7 +206,7 @@ fn propose(place: &Place, reads: &str) -> Vec<u8> {
     ));
     prices.get(&reads.to_owned());
     prices.insert(reads.to_owned(), 10_u64);
-    let mut trades = super::transaction::VecTransaction::new(Draft::new(
+    let mut trades = super::vec::transaction::VecTransaction::new(Draft::new(
         1,
         number("trades.write"),
         shot.keep(1),
@@ -269,7 +269,7 @@ fn a_transaction_of_another_charter_is_refused_and_can_be_tried_again() {
     let shot = place.load();
     let mut proposal = Proposal::new(&shot);
     let draft = Draft::new(1, number("trades.write"), shot.keep(1), Arc::default());
-    let mut trades = super::transaction::VecTransaction::new(draft);
+    let mut trades = super::vec::transaction::VecTransaction::new(draft);
     trades.push_back(10_u64);
     trades.draft.put(&mut proposal);
     let blind = proposal.encode().unwrap();

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::own::{PRIVATE, PUBLIC, reach};
+use super::local_entry::{PRIVATE, PUBLIC, reach};
 use crate::{id::PeerAddr, transport::ConnectError};
 
 /// Says why a dial from `me` to `peer` failed, and whether the two can only connect inside one local network.

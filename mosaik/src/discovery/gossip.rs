@@ -7,8 +7,8 @@
 //! Its state is bounded whatever peers send: no message carries more than an honest one, what the state
 //! machine never forgets is counted beside it ([`memory`]), and when that is too much, it begins anew.
 
-mod memory;
-mod shape;
+mod memory_budget;
+mod message_limits;
 #[cfg(test)]
 mod tests;
 
@@ -21,12 +21,13 @@ use iroh_gossip::proto::{
 use metrics::counter;
 use rand::{SeedableRng as _, rngs::StdRng};
 
-use self::{memory::Memory, shape::Shape};
-use super::{own::widest, proto::entry::MAX_NAME};
+use super::{local_entry::widest, proto::entry::MAX_NAME};
 use crate::{
     id::{NetworkId, PeerAddr, PeerId},
     metrics as names, rt, wire,
 };
+use memory_budget::Memory;
+use message_limits::Shape;
 
 /// Neighbours that a peer aims for (HyParView's active view).
 const ACTIVE_VIEW: usize = 5;
@@ -301,8 +302,8 @@ fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
     config.membership.shuffle_interval = SHUFFLE_INTERVAL;
     config.membership.shuffle_active_view_count = SHUFFLED.0;
     config.membership.shuffle_passive_view_count = SHUFFLED.1;
-    config.broadcast.message_cache_retention = memory::PAYLOAD_RETENTION;
-    config.broadcast.message_id_retention = memory::ID_RETENTION;
+    config.broadcast.message_cache_retention = memory_budget::PAYLOAD_RETENTION;
+    config.broadcast.message_id_retention = memory_budget::ID_RETENTION;
     let rng = StdRng::from_seed(rt::random_bytes());
     State::new(me.peer, introduction(me), config, rng)
 }

@@ -10,7 +10,7 @@ use super::{
     driver::Driver,
     event::EVENT_BACKLOG,
     hosts, local,
-    own::Own,
+    local_entry::Own,
     proto::{
         candidates::Source,
         entry::{AccessTicket, Body, GroupInfo, SignedEntry, TopicInfo},
@@ -327,7 +327,7 @@ impl Discovery {
 
     /// What meters a peer.
     #[cfg(test)]
-    pub(super) fn meter(&self, peer: PeerId) -> Arc<super::meter::Meter> {
+    pub(super) fn meter(&self, peer: PeerId) -> Arc<super::rate_limit::Meter> {
         self.shared.meters.of(peer)
     }
 

@@ -34,10 +34,10 @@ mod introducers;
 #[cfg(feature = "lan")]
 pub(crate) mod lan;
 mod local;
-mod meter;
+mod local_entry;
 mod outbound;
-mod own;
 mod proto;
+mod rate_limit;
 mod reason;
 mod remembered;
 mod rendezvous;

@@ -9,8 +9,8 @@ use tokio::sync::{Semaphore, oneshot};
 use super::{
     Refusal, exchange,
     frame::{Frame, FrameLink, MAX_FRAME},
-    meter::Meter,
     proto::sync::Message,
+    rate_limit::Meter,
     shared::{Input, Shared},
 };
 use crate::{

@@ -11,9 +11,8 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 use super::{
     Catalog, DiscoveryStatus, Event, Refusal, SyncError, apart,
-    meter::Meters,
+    local_entry::{Own, offered},
     outbound::Target,
-    own::{Own, offered},
     proto::{
         EPOCH, Time,
         entry::{EntryError, Record, SignedEntry, Version},
@@ -21,6 +20,7 @@ use super::{
         pages::Page,
         sync::{Aged, Holdings},
     },
+    rate_limit::Meters,
     rendezvous::Rendezvous,
     snapshot::Rtts,
 };

@@ -19,72 +19,40 @@
 //! - [`Groups::report`] asks the members of any group how it is doing, for whoever looks after it.
 //! - [`GroupClient`] is the same for a node that holds no replica.
 
-mod answering;
-mod batching;
-mod bonds;
-mod call;
-mod caller;
-mod charter_orders;
+mod admin;
+mod api;
 mod client;
-mod clock;
-mod condition;
-mod declared;
-mod driver;
-mod error;
-mod event;
-mod execution;
-mod follow;
-mod forward;
-mod front;
-mod gate;
-mod gathering;
-mod group;
-mod group_client;
-mod handle;
-mod joining;
+mod leader;
 mod machine;
-mod notes;
-mod operate;
-mod options;
-mod outcomes;
-mod packed;
-mod pending;
-mod progress;
-mod proposer;
+mod member;
 mod proto;
 mod raft;
-mod reads;
-mod reason;
-mod remote;
-mod replica;
-mod route;
-mod shared;
-mod status;
+mod snapshot;
 mod storage;
 
-#[doc(hidden)]
-pub use call::{Batch, BatchOfAtMostTwelve};
-pub use condition::{Condition, When};
-pub use declared::DeclaredGroup;
-pub use error::{
-    CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
-};
-pub use event::{Event, Events};
-pub use group::{Group, Member, Version};
-pub use group_client::GroupClient;
-pub use handle::{GroupBuilder, Groups};
-pub use machine::{Application, Ctx, StateMachine};
-#[doc(hidden)]
-pub use machine::{AskError, Here, Interface, Reply, Unencodable, Unknown, number};
-pub use operate::{
+pub use admin::{
     CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, Exporting, GroupReport,
     ImportError, ImportStep, Importing, MemberReport, MemberRole, NoExport, NoImport, Part, Place,
     RecoverAtError, ReportError, Unanswered,
 };
-pub use options::{Durability, Options, Preference};
-pub use pending::Pending;
-pub use status::GroupExplanation;
+#[doc(hidden)]
+pub use api::call::{Batch, BatchOfAtMostTwelve};
+pub use api::condition::{Condition, When};
+pub use api::declared::DeclaredGroup;
+pub use api::error::{
+    CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
+};
+pub use api::event::{Event, Events};
+pub use api::group::{Group, Member, Version};
+pub use api::group_client::GroupClient;
+pub use api::handle::{GroupBuilder, Groups};
+pub use api::options::{Durability, Options, Preference};
+pub use api::pending::Pending;
+pub use api::status::GroupExplanation;
+pub use machine::{Application, Ctx, StateMachine};
+#[doc(hidden)]
+pub use machine::{AskError, Here, Interface, Reply, Unencodable, Unknown, number};
 
-pub(crate) use caller::{append, append_arguments, decode_all};
-pub(crate) use handle::Config;
-pub(crate) use options::setters;
+pub(crate) use api::caller::{append, append_arguments, decode_all};
+pub(crate) use api::handle::Config;
+pub(crate) use api::options::setters;

@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::{
+    consumed::Meter,
     info::{ChannelInfo, ChannelState, Counters},
-    meter::Meter,
     proto::{
         losses::Losses,
         ring::{CursorId, Ring},

@@ -15,13 +15,13 @@ use tracing::warn;
 
 use super::{
     condition::When,
+    consumed::Meter,
     error::{RecvError, TryRecvError},
     handle::Subscription,
     info::ChannelInfo,
-    intake::{Delivery, Item, Taken},
-    meter::Meter,
     proto::record,
     reason::Waiting,
+    receive_queue::{Delivery, Item, Taken},
 };
 use crate::{
     id::PeerId,

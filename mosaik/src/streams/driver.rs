@@ -13,7 +13,7 @@ use tracing::warn;
 
 use super::{
     handle::Inner,
-    intake::Intake,
+    receive_queue::Intake,
     serve,
     subscribe::Session,
     topic::{MAX_TOPICS, Topic},

@@ -14,14 +14,15 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::{
-    Consumer, DescribeError, Description, Producer, describe, driver,
-    hub::Hub,
-    intake::Intake,
-    past::{Found, Past},
+    Consumer, DescribeError, Description, Producer,
+    closed_producers::{Found, Past},
+    describe, driver,
     proto::subscription::Position,
+    receive_queue::Intake,
     status::{Refused, StreamsStatus},
     subscribe::LEAVE_TIMEOUT,
     topic::{self, Topic},
+    topic_producer::Hub,
     writing::Writing,
 };
 use crate::{

@@ -36,27 +36,27 @@
 
 mod admission;
 mod channels;
+mod closed_producers;
 mod condition;
+mod consumed;
 mod consumer;
 mod describe;
 mod driver;
 mod error;
 mod handle;
-mod hub;
 mod info;
-mod intake;
-mod meter;
-mod past;
 mod producer;
 mod proto;
 mod reason;
-mod seat;
+mod receive_queue;
 mod serve;
 mod status;
 mod subscribe;
+mod subscriber_slot;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod topic_producer;
 mod writing;
 
 pub use condition::{Condition, When};

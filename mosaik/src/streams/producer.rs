@@ -18,9 +18,9 @@ use super::{
     condition::When,
     error::{SendError, TrySendError},
     handle::{Inner, Lease},
-    hub::{Hub, Refusal},
     info::ChannelInfo,
     reason::Waiting,
+    topic_producer::{Hub, Refusal},
     writing::Writing,
 };
 use crate::rt::{self, Patience};

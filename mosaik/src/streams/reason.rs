@@ -11,9 +11,9 @@ use tracing::warn;
 
 use super::{
     handle::Inner,
-    hub::Hub,
     info::{ChannelInfo, ChannelState},
-    intake::Intake,
+    receive_queue::Intake,
+    topic_producer::Hub,
 };
 use crate::{
     discovery::{Role, is_similar},

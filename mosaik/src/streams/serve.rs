@@ -11,16 +11,16 @@ use tracing::{debug, warn};
 
 use super::{
     channels::Identity,
+    closed_producers::Found,
     handle::Inner,
-    hub::Hub,
-    past::Found,
     proto::{
         credit::Sending,
         record::Control,
         ring::Batch,
         subscription::{self, Accept, ConsumerMessage, MAX_MESSAGE, ProducerMessage, Subscribe},
     },
-    seat::{Next, Seat},
+    subscriber_slot::{Next, Seat},
+    topic_producer::Hub,
 };
 use crate::{
     declare::Schema,

@@ -3,9 +3,9 @@
 use std::{fmt, sync::Arc};
 
 use super::{
-    hub::Hub,
     info::{ChannelInfo, ChannelState},
-    intake::Intake,
+    receive_queue::Intake,
+    topic_producer::Hub,
 };
 use crate::id::PeerId;
 

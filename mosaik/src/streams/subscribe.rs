@@ -7,11 +7,10 @@ use tracing::{debug, info, warn};
 
 use super::{
     channels::Identity,
+    closed_producers::Found,
     driver::Active,
     handle::Inner,
     info::ChannelState,
-    intake::{Intake, Item, Start},
-    past::Found,
     proto::{
         credit::{Due, Receiving},
         record::{self, Control, Front},
@@ -20,7 +19,8 @@ use super::{
             Subscribe,
         },
     },
-    seat::Next,
+    receive_queue::{Intake, Item, Start},
+    subscriber_slot::Next,
 };
 use crate::{
     id::PeerId,

@@ -33,16 +33,16 @@
 //!
 //! [`CloseCode::TicketExpired`]: crate::CloseCode::TicketExpired
 
+mod authorization;
 mod jwt;
 mod required;
-mod right;
 
 use std::time::SystemTime;
 
+pub(crate) use authorization::{NotAdmitted, Right, look_at};
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};
-pub(crate) use right::{NotAdmitted, Right, look_at};
 
 pub use crate::discovery::AccessTicket;
 use crate::discovery::Entry;

@@ -145,9 +145,9 @@ fn no_command_is_called_like_a_method_of_its_handle() {
     let reserved = read(&root().join("mosaik-macros/src/group/method.rs"));
     let mut wrong = Violations::new("add the name to `RESERVED` in mosaik-macros");
     for (file, handle) in [
-        ("mosaik/src/groups/group.rs", "impl<M> Group<M> {"),
+        ("mosaik/src/groups/api/group.rs", "impl<M> Group<M> {"),
         (
-            "mosaik/src/groups/group_client.rs",
+            "mosaik/src/groups/api/group_client.rs",
             "impl<M> GroupClient<M> {",
         ),
     ] {

@@ -9,12 +9,10 @@ use std::time::Duration;
 use super::{
     LockHolder,
     guard::{LockGuard, LockHandle, RENEWED_AFTER, settled, was},
+    state::{Holder, LockWrite, LockWrote},
 };
 use crate::{
-    collections::{
-        map::millis,
-        state::lock::{Holder, LockWrite, LockWrote},
-    },
+    collections::map::millis,
     groups::GroupError,
     rt::{self, Instant},
 };

@@ -11,12 +11,9 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
+use super::state::{LockChange, LockState, LockWrite, LockWrote};
 use crate::{
-    collections::{
-        handle::Handle,
-        map::millis,
-        state::lock::{LockChange, LockState, LockWrite, LockWrote},
-    },
+    collections::{handle::Handle, map::millis},
     groups::GroupError,
     rt::{self, Instant, lock},
 };

@@ -16,29 +16,21 @@ use std::hash::Hash;
 use serde::{Serialize, de::DeserializeOwned};
 
 use changes::Changes;
-use deadlines::Expiry;
 use stamp::{Stamp, Stamps};
+use ttl::Expiry;
 
-pub(crate) mod cell;
 pub(crate) mod changes;
 pub(crate) mod codec;
-pub(crate) mod counter;
-pub(crate) mod deadlines;
 pub(crate) mod exchange;
-mod hashed;
-pub(crate) mod lock;
-pub(crate) mod map;
-pub(crate) mod once;
-pub(crate) mod queue;
-pub(crate) mod seen;
-pub(crate) mod set;
+mod hash_trie;
+pub(crate) mod journal;
+pub(crate) mod read_set;
 pub(crate) mod shared;
 pub(crate) mod stamp;
 pub(crate) mod table;
 #[cfg(test)]
 pub(crate) mod testing;
-mod traced;
-pub(crate) mod vec;
+pub(crate) mod ttl;
 
 /// The state of one collection.
 ///
@@ -130,6 +122,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use crate::collections::{cell, counter, lock, map, once, queue, set, vec};
 
     /// Knows nothing of equality, nor of order.
     #[derive(Clone, Serialize, Deserialize)]
@@ -144,14 +137,14 @@ mod tests {
 
     #[test]
     fn values_need_not_be_comparable() {
-        check_state::<map::MapState<u8, Opaque>>();
-        check_state::<map::SortedMapState<u8, Opaque>>();
-        check_state::<vec::VecState<Opaque>>();
-        check_state::<set::SetState<u8>>();
-        check_state::<cell::CellState<Opaque>>();
-        check_state::<once::OnceState<Opaque>>();
-        check_state::<queue::QueueState<u8, u8, Opaque>>();
-        check_state::<counter::CounterState>();
-        check_state::<lock::LockState>();
+        check_state::<map::state::MapState<u8, Opaque>>();
+        check_state::<map::state::SortedMapState<u8, Opaque>>();
+        check_state::<vec::state::VecState<Opaque>>();
+        check_state::<set::state::SetState<u8>>();
+        check_state::<cell::state::CellState<Opaque>>();
+        check_state::<once::state::OnceState<Opaque>>();
+        check_state::<queue::state::QueueState<u8, u8, Opaque>>();
+        check_state::<counter::state::CounterState>();
+        check_state::<lock::state::LockState>();
     }
 }

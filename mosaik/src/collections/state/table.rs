@@ -8,7 +8,7 @@ use std::{
 use imbl::{GenericOrdMap, shared_ptr::ArcK};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(crate) use super::hashed::{AHEAD, Hashed};
+pub(crate) use super::hash_trie::{AHEAD, Hashed};
 
 /// A table by order.
 pub(crate) type Sorted<K, T> = GenericOrdMap<K, T, ArcK>;

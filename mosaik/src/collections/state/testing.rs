@@ -16,7 +16,7 @@ use super::{
     stamp::{Mark, Moment, Origin, Stamps},
     table::Span,
 };
-use crate::collections::twin::Twin;
+use crate::collections::double_buffer::Twin;
 
 /// Encodes as snapshots and answers are.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {

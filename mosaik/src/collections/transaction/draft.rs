@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::{
     collections::{
         handle::may_be_sent,
-        place::Shot,
+        published::Shot,
         state::{
             State,
             changes::Changes,
@@ -75,27 +75,27 @@ impl<S: State> Draft<S, S::Read> {
     }
 
     /// Looks at the collection as it is by now; `look` is given the one it was, and notes there what it reads.
-    pub(super) fn look<'a, T>(&'a self, look: impl FnOnce(&'a S, &'a S, &mut S::Read) -> T) -> T {
+    pub(crate) fn look<'a, T>(&'a self, look: impl FnOnce(&'a S, &'a S, &mut S::Read) -> T) -> T {
         look(&self.now, &self.base, &mut self.read.borrow_mut())
     }
 
     /// The collection as it is by now, of which nothing is noted.
-    pub(super) fn now(&self) -> &S {
+    pub(crate) fn now(&self) -> &S {
         &self.now
     }
 
     /// Whether the transaction has written what has this stamp.
-    pub(super) fn is_own(&self, stamp: Stamp) -> bool {
+    pub(crate) fn is_own(&self, stamp: Stamp) -> bool {
         stamp > self.base.last_stamp()
     }
 
     /// Whether the transaction has written anything to it.
-    pub(super) fn has_written(&self) -> bool {
+    pub(crate) fn has_written(&self) -> bool {
         self.writes.count > 0
     }
 
     /// Writes to it.
-    pub(super) fn write(&mut self, write: S::Write) -> S::Wrote {
+    pub(crate) fn write(&mut self, write: S::Write) -> S::Wrote {
         let pushed = self.writes.push::<S>(&self.rules, self.number, &write);
         self.writes.fault = self.writes.fault.take().or(pushed.err());
         let ignored = &mut Changes::ignored();
@@ -104,7 +104,7 @@ impl<S: State> Draft<S, S::Read> {
 
     /// What was read and written, as it comes from the log.
     #[cfg(test)]
-    pub(super) fn recorded(self) -> (S::Read, Vec<S::Write>) {
+    pub(crate) fn recorded(self) -> (S::Read, Vec<S::Write>) {
         let head = (self.read.into_inner(), self.writes.count);
         let mut bytes = append(&self.rules, Vec::new(), &head).unwrap();
         bytes.extend(self.writes.bytes);
@@ -188,12 +188,12 @@ impl Proposal {
     }
 
     /// Whether it writes anything.
-    pub(super) fn has_writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         self.has_writes
     }
 
     /// Whether it would read what it has read if it began with this.
-    pub(super) fn is_as_read(&self, shot: &Shot) -> bool {
+    pub(crate) fn is_as_read(&self, shot: &Shot) -> bool {
         self.origin == shot.origin && self.reads.iter().all(|is_still| is_still(shot))
     }
 

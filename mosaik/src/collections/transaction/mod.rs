@@ -60,32 +60,25 @@
 //! # }
 //! ```
 
-mod cell;
-mod counter;
 mod draft;
-mod lock;
-mod map;
-mod queue;
-mod set;
 #[cfg(test)]
 mod tests;
-mod vec;
 
-pub use cell::{CellTransaction, OnceTransaction};
-pub use counter::CounterTransaction;
+pub use super::cell::transaction::{CellTransaction, OnceTransaction};
+pub use super::counter::transaction::CounterTransaction;
+pub use super::lock::transaction::LockTransaction;
+pub use super::map::transaction::{MapTransaction, SortedMapTransaction};
+pub use super::queue::transaction::PriorityQueueTransaction;
+pub use super::set::transaction::SetTransaction;
+pub use super::vec::transaction::VecTransaction;
 #[doc(hidden)]
 pub use draft::{Draft, Proposal};
-pub use lock::LockTransaction;
-pub use map::{MapTransaction, SortedMapTransaction};
-pub use queue::PriorityQueueTransaction;
-pub use set::SetTransaction;
-pub use vec::VecTransaction;
 
 use super::{
-    list::{HandleOf, Stored},
-    place::Shot,
+    published::Shot,
     replica::TRANSACTION,
     store::Store,
+    store_layout::{HandleOf, Stored},
 };
 use crate::{
     groups::{GroupError, number},

@@ -8,25 +8,27 @@ use std::{fmt::Debug, ops::Bound, sync::Arc, time::Duration};
 use proptest::prelude::*;
 
 use super::*;
-use crate::collections::{
-    Cell, Counter, End, Limit, Lock, Map, Once, PriorityQueue, Set, SortedMap, Vec as List,
-    list::{DraftOf, Stored},
-    state::{
-        State,
-        cell::CellWrite,
-        changes::Changes,
-        counter::CounterWrite,
-        lock::LockWrite,
-        map::MapWrite,
-        once::OnceWrite,
-        queue::QueueWrite,
-        set::SetWrite,
-        table::Span,
-        testing::{Crowded, Replica, spans_below},
-        vec::VecWrite,
+use crate::{
+    collections::{
+        Cell, Counter, End, Limit, Lock, Map, Once, PriorityQueue, Set, SortedMap, Vec as List,
+        cell::state::CellWrite,
+        counter::state::CounterWrite,
+        lock::state::LockWrite,
+        map::state::MapWrite,
+        once::state::OnceWrite,
+        queue::state::QueueWrite,
+        set::state::SetWrite,
+        state::{
+            State,
+            changes::Changes,
+            table::Span,
+            testing::{Crowded, Replica, spans_below},
+        },
+        store_layout::{DraftOf, Stored},
+        vec::state::VecWrite,
     },
+    id::PeerId,
 };
-use crate::id::PeerId;
 
 mod cost;
 

@@ -9,8 +9,8 @@ use std::{
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
+    cooldown::Recent,
     peers::{Connected, GossipLink},
-    recent::Recent,
 };
 use crate::{
     discovery::{

@@ -7,12 +7,12 @@
 //! [`suspicion`] who lives.
 
 mod catalog;
+mod cooldown;
+mod dissemination;
 mod event_loop;
+mod failure_detection;
 mod pages;
 mod peers;
-mod recent;
-mod spread;
-mod suspicion;
 #[cfg(test)]
 mod tests;
 

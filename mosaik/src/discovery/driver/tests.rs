@@ -9,8 +9,8 @@ use crate::{
     discovery::{
         SyncError,
         event::EVENT_BACKLOG,
+        local_entry::Own,
         outbound::Target,
-        own::Own,
         proto::entry::{Body, Record},
         shared::{INPUT_BACKLOG, Input, Shared, empty_snapshot},
         snapshot::Rtts,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, net::SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    discovery::own::widest,
+    discovery::local_entry::widest,
     id::{NetworkId, PeerId},
     wire,
 };

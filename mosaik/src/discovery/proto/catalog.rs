@@ -17,10 +17,10 @@ use std::{
 
 use super::{
     Time,
-    burials::Burials,
     entry::{Record, Version},
     millis,
     pages::{Page, PageId},
+    tombstones::Burials,
 };
 use crate::id::PeerId;
 

@@ -6,7 +6,6 @@
 //! which of two nodes with one key gives way, [`rtt`] smooths round-trip times, and [`candidates`] chooses whom to dial of
 //! the peers that were found. `dht` says what is read and written in the DHT. Time arrives as a [`Time`], jitter as an input.
 
-pub(crate) mod burials;
 pub(crate) mod candidates;
 pub(crate) mod catalog;
 #[cfg(feature = "dht")]
@@ -20,6 +19,7 @@ pub(crate) mod rival;
 pub(crate) mod rtt;
 pub(crate) mod silence;
 pub(crate) mod sync;
+pub(crate) mod tombstones;
 
 use std::time::Duration;
 

@@ -9,11 +9,10 @@ use super::{
     application::Released,
     ctx::LAST_MOMENT,
     entry::{Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    hosted::{Apart, ApplyError, CheckError, Encode, Machine},
-    image::Image,
+    erased_machine::{Apart, ApplyError, CheckError, Encode, Machine},
     import::{Standing, Step, Taken},
     state::{Digest, MAX_INDEX, State, Superseded},
-    used::Used,
+    used_commands::Used,
 };
 use crate::{
     groups::{
@@ -26,6 +25,7 @@ use crate::{
             log_id::LogId,
             session::{Request, Verdict},
         },
+        snapshot::image::Image,
         storage::{Kind, Record},
     },
     wire::{self, EncodeError},

@@ -4,7 +4,7 @@ use std::{any::type_name, collections::BTreeMap, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{StateMachine, stored::StoredTypes};
+use super::{StateMachine, stored_types::StoredTypes};
 use crate::{
     declare::{Schema, SchemaError, SchemaSource},
     groups::proto::versions::{Announced, MAX_METHODS, Methods, Signature},

@@ -9,26 +9,23 @@
 //! every member does it on its own: what cannot be done the same everywhere stops the replica with a [`Halt`].
 
 mod application;
-mod applier;
+pub(crate) mod applied_index;
+pub(crate) mod applier;
 mod ctx;
 mod entry;
-mod file;
-mod halt;
-mod hosted;
-mod image;
+pub(crate) mod erased_machine;
+mod fatal_error;
 mod import;
 mod interface;
+pub(crate) mod local_results;
 mod program;
-mod receive;
 pub(crate) mod replay;
-mod snapshot;
-mod state;
+pub(crate) mod state;
 mod state_machine;
-mod store;
-mod stored;
+mod stored_types;
 #[cfg(test)]
 pub(super) mod tests;
-mod used;
+mod used_commands;
 
 pub use application::Application;
 #[doc(hidden)]
@@ -38,20 +35,17 @@ pub use ctx::Ctx;
 pub(crate) use entry::{
     Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_APART, MAX_COMMANDS, Outputs,
 };
-pub(crate) use halt::Halt;
 #[doc(hidden)]
-pub use hosted::Here;
-pub(crate) use hosted::{CheckError, Hosted, Local, Machine, QueryError, RestoreError};
-pub(crate) use image::{Image, Parts};
+pub use erased_machine::Here;
+pub(crate) use erased_machine::{CheckError, Hosted, Local, Machine, QueryError, RestoreError};
+pub(crate) use fatal_error::Halt;
 pub(crate) use import::{ImportId, MAX_IMPORT, Step, Taken};
 #[doc(hidden)]
 pub use interface::{Interface, number};
 pub(crate) use program::Program;
-pub(crate) use snapshot::{CHUNK, Header, Snapshot};
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
-pub(crate) use store::{Store, Unwritten};
-pub(crate) use stored::StoredTypes;
-pub(crate) use used::Used;
+pub(crate) use stored_types::StoredTypes;
+pub(crate) use used_commands::Used;
 #[cfg(test)]
-pub(crate) use {applier::Interrupted, entry::MAX_ITEMS, receive::Receiving, state::DIGEST_EVERY};
+pub(crate) use {applier::Interrupted, entry::MAX_ITEMS, state::DIGEST_EVERY};

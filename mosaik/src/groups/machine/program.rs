@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     declare::{Known, once},
-    groups::{error::Refusal, proto::versions::Announced},
+    groups::{api::error::Refusal, proto::versions::Announced},
     wire::Rules,
 };
 

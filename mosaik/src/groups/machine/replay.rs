@@ -13,11 +13,12 @@ use super::{
     Halt,
     applier::{Applier, Interrupted},
     entry::ItemReply,
-    snapshot::Snapshot,
-    store::Store,
 };
 use crate::{
-    groups::storage::{GroupLog, Record},
+    groups::{
+        snapshot::{format::Snapshot, store::Store},
+        storage::{GroupLog, Record},
+    },
     rt,
 };
 

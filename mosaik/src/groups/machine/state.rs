@@ -6,11 +6,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ctx::LAST_MOMENT, entry::Check, hosted::Restore, import::Imports, snapshot::Header, used::Used,
+    ctx::LAST_MOMENT, entry::Check, erased_machine::Restore, import::Imports, used_commands::Used,
 };
 use crate::groups::{
     machine::Halt,
     proto::{founding::charter::Charter, log_id::LogId, session::Sessions},
+    snapshot::format::Header,
 };
 
 /// Index that no entry reaches: 2^52. Session ids are made of an index and a place in an entry.

@@ -4,7 +4,7 @@
 //! the last one has so many entries or so many bytes. Some of the entries that it has are kept, for those who are a
 //! little behind: they are sent these, not the whole state.
 
-use super::sizes::Sizes;
+use super::log_size_index::Sizes;
 
 /// A length of a log, in entries and in bytes: whichever is reached first counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use openraft::{
 
 use super::types::{self, RaftEntry, RaftLogId, RaftVote, Types};
 use crate::groups::{
-    proto::sizes::Sizes,
+    proto::log_size_index::Sizes,
     storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
 };
 

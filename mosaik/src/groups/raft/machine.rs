@@ -16,18 +16,21 @@ use openraft::{
 use tokio::task::coop::consume_budget;
 
 use super::{
-    core::Imaged,
+    dyn_raft::Imaged,
     types::{self, RaftLogId, Reply, Types},
 };
 use crate::{
     groups::{
         machine::{
-            Applier, Check, Frozen, Halt, Header, Image, ItemReply, Machine, Snapshot, Store,
-            Superseded, Unencodable, Unwritten, Used, replay,
+            Applier, Check, Frozen, Halt, ItemReply, Machine, Superseded, Unencodable, Used,
+            applied_index, local_results::Outcome, replay,
         },
-        outcomes::Outcome,
-        progress,
-        proto::roster::Membership,
+        proto::membership::Membership,
+        snapshot::{
+            format::{Header, Snapshot},
+            image::Image,
+            store::{Store, Unwritten},
+        },
         storage::{GroupLog, LogId, Op, Record, is_full},
     },
     id::MemberId,
@@ -88,7 +91,7 @@ pub(crate) struct Applied {
 
 #[derive(Debug)]
 struct Shared {
-    index: Arc<progress::Progress>,
+    index: Arc<applied_index::Progress>,
     check: Mutex<Option<Check>>,
     /// The time that commands saw last, and when it was shown here.
     time: Mutex<Option<(u64, Instant)>>,
@@ -162,7 +165,7 @@ impl RaftMachine {
         machine: Box<dyn Machine>,
         store: Store,
         log: GroupLog,
-        index: Arc<progress::Progress>,
+        index: Arc<applied_index::Progress>,
     ) -> Result<(Self, Applied), Halt> {
         index.reset();
         let applied = Applied {

@@ -8,25 +8,25 @@
 //! the type of its state machine.
 
 mod compact;
-mod core;
+mod delayed_acks;
+mod dyn_raft;
+mod early_commit;
 mod favourite;
-mod heard;
+mod heartbeat;
+mod last_contact;
+mod latest_stream;
 mod log;
 mod machine;
 mod network;
 mod node;
-mod pair;
 mod pipeline;
-mod pulse;
 mod runtime;
 mod serve;
 mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod types;
-mod untold;
 mod wire;
 
 pub(crate) use log::RaftLog;

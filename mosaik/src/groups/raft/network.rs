@@ -29,14 +29,14 @@ use tokio::sync::Semaphore;
 
 use super::{
     favourite::Candidate,
+    heartbeat::Pulse,
     pipeline::{self, Line},
-    pulse::Pulse,
     snapshot::{self, MAX_SNAPSHOTS},
     types::{self, RaftLogId, RaftVote, Types},
     wire::{self, CALL_FRAME, Call, CallAnswer, Offence},
 };
 use crate::{
-    groups::{machine::Snapshot, proto::timing::Timing, storage::LogId},
+    groups::{proto::timing::Timing, snapshot::format::Snapshot, storage::LogId},
     id::MemberId,
     rt::{self, Instant},
     transport::{CloseCode, Link, LinkError, RecvHalf, SendHalf},

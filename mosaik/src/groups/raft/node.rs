@@ -24,25 +24,25 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     compact,
-    core::{self, Core, Imaged, Members},
-    heard::Said,
+    dyn_raft::{self, Core, Imaged, Members},
+    heartbeat::{self, Pulse},
+    last_contact::Said,
+    latest_stream::Turns,
     log::RaftLog,
     network::{Lines, Network, Shared, Slots},
-    pulse::{self, Pulse},
     serve::Server,
     status::{self, Role, Status},
-    turns::Turns,
     types::{self, Proposal, Reply, Types},
 };
 use crate::{
     groups::{
-        machine::{Image, Snapshot, Store},
         proto::{
             compaction::{Compaction, Limits},
             founding::charter::Epoch,
-            roster::{Change, Step},
+            membership::{Change, Step},
             timing::Timing,
         },
+        snapshot::{format::Snapshot, image::Image, store::Store},
         storage::{LogId, MAX_PAYLOAD},
     },
     id::{GroupId, MemberId},
@@ -184,9 +184,9 @@ impl Node {
         let (published, status) = watch::channel(Status::default());
         let tasks = tasks.child();
         tasks.spawn(status::publish(server.clone(), published));
-        let beat = pulse::beat(server.clone(), timing, status.clone(), pulse.clone());
+        let beat = heartbeat::beat(server.clone(), timing, status.clone(), pulse.clone());
         tasks.spawn(beat);
-        let pace = pulse::pace(server.clone(), timing, status.clone(), pulse.clone());
+        let pace = heartbeat::pace(server.clone(), timing, status.clone(), pulse.clone());
         tasks.spawn(pace);
         let compaction = Compaction::new(limits);
         tasks.spawn(compact::compact(server.clone(), compaction, status.clone()));
@@ -513,7 +513,7 @@ fn members(step: &Step) -> Members {
 
 /// What becomes of a proposal. Dropping it changes nothing about that.
 pub(crate) struct Proposed {
-    outcome: core::Proposed,
+    outcome: dyn_raft::Proposed,
     _permit: OwnedSemaphorePermit,
 }
 

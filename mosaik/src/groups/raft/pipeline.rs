@@ -16,9 +16,9 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tokio::sync::Notify;
 
 use super::{
-    heard::Said,
+    heartbeat::Pulse,
+    last_contact::Said,
     network::CallError,
-    pulse::Pulse,
     types::{self, Types},
     wire::{self, ANSWER_FRAME, Answer, Append, Offence, Outgoing, Sent},
 };
@@ -262,7 +262,7 @@ async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>
     Some((last, answers))
 }
 
-/// What a follower [knows by itself](super::pair) to be committed, once it has what it was sent.
+/// What a follower [knows by itself](super::early_commit) to be committed, once it has what it was sent.
 struct Known {
     follower: MemberId,
     pulse: Arc<Pulse>,

@@ -22,23 +22,23 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{
-    core::Core,
+    delayed_acks::Untold,
+    dyn_raft::Core,
     favourite::Candidate,
+    heartbeat::Pulse,
+    latest_stream::Turns,
     log::RaftLog,
     network::{Lines, Purpose},
     node::Node,
     pipeline::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
-    pulse::Pulse,
     snapshot,
-    turns::Turns,
     types::{self, EntryError, Types},
-    untold::Untold,
     wire::{ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Held, Offence, Offer},
 };
 use crate::{
     groups::{
-        machine::{Snapshot, Store},
         proto::{founding::charter::Epoch, log_id::LogId},
+        snapshot::{format::Snapshot, store::Store},
         storage::Vote,
     },
     id::{GroupId, MemberId},

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::{Header, Snapshot},
+        snapshot::format::{Header, Snapshot},
         storage::Vote,
     },
     id::MemberId,

@@ -14,7 +14,7 @@ use super::{
     types::{self, RaftMembership, Types},
 };
 use crate::{
-    groups::{proto::roster::Membership, storage::LogId},
+    groups::{proto::membership::Membership, storage::LogId},
     id::MemberId,
     rt::{self, Instant, watch},
 };

@@ -16,7 +16,7 @@ use super::runtime::Runtime;
 use crate::{
     groups::{
         machine::ItemReply,
-        proto::roster,
+        proto::membership,
         storage::{Kind, LogId, Record, Vote},
     },
     id::MemberId,
@@ -187,14 +187,14 @@ pub(super) fn founders(founders: &BTreeSet<MemberId>) -> Result<Bytes, wire::Enc
 }
 
 /// A membership that is committed in the entry `at`, as the rest of groups has it.
-pub(super) fn roster(membership: &RaftMembership, at: LogId) -> roster::Membership {
+pub(super) fn roster(membership: &RaftMembership, at: LogId) -> membership::Membership {
     let mut configs = membership.get_joint_config().iter().cloned();
     let first = configs.next().unwrap_or_default();
     let (leaving, voters) = match configs.next_back() {
         Some(last) => (Some(first), last),
         None => (None, first),
     };
-    roster::Membership {
+    membership::Membership {
         log_id: at,
         committed: true,
         leaving,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     groups::{
-        machine::Header,
+        snapshot::format::Header,
         storage::{Kind, LogId, Record, Vote},
     },
     id::MemberId,

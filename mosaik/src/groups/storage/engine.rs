@@ -7,7 +7,7 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::sizes::Sizes, id::GroupId};
+use crate::{groups::proto::log_size_index::Sizes, id::GroupId};
 
 /// Keeps the logs of all groups of a node. Its methods block where [`blocks`](Self::blocks) says so.
 ///

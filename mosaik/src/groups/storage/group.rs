@@ -16,7 +16,7 @@ use super::{
     writer::{Job, Writer},
 };
 use crate::{
-    groups::proto::sizes::Sizes,
+    groups::proto::log_size_index::Sizes,
     id::GroupId,
     rt::{self, lock},
 };

@@ -19,6 +19,7 @@ mod engine;
 mod error;
 mod group;
 mod handle;
+pub(crate) mod log_metadata;
 mod recent;
 mod record;
 mod redb;

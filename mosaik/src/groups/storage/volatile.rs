@@ -13,7 +13,7 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::sizes::Sizes, id::GroupId};
+use crate::{groups::proto::log_size_index::Sizes, id::GroupId};
 
 /// Keeps logs in memory.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use mosaik::{
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize};
 
-use crate::trio::Trio;
+use crate::three_voters::Trio;
 
 /// An hour, in milliseconds.
 const HOUR: i64 = 3_600_000;

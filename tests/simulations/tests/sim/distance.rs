@@ -8,7 +8,7 @@ use mosaik::{
 };
 use mosaik_tests::machines::Counter;
 
-use crate::trio::Trio;
+use crate::three_voters::Trio;
 
 fn set_latency(world: &World, latency: Duration) {
     world.set_conditions(Conditions {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mosaik::{Group, sim::Conditions};
 use mosaik_tests::{machines::Counter, report_seeds};
 
-use crate::trio::Trio;
+use crate::three_voters::Trio;
 
 /// How a leader was replaced.
 #[derive(Debug)]

@@ -8,18 +8,16 @@ use super::Write;
 use crate::{
     collections::{
         End, Limit, Map, PriorityQueue, Set, Vec as List,
-        list::Stored,
+        map::{state::MapWrite, transaction::MapTransaction},
+        queue::{state::QueueWrite, transaction::PriorityQueueTransaction},
+        set::{state::SetWrite, transaction::SetTransaction},
         state::{
             State as _,
-            map::MapWrite,
-            queue::QueueWrite,
-            set::SetWrite,
             testing::{Replica, encode},
-            vec::VecWrite,
         },
-        transaction::{
-            Draft, MapTransaction, PriorityQueueTransaction, SetTransaction, VecTransaction,
-        },
+        store_layout::Stored,
+        transaction::Draft,
+        vec::{state::VecWrite, transaction::VecTransaction},
     },
     rt,
 };

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
     Applier, Ctx, ENTRY_FORMAT, Entry, Frozen, Halt, Hosted, Interrupted, Item, ItemReply, Local,
-    StateMachine, Store,
+    StateMachine,
     replay::{self, Records},
     state::State,
 };
@@ -27,6 +27,7 @@ use crate::{
             founding::charter::Epoch,
             session::{Request, SessionId},
         },
+        snapshot::store::Store,
         storage::{Kind, LogId, Record},
     },
     id::{GroupId, PeerId},

@@ -3,11 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
-use crate::groups::machine::{
-    application::MAX_OUTPUT,
-    entry::{MAX_APART, Outputs},
-    hosted::MAX_MESSAGE,
-    snapshot::Snapshot,
+use crate::groups::{
+    machine::{
+        application::MAX_OUTPUT,
+        entry::{MAX_APART, Outputs},
+        erased_machine::MAX_MESSAGE,
+    },
+    snapshot::format::Snapshot,
 };
 
 use Command::{Add, Fill, Moody, Mumble, Panic, Talk};

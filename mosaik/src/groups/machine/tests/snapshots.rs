@@ -8,12 +8,13 @@ use std::{
 use super::*;
 use crate::{
     groups::{
-        machine::{
-            Header, Receiving, Snapshot,
-            snapshot::{CHECK_LEN, CHUNK, HeaderError, MAX_MEMBERSHIP, MAX_SNAPSHOT},
+        snapshot::{
+            format::{
+                CHECK_LEN, CHUNK, Header, HeaderError, MAX_MEMBERSHIP, MAX_SNAPSHOT, Snapshot,
+            },
+            receive::Receiving,
         },
-        notes::SNAPSHOT_NOTE,
-        storage::{GroupLog, Op, OpenError, Storage},
+        storage::{GroupLog, Op, OpenError, Storage, log_metadata::SNAPSHOT_NOTE},
     },
     rt::{Tasks, fs, simulated},
 };

@@ -9,11 +9,11 @@ use crate::{
     declare::{Schema, SchemaSource},
     groups::{
         GroupError,
-        caller::append,
+        api::caller::append,
         machine::{
             Applier, Ctx, Hosted, Interface, Item, ItemReply, Machine, Program, StateMachine,
             Unencodable,
-            hosted::{Apart, QueryError},
+            erased_machine::{Apart, QueryError},
             number,
             state::State,
         },

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    bound::{Bound, Release},
+    accepted_charter::{Bound, Release},
     charter::{Charter, Epoch, MAX_FOUNDERS},
     message::{Awaited, Config, Heard, Input, Message, Output, Peer, Record, Timer},
     verdict::Claim,

@@ -42,7 +42,7 @@
 //! What remains: a founder that has sealed waits for one that is silent for ever and another that has
 //! pledged, since the silent one may have sealed too; its return, next boot or departure ends that.
 
-mod bound;
+mod accepted_charter;
 pub(crate) mod charter;
 mod machine;
 pub(crate) mod message;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{
     Founding,
-    bound::Bound,
+    accepted_charter::Bound,
     charter::Epoch,
     message::{Awaited, Heard},
 };

@@ -9,7 +9,7 @@ use openraft::{
 
 use super::*;
 use crate::{
-    groups::{proto::roster::Membership, raft::types::Proposal, storage::LogId},
+    groups::{proto::membership::Membership, raft::types::Proposal, storage::LogId},
     id::{MemberId, NetworkId, PeerId, SecretKey},
     rt::{Tasks, watch},
     transport::{

@@ -25,14 +25,14 @@ use crate::{
     groups::{
         machine::{
             Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, Halt, Hosted, Item, ItemReply, Local,
-            MAX_ITEMS, Snapshot, StateMachine, Store, number,
+            MAX_ITEMS, StateMachine, applied_index::Progress, number,
         },
-        progress::Progress,
         proto::{
             founding::charter::Epoch,
             session::{Request, SessionId},
         },
         raft::machine::{Applied as Watched, RaftMachine},
+        snapshot::{format::Snapshot, store::Store},
         storage::{GroupLog, Kind, Op, Record},
     },
     rt::{self, simulated, watch},
@@ -681,7 +681,7 @@ async fn a_start_says_in_the_log_which_snapshot_counts() {
     member.log.write(vec![append]).await.unwrap();
     member.apply_to(5).await;
     build(member.machine.get_snapshot_builder().await).await;
-    let note = crate::groups::notes::SNAPSHOT_NOTE;
+    let note = crate::groups::storage::log_metadata::SNAPSHOT_NOTE;
     let said = member.log.state().notes[&note].clone();
     member.log.write(vec![Op::Note(note, None)]).await.unwrap();
     let current = member

@@ -26,7 +26,7 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::sizes::Sizes, id::GroupId, rt::lock, wire::EncodeError};
+use crate::{groups::proto::log_size_index::Sizes, id::GroupId, rt::lock, wire::EncodeError};
 
 type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
 

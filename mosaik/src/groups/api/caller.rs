@@ -1,0 +1,401 @@
+//! Calls of a group, whether this node holds a replica or not.
+
+use std::{
+    any::type_name,
+    fmt,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+
+use super::{
+    encode_buffer::packed,
+    error::{GroupError, Refusal, Unavailable},
+    pending::Pending,
+};
+use crate::{
+    groups::{
+        client::{
+            group_inner::Shared,
+            pending_command::Execution,
+            remote::{Answer, Connected, Unanswered},
+            session::Client,
+        },
+        machine::{MAX_COMMANDS, StateMachine, number},
+        proto::blob::Blob,
+    },
+    metrics,
+    rt::{self, Elapsed, Instant, PATIENCE},
+    wire::{self, Rules, Unwritable},
+};
+
+/// What became of a query.
+type Asked = Result<Result<Answer, Unanswered>, GroupError>;
+
+/// What sends the commands of one call.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) shared: Arc<Shared>,
+    /// How long to wait for an answer.
+    pub(crate) timeout: Duration,
+    /// What has to live for as long as a command is under way: a client's connection, if it is one.
+    pub(crate) connected: Option<Arc<Connected>>,
+}
+
+impl Caller {
+    /// How values of the program's types are written.
+    pub(crate) fn rules(&self) -> &Rules {
+        self.shared.program().rules()
+    }
+
+    /// Applies a command of a state machine that was written by hand.
+    pub(crate) async fn execute<M: StateMachine>(
+        self,
+        command: M::Command,
+    ) -> Result<M::Output, GroupError> {
+        let command = packed(|bytes| append(self.rules(), bytes, &command))?;
+        self.run(1, command, decode_all).await
+    }
+
+    /// Applies several, as one entry.
+    pub(crate) async fn execute_all<M: StateMachine>(
+        self,
+        commands: impl IntoIterator<Item = M::Command>,
+    ) -> Result<Vec<M::Output>, GroupError> {
+        let commands: Vec<M::Command> = commands.into_iter().collect();
+        let count = u32::try_from(commands.len()).ok();
+        let count = count.filter(|count| *count <= MAX_COMMANDS);
+        let count = count.ok_or_else(|| too_many(commands.len()))?;
+        let mut bytes = Vec::new();
+        for command in &commands {
+            bytes = append(self.rules(), bytes, command)?;
+        }
+        self.run_all(count, bytes.into()).await
+    }
+
+    /// Applies `count` encoded commands as one entry; each returns a `T`.
+    pub(crate) async fn run_all<T: DeserializeOwned + Send + 'static>(
+        self,
+        count: u32,
+        commands: Bytes,
+    ) -> Result<Vec<T>, GroupError> {
+        self.run(count, commands, move |mut outputs: &[u8]| {
+            let mut decoded = Vec::with_capacity(count as usize);
+            for _ in 0..count {
+                let (output, rest) = decode(outputs)?;
+                decoded.push(output);
+                outputs = rest;
+            }
+            finished(outputs)?;
+            Ok(decoded)
+        })
+        .await
+    }
+
+    /// Applies `count` encoded commands as one entry. `finish` makes what they return of their encoded outputs.
+    pub(crate) async fn run<T: Send + 'static>(
+        self,
+        count: u32,
+        commands: Bytes,
+        finish: impl FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
+    ) -> Result<T, GroupError> {
+        let Self {
+            shared,
+            timeout,
+            connected,
+        } = self;
+        if let Some(error) = shared.fails_fast() {
+            return Err(error);
+        }
+        let mut execution = match count {
+            1 => Execution::of_one(shared.clone(), commands)?,
+            _ => Execution::new(shared.clone(), count, commands)?,
+        };
+        let began = rt::now();
+        let executed = {
+            // One future for the whole time, as its place in the queue is lost with it.
+            let mut outcome = pin!(execution.outcome());
+            let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
+            match executed {
+                Err(_) if timeout > PATIENCE => go_on(&shared, outcome, timeout - PATIENCE).await,
+                executed => executed,
+            }
+        };
+        metrics::command_ended(began.elapsed());
+        match executed {
+            Ok(outputs) => finish(&outputs?),
+            Err(_) if execution.is_sent() => {
+                let executing = async move {
+                    let _connected = connected;
+                    finish(&execution.outcome().await?)
+                };
+                let pending = Pending::new(executing, timeout, shared.tasks());
+                let cause = shared.obstacle().map(|obstacle| obstacle.to_string());
+                Err(GroupError::Timeout(pending.because(cause)))
+            }
+            Err(_) => Err(unsent(&shared, began, execution.waits_for_room())),
+        }
+    }
+
+    /// Waits until the replica here may answer a query that is asked now.
+    pub(crate) async fn read(&self) -> Result<(), GroupError> {
+        if let Some(error) = self.shared.fails_fast() {
+            return Err(error);
+        }
+        let began = rt::now();
+        let ready = self.answered(Client::read(&self.shared)).await;
+        metrics::query_ended(began.elapsed());
+        ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)))
+    }
+
+    /// Waits for an answer until the time-out, and logs what is in the way if that takes long.
+    async fn answered<T>(&self, answer: impl Future<Output = T>) -> Result<T, Elapsed> {
+        let mut answer = pin!(answer);
+        let answered = rt::timeout(self.timeout.min(PATIENCE), answer.as_mut()).await;
+        if answered.is_ok() || self.timeout <= PATIENCE {
+            return answered;
+        }
+        self.shared.report_wait();
+        rt::timeout(self.timeout - PATIENCE, answer).await
+    }
+
+    /// Asks a member, until the time-out.
+    async fn ask(&self, query: &Bytes) -> Result<Asked, Elapsed> {
+        self.answered(Client::query(&self.shared, query)).await
+    }
+
+    /// Asks a member for the answer to an encoded query.
+    pub(crate) async fn query<T: DeserializeOwned>(&self, query: Bytes) -> Result<T, GroupError> {
+        if let Some(error) = self.shared.fails_fast() {
+            return Err(error);
+        }
+        let began = rt::now();
+        let asked = self.ask(&query).await;
+        metrics::query_ended(began.elapsed());
+        match asked {
+            Ok(answered) => match answered? {
+                Ok(answer) => decode_all(&answer.bytes),
+                Err(Unanswered::Unknown { query, peer }) => Err(match query {
+                    Some(query) => self.shared.unsupported(query, peer),
+                    None => GroupError::Refused(Refusal::Machine),
+                }),
+                Err(Unanswered::Panicked(message)) => Err(GroupError::QueryPanicked(message)),
+                Err(Unanswered::Encoding(why)) => Err(GroupError::Encoding(why)),
+            },
+            Err(_) => Err(unanswered(&self.shared, began)),
+        }
+    }
+}
+
+impl fmt::Debug for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Caller")
+            .field("group", &self.shared.name())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Waits for commands for the rest of the time-out, and logs what is in the way. Boxed here, so that crates that send
+/// commands do not compile it.
+fn go_on<'a>(
+    shared: &'a Shared,
+    outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
+    rest: Duration,
+) -> BoxFuture<'a, Result<Result<Blob, GroupError>, Elapsed>> {
+    shared.report_wait();
+    Box::pin(rt::timeout(rest, outcome))
+}
+
+/// Why a command of a call that began then was not sent in time.
+fn unsent(shared: &Shared, began: Instant, waits_for_room: bool) -> GroupError {
+    match shared.lacks(began) {
+        None if waits_for_room => GroupError::Busy,
+        lacks => GroupError::Unavailable(lacks.unwrap_or(Unavailable::NoLeader)),
+    }
+}
+
+/// Why a query that began then has no answer in time. A leader that is known and does not answer is none.
+fn unanswered(shared: &Shared, began: Instant) -> GroupError {
+    GroupError::Unavailable(shared.lacks(began).unwrap_or(Unavailable::NoLeader))
+}
+
+/// The bytes, with an encoded value behind them.
+pub(crate) fn append<T: serde::Serialize>(
+    rules: &Rules,
+    mut bytes: Vec<u8>,
+    value: &T,
+) -> Result<Vec<u8>, GroupError> {
+    let start = bytes.len();
+    let mut written = wire::write(value, rules, &mut bytes);
+    if rules.reads_back() {
+        let number = number(type_name::<T>());
+        written = written.and_then(|()| rules.check_written(number, &bytes[start..]));
+    }
+    match written {
+        Ok(()) => Ok(bytes),
+        Err(error) => Err(unencodable(type_name::<T>(), &error)),
+    }
+}
+
+/// The bytes, with the encoded arguments of a command or query of this number behind them.
+pub(crate) fn append_arguments<A: serde::Serialize>(
+    rules: &Rules,
+    bytes: Vec<u8>,
+    number: u64,
+    arguments: &A,
+) -> Result<Vec<u8>, GroupError> {
+    let start = bytes.len();
+    let bytes = append(rules, bytes, arguments)?;
+    let checked = rules.check_written(number, &bytes[start..]);
+    checked.map_err(|error| unencodable(type_name::<A>(), &error))?;
+    Ok(bytes)
+}
+
+fn unencodable(type_name: &str, error: &Unwritable) -> GroupError {
+    GroupError::Encoding(format!("{error} (type `{type_name}`)"))
+}
+
+/// The batch is larger than one may be.
+pub(crate) fn too_many(len: usize) -> GroupError {
+    GroupError::TooLarge {
+        len,
+        limit: MAX_COMMANDS as usize,
+        unit: "commands",
+    }
+}
+
+/// A value that fills `bytes`.
+pub(crate) fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, GroupError> {
+    let (value, rest) = decode(bytes)?;
+    finished(rest)?;
+    Ok(value)
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), GroupError> {
+    postcard::take_from_bytes(bytes).map_err(|error| {
+        GroupError::Encoding(match bytes.is_empty() {
+            true => format!(
+                "the command was applied, and what it returned cannot be sent: look for attributes of serde in `{}` that \
+                 skip a field or a variant",
+                type_name::<T>()
+            ),
+            false => error.to_string(),
+        })
+    })
+}
+
+fn finished(rest: &[u8]) -> Result<(), GroupError> {
+    if rest.is_empty() {
+        return Ok(());
+    }
+    let extra = wire::DecodeError::Trailing { extra: rest.len() };
+    Err(GroupError::Encoding(extra.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::{groups::api::status::Phase, id::PeerId, rt::Tasks};
+
+    /// Commands that may be under way at once.
+    const ROOM: usize = 2048;
+
+    fn execution(shared: &Arc<Shared>) -> Execution {
+        Execution::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
+    }
+
+    fn set(shared: &Shared, phase: Phase, unavailable: Option<Unavailable>) {
+        let mut status = shared.status().borrow().clone();
+        (status.phase, status.unavailable) = (phase, unavailable);
+        shared.set_status(status);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_waits_for_room_in_vain_says_what_is_in_its_way() {
+        let tasks = Tasks::new(tracing::Span::none());
+        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let called = || async {
+            let caller = Caller {
+                shared: shared.clone(),
+                timeout: Duration::from_secs(10),
+                connected: None,
+            };
+            caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
+        };
+        // There is room, and no way to a leader: nobody knows more.
+        set(&shared, Phase::Voter, None);
+        let lost = called().await;
+        let no_leader = matches!(lost, Err(GroupError::Unavailable(Unavailable::NoLeader)));
+        assert!(no_leader, "{lost:?}");
+
+        let mut before: Vec<_> = (0..ROOM).map(|_| execution(&shared)).collect();
+        for execution in &mut before {
+            assert!(execution.outcome().now_or_never().is_none());
+            assert!(!execution.waits_for_room());
+        }
+        let busy = called().await;
+        assert!(matches!(busy, Err(GroupError::Busy)), "{busy:?}");
+        // It is full because nothing can be answered.
+        let lacks = Unavailable::NoQuorum {
+            have: 1,
+            need: 2,
+            missing: Vec::new(),
+        };
+        set(&shared, Phase::Voter, Some(lacks.clone()));
+        let minority = called().await;
+        assert!(matches!(&minority, Err(GroupError::Unavailable(why)) if *why == lacks));
+        set(&shared, Phase::Opening, None);
+        let unfounded = called().await;
+        let not_founded = matches!(
+            unfounded,
+            Err(GroupError::Unavailable(Unavailable::NotFounded))
+        );
+        assert!(not_founded, "{unfounded:?}");
+
+        set(&shared, Phase::Voter, None);
+        drop(before.pop());
+        let let_in = called().await;
+        let no_leader = matches!(let_in, Err(GroupError::Unavailable(Unavailable::NoLeader)));
+        assert!(no_leader, "{let_in:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_call_keeps_its_place_in_the_queue() {
+        let tasks = Tasks::new(tracing::Span::none());
+        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        set(&shared, Phase::Voter, None);
+        let mut before: Vec<_> = (0..ROOM).map(|_| execution(&shared)).collect();
+        for execution in &mut before {
+            assert!(execution.outcome().now_or_never().is_none());
+        }
+        let called = async |after: Duration, timeout: Duration| {
+            rt::sleep(after).await;
+            let caller = Caller {
+                shared: shared.clone(),
+                timeout,
+                connected: None,
+            };
+            caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
+        };
+        let second = Duration::from_secs(1);
+        let make_room = async {
+            rt::sleep(PATIENCE + second / 2).await;
+            drop(before.pop());
+        };
+        // The later one gives up while the earlier one still has the room.
+        let (earlier, later, ()) = tokio::join!(
+            called(Duration::ZERO, PATIENCE * 2),
+            called(second, PATIENCE + second * 2),
+            make_room
+        );
+        let no_leader = matches!(earlier, Err(GroupError::Unavailable(Unavailable::NoLeader)));
+        assert!(no_leader, "{earlier:?}");
+        assert!(matches!(later, Err(GroupError::Busy)), "{later:?}");
+    }
+}

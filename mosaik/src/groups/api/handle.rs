@@ -1,0 +1,711 @@
+//! What users hold to take part in groups.
+
+use std::{
+    collections::BTreeMap,
+    marker::PhantomData,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use tokio::sync::mpsc;
+use tracing::{Instrument as _, info_span, warn};
+
+use super::{
+    caller::Caller,
+    error::{Refusal, Unavailable},
+    group::Group,
+    group_client::GroupClient,
+    options::{Durability, Options, Settled, setters},
+    status::{GroupExplanation, Phase},
+};
+use crate::{
+    discovery::Discovery,
+    groups::{
+        client::{
+            group_inner::{Ended, Shared},
+            remote::{Connected, Connector, Version, close},
+        },
+        machine::{Application, Hosted, Local, Machine, Program, StateMachine},
+        member::{
+            driver::{Driver, Ending, Parts, Stop},
+            peers::Bonds,
+        },
+        proto::founding::message::Awaited,
+        raft::Slots,
+        storage::{Failure, OpenError, Storage},
+    },
+    id::{GroupId, PeerId},
+    rt::{self, Tasks, fs, lock, watch},
+    tickets::{self, RequiredTickets},
+    transport::{Connection, Pool},
+};
+
+/// How long to wait, give or take half, before a storage that failed is opened anew.
+const REOPEN: Duration = Duration::from_secs(1);
+/// Where snapshots are kept, below the directory of the logs.
+const SNAPSHOTS: &str = "snapshots";
+/// How long a graceful stop waits for groups to hand over.
+const HAND_OVER: Duration = Duration::from_secs(2);
+/// How long a node that stops waits until the others have heard the good-bye of its groups.
+const GOODBYE: Duration = Duration::from_millis(250);
+
+/// The groups of a network: from [`Network::groups`](crate::Network::groups).
+#[derive(Clone, Debug)]
+pub struct Groups {
+    inner: Arc<Inner>,
+}
+
+/// What groups need of the network.
+#[derive(Debug)]
+pub(crate) struct Config {
+    /// Founders of groups that declare none.
+    pub(crate) founders: usize,
+    /// Where logs and snapshots are kept, if on disk.
+    pub(crate) dir: Option<PathBuf>,
+    /// Peers to ask before founding alone.
+    pub(crate) bootstrap: Vec<PeerId>,
+    /// Whether every source of peers is to look for some before this node founds alone.
+    pub(crate) rendezvous: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    config: Config,
+    bonds: Bonds,
+    peer: PeerId,
+    tasks: Tasks,
+    state: Mutex<State>,
+    durable: watch::Sender<Disk>,
+    volatile: Storage,
+    /// Taken by whoever sends a snapshot.
+    slots: Slots,
+}
+
+/// The storage on disk. Opened anew when it fails, or could not be opened.
+#[derive(Clone, Debug)]
+enum Disk {
+    /// It is being opened, or nobody asked for it yet.
+    Opening,
+    /// It is open.
+    Open(Storage),
+    /// It could not be opened, for this reason.
+    Shut(String),
+}
+
+#[derive(Debug, Default)]
+struct State {
+    joined: BTreeMap<GroupId, Joined>,
+    /// Whether somebody opens the storage on disk.
+    opening: bool,
+    /// Whether the node stops: nothing is opened any more.
+    stopping: bool,
+    /// What the handles of this node's clients share.
+    clients: Vec<Weak<Shared>>,
+}
+
+/// A group that this node takes part in.
+#[derive(Clone, Debug)]
+pub(crate) struct Joined {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) options: Arc<Options>,
+    /// Whether it may vote.
+    writer: bool,
+    pub(crate) stop: watch::Sender<Stop>,
+    /// The typed state, for further handles.
+    local: Arc<dyn std::any::Any + Send + Sync>,
+}
+
+impl Groups {
+    /// Starts to serve the groups of a node.
+    pub(crate) fn start(
+        config: Config,
+        pool: Pool,
+        connections: mpsc::Receiver<Connection>,
+        discovery: Discovery,
+        tasks: Tasks,
+    ) -> Self {
+        let peer = discovery.me().peer();
+        let volatile = Storage::volatile(&tasks);
+        let bonds = Bonds::start(pool, connections, discovery, tasks.clone());
+        let inner = Inner {
+            config,
+            bonds,
+            peer,
+            tasks,
+            state: Mutex::default(),
+            durable: watch::Sender::new(Disk::Opening),
+            volatile,
+            slots: Slots::default(),
+        };
+        Self {
+            inner: Arc::new(inner),
+        }
+    }
+
+    /// Options for taking part in the group of this name, with a state machine written by hand.
+    pub fn builder<M: StateMachine>(&self, name: impl Into<String>) -> GroupBuilder<M> {
+        self.of(name.into())
+    }
+
+    /// Options for taking part in the group of this name, whatever it hosts.
+    pub(crate) fn of<M>(&self, name: String) -> GroupBuilder<M> {
+        GroupBuilder {
+            groups: self.clone(),
+            name,
+            options: Options::default(),
+            refused: None,
+            machine: PhantomData,
+        }
+    }
+
+    /// Takes part in the group of this name as a writer, with default options and a state machine written by hand:
+    /// votes if chosen.
+    pub fn join<M: StateMachine>(&self, name: impl Into<String>) -> Group<M> {
+        self.builder(name).join()
+    }
+
+    /// Connects to the group of this name as a client, with default options and a state machine written by hand: this
+    /// node holds no replica.
+    pub fn connect<M: StateMachine>(&self, name: impl Into<String>) -> GroupClient<M> {
+        self.builder(name).connect()
+    }
+
+    /// Follows the group of this name, with default options and a state machine written by hand: never votes.
+    pub fn observe<M: StateMachine>(&self, name: impl Into<String>) -> Group<M> {
+        self.builder(name).observe()
+    }
+
+    /// The bonds of this node.
+    pub(crate) fn bonds(&self) -> &Bonds {
+        &self.inner.bonds
+    }
+
+    /// How every group is doing.
+    pub(crate) fn explain(&self) -> Vec<GroupExplanation> {
+        let joined: Vec<Arc<Shared>> = {
+            let state = lock(&self.inner.state);
+            let joined = state.joined.values();
+            joined.map(|joined| joined.shared.clone()).collect()
+        };
+        // A client that is served has nothing to say here.
+        let clients = self.clients().into_iter();
+        let clients = clients.filter(|client| !client.status().borrow().online);
+        let explained = joined.into_iter().chain(clients);
+        explained.map(|shared| explanation(&shared)).collect()
+    }
+
+    /// Hands over and says good-bye everywhere, then ends.
+    pub(crate) async fn stop(&self) {
+        let joined: Vec<Joined> = {
+            let mut state = lock(&self.inner.state);
+            state.stopping = true;
+            state.joined.values().cloned().collect()
+        };
+        for group in &joined {
+            group
+                .stop
+                .send_modify(|stop| *stop = (*stop).max(Stop::Shutdown));
+        }
+        let ended = async {
+            for group in &joined {
+                let mut status = group.shared.status().subscribe();
+                let ended =
+                    |status: &super::status::GroupStatus| matches!(status.phase, Phase::Ended(_));
+                // A driver that is gone has ended too.
+                drop(status.wait_for(ended).await);
+            }
+        };
+        if rt::timeout(HAND_OVER, ended).await.is_err() {
+            warn!("not every group was handed over in time");
+        }
+        let clients = self.clients().into_iter();
+        join_all(clients.map(|client| close(client, GOODBYE))).await;
+        let says_goodbye = !joined.is_empty();
+        for group in joined {
+            group.shared.end(Ended::Closed);
+        }
+        if says_goodbye {
+            self.inner.bonds.flush(GOODBYE).await;
+        }
+        let durable = self.inner.durable.borrow().clone();
+        if let Disk::Open(storage) = durable {
+            storage.close().await;
+        }
+    }
+
+    fn enter<M: Application>(&self, name: String, options: Options, writer: bool) -> Group<M> {
+        let id = GroupId::from_name(&name);
+        let mut state = lock(&self.inner.state);
+        if let Some(joined) = state.joined.get(&id) {
+            // Who follows does not become a voter while it does.
+            let same = *joined.options == options && (joined.writer || !writer);
+            let local = joined.local.clone().downcast::<Local<M>>();
+            return match local {
+                Ok(local) if same => Group::new(joined.clone(), (*local).clone()),
+                _ => self.refused(&name, options, Refusal::Declared),
+            };
+        }
+        let has_dir = self.inner.config.dir.is_some();
+        let (program, settled) = match self.settle::<M>(options.clone(), has_dir) {
+            Ok(_) if cfg!(panic = "abort") => {
+                return self.refused(&name, options, Refusal::PanicAbort);
+            }
+            Ok(settled) => settled,
+            Err(why) => return self.refused(&name, options, why),
+        };
+        let hosted = Hosted::<M>::with(program.rules().clone());
+        let local = hosted.local();
+        let shared = self.host(&name, program, &settled);
+        let stop = watch::Sender::new(Stop::No);
+        let joined = Joined {
+            shared: shared.clone(),
+            options: Arc::new(options),
+            writer,
+            stop: stop.clone(),
+            local: Arc::new(local.clone()),
+        };
+        state.joined.insert(id, joined.clone());
+        drop(state);
+        let driving = Driving {
+            groups: self.clone(),
+            shared,
+            settled,
+            writer,
+            hosted: Arc::new(move || Box::new(hosted.clone()) as Box<dyn Machine>),
+            stop,
+        };
+        driving.start(&name);
+        Group::new(joined, local)
+    }
+
+    /// What the handles of a group that is entered share.
+    fn host(&self, name: &str, program: Program, settled: &Settled) -> Arc<Shared> {
+        let awaited = if settled.founders == 1 {
+            warn!(
+                group = name,
+                "founded by one node alone: development mode; say `founders = 3` for production"
+            );
+            self.awaited()
+        } else {
+            Vec::new()
+        };
+        let (peer, tasks) = (self.inner.peer, &self.inner.tasks);
+        let shared = Shared::hosting(name, peer, program, awaited, tasks);
+        shared.explained_by(self.inner.bonds.discovery(), settled.options.fail_fast);
+        shared
+    }
+
+    /// The program of an application, and its options, once both were checked.
+    fn settle<M: Application>(
+        &self,
+        options: Options,
+        has_dir: bool,
+    ) -> Result<(Program, Settled), Refusal> {
+        let (program, fingerprint) =
+            Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
+        let settled = options.settle(self.inner.config.founders, has_dir, fingerprint)?;
+        Ok((program, settled))
+    }
+
+    /// Connects a client to a group.
+    fn client<M: Application>(&self, name: &str, options: &Options) -> Caller {
+        let timeout = options.command_timeout;
+        // Where the log is kept is the members' business.
+        let options = Options {
+            durable: Durability::IfPossible,
+            ..options.clone()
+        };
+        let (program, settled) = match self.settle::<M>(options, false) {
+            Ok(settled) => settled,
+            Err(why) => return self.refused_client(name, timeout, why),
+        };
+        self.serve(name, program, settled, timeout)
+    }
+
+    /// Connects a client whose application was checked, of which nothing here depends any more.
+    fn serve(&self, name: &str, program: Program, settled: Settled, timeout: Duration) -> Caller {
+        let tasks = self.inner.tasks.child();
+        let version = Version::of(&program, settled.terms.fingerprint);
+        let shared = Shared::hosting(name, self.inner.peer, program, Vec::new(), &tasks);
+        shared.explained_by(self.inner.bonds.discovery(), settled.options.fail_fast);
+        let stopping = {
+            let mut state = lock(&self.inner.state);
+            state.clients.retain(|client| client.strong_count() > 0);
+            state.clients.push(Arc::downgrade(&shared));
+            state.stopping
+        };
+        if stopping {
+            shared.end(Ended::Closed);
+        }
+        let connector = Connector {
+            shared: shared.clone(),
+            bonds: self.inner.bonds.clone(),
+            key: settled.key,
+            tickets: settled.options.tickets,
+            version,
+            tasks: tasks.clone(),
+        };
+        let span = info_span!("client", name);
+        tasks.spawn(connector.run().instrument(span));
+        Caller {
+            timeout,
+            connected: Some(Connected::new(shared.clone(), tasks)),
+            shared,
+        }
+    }
+
+    /// A client that answers every call with why it is refused.
+    fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
+        warn!(group = name, %why, "the client is refused");
+        let shared = Shared::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        shared.refuse(why);
+        Caller {
+            shared,
+            timeout,
+            connected: None,
+        }
+    }
+
+    fn clients(&self) -> Vec<Arc<Shared>> {
+        let state = lock(&self.inner.state);
+        state.clients.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// A handle that answers every call with why it is refused.
+    fn refused<M: Application>(&self, name: &str, options: Options, why: Refusal) -> Group<M> {
+        warn!(group = name, %why, "the group is refused");
+        let shared = Shared::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        shared.refuse(why);
+        let local = Hosted::<M>::new().local();
+        let joined = Joined {
+            shared,
+            options: Arc::new(options),
+            writer: false,
+            stop: watch::Sender::new(Stop::Shutdown),
+            local: Arc::new(local.clone()),
+        };
+        Group::new(joined, local)
+    }
+
+    /// Whom to ask before founding alone.
+    fn awaited(&self) -> Vec<Awaited> {
+        let config = &self.inner.config;
+        let peers = config.bootstrap.iter().copied().map(Awaited::Peer);
+        let rendezvous = config
+            .rendezvous
+            .then_some(Awaited::Rendezvous("a source of peers"));
+        peers.chain(rendezvous).collect()
+    }
+
+    /// Waits until this node carries the tickets that a group asks for. Tells the group while it does not.
+    ///
+    /// Others would not let it in; without them, it would found a group of its own.
+    async fn admitted(&self, required: &RequiredTickets, shared: &Shared) {
+        let discovery = self.inner.bonds.discovery();
+        let mut edits = discovery.edits();
+        loop {
+            edits.mark_unchanged();
+            let Err(denial) = required.check_now(&discovery.me()) else {
+                break;
+            };
+            let again = denial.again;
+            shared.wait_for(Unavailable::Ticket {
+                class: denial.class,
+                why: denial.why,
+            });
+            tokio::select! {
+                biased;
+                // The sender is the network's own.
+                _ = edits.changed() => {}
+                () = tickets::look_at(again) => {}
+            }
+        }
+        shared.status().send_modify(|status| {
+            if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {
+                status.unavailable = None;
+            }
+        });
+    }
+
+    /// The storage for a group, opened when it is first asked for, and anew after it has failed. Tells the group
+    /// while it cannot be opened.
+    async fn storage(&self, durable: bool, shared: &Shared) -> Option<Storage> {
+        if !durable {
+            return Some(self.inner.volatile.clone());
+        }
+        let dir = self.inner.config.dir.clone()?;
+        let opens = !std::mem::replace(&mut lock(&self.inner.state).opening, true);
+        if opens {
+            let (groups, dir) = (self.clone(), dir.clone());
+            self.inner
+                .tasks
+                .spawn(async move { groups.keep_open(dir).await });
+        }
+        let mut open = self.inner.durable.subscribe();
+        loop {
+            let opened = open.borrow_and_update().clone();
+            match opened {
+                // What the log lacked is named until the group is driven again: a full disk can be opened.
+                Disk::Open(storage) if storage.failure().borrow().is_none() => {
+                    return Some(storage);
+                }
+                Disk::Open(_) | Disk::Opening => {}
+                Disk::Shut(why) => {
+                    let dir = dir.clone();
+                    shared.wait_for(Unavailable::Storage { dir, why });
+                }
+            }
+            open.changed().await.ok()?;
+        }
+    }
+
+    /// Keeps the storage on disk open; after a failure it is opened anew, which verifies what it finds.
+    async fn keep_open(&self, dir: PathBuf) {
+        while !lock(&self.inner.state).stopping {
+            match open(&dir, &self.inner.tasks).await {
+                Ok(storage) => {
+                    let mut failure = storage.failure();
+                    self.inner.durable.send_replace(Disk::Open(storage.clone()));
+                    let failed = match failure.wait_for(Option::is_some).await {
+                        Ok(failure) => failure.as_ref().map(ToString::to_string),
+                        Err(_) => return,
+                    };
+                    warn!(?failed, "the storage of groups failed and is opened anew");
+                    self.inner.durable.send_replace(Disk::Opening);
+                    storage.close().await;
+                }
+                Err(error) => {
+                    warn!(%error, "the storage of groups cannot be opened");
+                    self.inner.durable.send_replace(Disk::Shut(error));
+                }
+            }
+            rt::sleep(rt::jitter(REOPEN)).await;
+        }
+    }
+}
+
+/// What runs a group's driver, again after its storage has failed.
+struct Driving {
+    groups: Groups,
+    shared: Arc<Shared>,
+    settled: Settled,
+    writer: bool,
+    hosted: crate::groups::member::driver::MakeMachine,
+    stop: watch::Sender<Stop>,
+}
+
+impl Driving {
+    /// Runs it in the background. Depends on no application: what does is compiled by whoever has one, with all that it
+    /// starts.
+    fn start(self, name: &str) {
+        let span = info_span!("group", name);
+        let tasks = self.groups.inner.tasks.clone();
+        tasks.spawn(self.run().instrument(span));
+    }
+
+    async fn run(self) {
+        let mut stop = self.stop.subscribe();
+        loop {
+            let storage = async {
+                let tickets = &self.settled.options.tickets;
+                self.groups.admitted(tickets, &self.shared).await;
+                let durable = self.settled.durable;
+                self.groups.storage(durable, &self.shared).await
+            };
+            let storage = tokio::select! {
+                biased;
+                storage = storage => Some(storage),
+                // What cannot be opened has nobody to say good-bye to. The sender is this one's own.
+                _ = stop.wait_for(|stop| *stop != Stop::No) => None,
+            };
+            let (ending, failure) = match storage {
+                Some(Some(storage)) => {
+                    let ending = Box::pin(self.drive(storage.clone())).await;
+                    let failure = storage.failure().borrow().clone();
+                    (blamed(ending, failure.as_ref()), failure)
+                }
+                Some(None) => return,
+                None => (Ending::Asked, None),
+            };
+            let (text, ended) = match ending {
+                Ending::Asked => ("left".to_owned(), Some(Ended::Closed)),
+                Ending::Halted(why) => (why.clone(), Some(Ended::Stopped(why))),
+                Ending::Refused(why) => (why.to_string(), Some(Ended::Refused(why))),
+                Ending::Storage(why) => (why, None),
+            };
+            let Some(ended) = ended else {
+                let mut status = self.shared.status().borrow().clone();
+                warn!(why = text, "the group waits for its storage");
+                status.online = false;
+                status.leader = None;
+                status.unavailable = self.full(failure.as_ref(), &text);
+                status.phase = Phase::Founding(format!("storage failed: {text}"));
+                self.shared.set_status(status);
+                rt::sleep(rt::jitter(REOPEN)).await;
+                continue;
+            };
+            match &ended {
+                Ended::Stopped(why) => warn!(why, "the replica stopped for good"),
+                Ended::Refused(why) => warn!(%why, "the group is refused"),
+                Ended::Superseded | Ended::Closed => {}
+            }
+            // Whoever sees the status end may join again at once, and finds the old handle ended.
+            lock(&self.groups.inner.state)
+                .joined
+                .remove(&self.shared.id());
+            self.shared.close(ended, text);
+            return;
+        }
+    }
+
+    /// What calls are answered at once while the disk has no room. After other failures they wait until the storage is
+    /// open again.
+    fn full(&self, failure: Option<&Failure>, why: &str) -> Option<Unavailable> {
+        let dir = self.groups.inner.config.dir.clone()?;
+        let is_full = failure.is_some_and(Failure::is_disk_full);
+        let why = why.to_owned();
+        is_full.then_some(Unavailable::Storage { dir, why })
+    }
+
+    async fn drive(&self, storage: Storage) -> Ending {
+        let inner = &self.groups.inner;
+        let dir = inner.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
+        let parts = Parts {
+            shared: self.shared.clone(),
+            settled: self.settled.clone(),
+            writer: self.writer,
+            machine: self.hosted.clone(),
+            bonds: inner.bonds.clone(),
+            storage,
+            volatile: inner.volatile.clone(),
+            dir: dir.filter(|_| self.settled.durable),
+            slots: inner.slots.clone(),
+            tasks: inner.tasks.clone(),
+            stop: self.stop.subscribe(),
+        };
+        match Driver::start(parts).await {
+            Ok(driver) => Box::pin(driver.run()).await,
+            Err(ending) => ending,
+        }
+    }
+}
+
+/// Why a driver has ended, whose storage failed or did not. What cannot be read from one that failed, which another
+/// group may have found out first, says nothing of what is there; nor does it that it was closed then.
+fn blamed(ending: Ending, failure: Option<&Failure>) -> Ending {
+    match (ending, failure) {
+        (Ending::Halted(_) | Ending::Storage(_), Some(failure)) => {
+            Ending::Storage(failure.to_string())
+        }
+        (ending, _) => ending,
+    }
+}
+
+/// Options for taking part in a group: from [`Groups::builder`].
+#[derive(Debug)]
+#[must_use = "call `join` or `observe` to take part"]
+pub struct GroupBuilder<M> {
+    pub(crate) groups: Groups,
+    pub(crate) name: String,
+    pub(crate) options: Options,
+    /// Why nobody may take part, if so.
+    pub(crate) refused: Option<Refusal>,
+    pub(crate) machine: PhantomData<fn() -> M>,
+}
+
+impl<M: Application> GroupBuilder<M> {
+    /// Nobody may take part, for this reason.
+    pub(crate) fn refused(mut self, why: Refusal) -> Self {
+        self.refused = Some(why);
+        self
+    }
+
+    setters!();
+
+    /// Takes part as a writer: votes if chosen.
+    pub fn join(self) -> Group<M> {
+        self.enter(true)
+    }
+
+    /// Follows the group: never votes.
+    pub fn observe(self) -> Group<M> {
+        self.enter(false)
+    }
+
+    /// Connects to the group as a client, which holds no replica of it and is no member.
+    ///
+    /// The options that count are `key` and `ticket`, which have to be the members', and `command_timeout`.
+    pub fn connect(self) -> GroupClient<M> {
+        let Options {
+            command_timeout, ..
+        } = self.options;
+        GroupClient::new(match self.refused {
+            Some(why) => self.groups.refused_client(&self.name, command_timeout, why),
+            None => self.groups.client::<M>(&self.name, &self.options),
+        })
+    }
+
+    fn enter(self, writer: bool) -> Group<M> {
+        match self.refused {
+            Some(why) => self.groups.refused(&self.name, self.options, why),
+            None => self.groups.enter(self.name, self.options, writer),
+        }
+    }
+}
+
+/// How a group is doing, for people.
+pub(crate) fn explanation(shared: &Shared) -> GroupExplanation {
+    let status = shared.status().borrow().clone();
+    let is_over = status.online || matches!(status.phase, Phase::Ended(_) | Phase::Superseded);
+    GroupExplanation {
+        name: shared.name().into(),
+        id: shared.id(),
+        version: shared.progress().get(),
+        obstacle: if is_over { None } else { shared.obstacle() },
+        status,
+    }
+}
+
+/// Opens the storage in a directory, which is made if need be.
+async fn open(dir: &Path, tasks: &Tasks) -> Result<Storage, String> {
+    let snapshots = dir.join(SNAPSHOTS);
+    let made = rt::blocking(move || fs::create_dir_all(&snapshots)).await;
+    made.map_err(|error| OpenError::io(dir, &error).to_string())?;
+    let opened = Storage::open(dir, tasks).await;
+    opened.map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    /// A member whose disk was full stopped for good where another group had found that out while this one started.
+    #[test]
+    fn a_storage_that_failed_is_to_blame_for_what_cannot_be_read() {
+        let halted = || Ending::Halted("the log cannot be read".into());
+        let failure = Failure::Io {
+            path: "groups.redb".into(),
+            kind: io::ErrorKind::StorageFull,
+            reason: "no space".into(),
+        };
+        let closed = Ending::Storage(Failure::Closed.to_string());
+        for ending in [halted(), closed] {
+            let Ending::Storage(why) = blamed(ending, Some(&failure)) else {
+                panic!("the storage is to blame");
+            };
+            assert!(
+                why.contains("groups.redb") && why.contains("disk is full"),
+                "{why}"
+            );
+        }
+        assert!(matches!(blamed(halted(), None), Ending::Halted(_)));
+        assert!(matches!(
+            blamed(Ending::Asked, Some(&failure)),
+            Ending::Asked
+        ));
+    }
+}

@@ -1,0 +1,18 @@
+//! The public types of groups: handles, options, errors and events.
+//!
+//! Start with [`group`]. A handle encodes a command and passes the bytes to [`client`](super::client).
+
+pub(crate) mod call;
+pub(crate) mod caller;
+pub(crate) mod condition;
+pub(crate) mod declared;
+pub(crate) mod encode_buffer;
+pub(crate) mod error;
+pub(crate) mod event;
+pub(crate) mod group;
+pub(crate) mod group_client;
+pub(crate) mod handle;
+pub(crate) mod options;
+pub(crate) mod pending;
+pub(crate) mod reason;
+pub(crate) mod status;

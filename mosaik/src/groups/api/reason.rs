@@ -1,0 +1,166 @@
+//! What a group lacks to answer, and the cause: what errors, warnings and `explain()` say.
+
+use std::fmt;
+
+use tracing::warn;
+
+use super::{
+    error::{GroupError, Unavailable},
+    status::{GroupStatus, Phase},
+};
+use crate::{
+    discovery::is_similar,
+    groups::client::group_inner::Shared,
+    id::PeerId,
+    rt::{self, Instant},
+};
+
+/// What keeps a group from answering.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    /// What the group lacks, as errors say it.
+    pub(crate) lacks: Unavailable,
+    /// Why it does, where more is known. Released variants of [`Unavailable`] have no field for it.
+    pub(crate) cause: Option<String>,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cause {
+            Some(cause) => write!(f, "{}: {cause}", self.lacks),
+            None => write!(f, "{}", self.lacks),
+        }
+    }
+}
+
+impl Shared {
+    /// What keeps the group from answering, as far as is known here.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        let status = self.status().borrow().clone();
+        let lacks = what_lacks(&status)?;
+        let cause = self.cause(&status, &lacks);
+        Some(Obstacle { lacks, cause })
+    }
+
+    /// What the group lacks, for the error of a call that began then. Its cause is logged.
+    pub(crate) fn lacks(&self, began: Instant) -> Option<Unavailable> {
+        self.report_cause(began);
+        let lacks = what_lacks(&self.status().borrow())?;
+        if matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember)
+            && let Some(why) = self.discovery().and_then(|discovery| discovery.exclusion())
+        {
+            return Some(Unavailable::NotAdmitted(why));
+        }
+        Some(lacks)
+    }
+
+    /// The error of a call that is to fail at once, since there is no quorum.
+    pub(crate) fn fails_fast(&self) -> Option<GroupError> {
+        if !self.is_fail_fast() {
+            return None;
+        }
+        let lacks = self.status().borrow().unavailable.clone();
+        let lacks = lacks.filter(|lacks| matches!(lacks, Unavailable::NoQuorum { .. }))?;
+        self.report_cause(rt::now());
+        Some(GroupError::Unavailable(lacks))
+    }
+
+    /// Logs what a call or condition waits for, unless another one has just done so.
+    pub(crate) fn report_wait(&self) {
+        self.report(rt::now(), self.obstacle().as_ref());
+    }
+
+    /// Logs why a call that began then fails, if more is known than its error says, and it was not logged meanwhile.
+    pub(crate) fn report_cause(&self, began: Instant) {
+        let obstacle = self.obstacle();
+        if let Some(Obstacle { cause: Some(_), .. }) = &obstacle {
+            self.report(began, obstacle.as_ref());
+        }
+    }
+
+    /// Logs what is waited for, unless that was done since `began`, or just now. A cause that was not known then is
+    /// news.
+    fn report(&self, began: Instant, obstacle: Option<&Obstacle>) {
+        let has_cause = obstacle.is_some_and(|obstacle| obstacle.cause.is_some());
+        {
+            let now = rt::now();
+            let mut reported = rt::lock(self.reported());
+            let is_known = |(at, had_cause): (Instant, bool)| {
+                (began <= at || now < at + rt::PATIENCE) && (had_cause || !has_cause)
+            };
+            if reported.is_some_and(is_known) {
+                return;
+            }
+            *reported = Some((now, has_cause));
+        }
+        let why = obstacle.map(ToString::to_string);
+        let why = why.unwrap_or_else(|| "the leader has not answered yet".into());
+        warn!(group = self.name(), %why, "the group is waited for");
+    }
+
+    fn cause(&self, status: &GroupStatus, lacks: &Unavailable) -> Option<String> {
+        let is_unknown = matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember);
+        let is_unled = matches!(lacks, Unavailable::NoLeader | Unavailable::NoQuorum { .. });
+        if !is_unknown && !is_unled {
+            return None;
+        }
+        let discovery = self.discovery()?;
+        let catalog = discovery.catalog();
+        let is_known = catalog.iter().any(|entry| entry.group(self.id()).is_some());
+        let is_concerned = |peer: &PeerId| concerns(status, lacks, peer);
+        if !is_known && let Some(fault) = discovery.fault(is_concerned) {
+            return Some(fault);
+        }
+        if is_unled {
+            return None;
+        }
+        if let Some((peer, why)) = status.refusals.first() {
+            return Some(format!("refused {}: {why}", peer.short()));
+        }
+        if !is_known && let Some(similar) = self.similar() {
+            return Some(similar);
+        }
+        let founding = match &status.phase {
+            Phase::Founding(waits) => Some(waits.clone()),
+            _ => None,
+        };
+        let causes: Vec<String> = founding.into_iter().chain(discovery.alone()).collect();
+        (!causes.is_empty()).then(|| causes.join("; "))
+    }
+
+    /// Names a group with a similar name, where nobody else takes part in this one.
+    fn similar(&self) -> Option<String> {
+        let (peer, name) = self.discovery()?.find(|entry| {
+            let mut groups = entry.groups().iter();
+            let similar = groups.find(|group| is_similar(self.name(), &group.name));
+            similar.map(|group| group.name.clone())
+        })?;
+        Some(format!(
+            "no other live peer takes part in `{}`, but {} takes part in `{name}`; if the two are one group, give both \
+             the same name",
+            self.name(),
+            peer.short()
+        ))
+    }
+}
+
+/// Whether the group may lack something because this peer is kept away. Of a group whose members are known, no stranger
+/// is to blame.
+fn concerns(status: &GroupStatus, lacks: &Unavailable, peer: &PeerId) -> bool {
+    match (lacks, &status.membership) {
+        (Unavailable::NoQuorum { missing, .. }, _) => missing.contains(peer),
+        (_, Some(membership)) => membership.members().iter().any(|at| at.peer == *peer),
+        (_, None) => true,
+    }
+}
+
+/// What the group lacks to answer, as far as is known here.
+fn what_lacks(status: &GroupStatus) -> Option<Unavailable> {
+    let founding = matches!(status.phase, Phase::Opening | Phase::Founding(_));
+    match &status.unavailable {
+        Some(why) => Some(why.clone()),
+        None if founding => Some(Unavailable::NotFounded),
+        None if status.phase == Phase::Connecting => Some(Unavailable::NoMember),
+        None => None,
+    }
+}

@@ -1,0 +1,12 @@
+//! The caller's side of a command: the session, retries and the route to the leader.
+//!
+//! Start with [`pending_command`]. Members and nodes without a replica both use this code. The route ends in
+//! [`leader`](super::leader).
+
+pub(crate) mod call_batcher;
+pub(crate) mod group_inner;
+pub(crate) mod leader_client;
+pub(crate) mod pending_command;
+pub(crate) mod remote;
+pub(crate) mod route;
+pub(crate) mod session;

@@ -1,0 +1,113 @@
+//! The charter that a client keeps to, so that its users see one history.
+//!
+//! Where a group is restarted as a whole, nobody holds its charter for a moment, while a forgotten disk of the group may go
+//! on serving. So only the clock ends what a client keeps to, or another charter that has taken the place of this one.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    groups::proto::founding::{charter::Epoch, verdict::KEEPS_CHARTER},
+    id::PeerId,
+    rt::Instant,
+};
+
+/// The charter that served a client last.
+#[derive(Debug)]
+pub(crate) struct Kept {
+    charter: Epoch,
+    /// Since when it has no leader, if it has none.
+    lost: Option<Instant>,
+    /// The nodes that held it last.
+    holders: BTreeSet<PeerId>,
+}
+
+impl Kept {
+    /// The client is served under this charter.
+    pub(crate) fn new(charter: Epoch) -> Self {
+        Self {
+            charter,
+            lost: None,
+            holders: BTreeSet::new(),
+        }
+    }
+
+    /// The charter.
+    pub(crate) fn charter(&self) -> Epoch {
+        self.charter
+    }
+
+    /// It has a leader.
+    pub(crate) fn is_led(&mut self) {
+        self.lost = None;
+    }
+
+    /// It has none now. Until when the client keeps to it.
+    pub(crate) fn is_lost(&mut self, now: Instant) -> Instant {
+        *self.lost.get_or_insert(now) + KEEPS_CHARTER
+    }
+
+    /// The charters that may serve the client, by which node holds which one now: this one.
+    ///
+    /// Once no node holds it, those that have taken its place as well: what a node holds that held this one before, and,
+    /// if its log was in memory and is gone, whatever was founded later.
+    pub(crate) fn fit(&mut self, held: &[(PeerId, Epoch)]) -> BTreeSet<Epoch> {
+        let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
+        let holders: BTreeSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
+        if !holders.is_empty() {
+            self.holders = holders;
+            return BTreeSet::from([self.charter]);
+        }
+        let follows = |(peer, charter): &&(PeerId, Epoch)| {
+            self.holders.contains(peer) || (self.charter.is_in_memory() && *charter > self.charter)
+        };
+        let others = held.iter().filter(follows).map(|(_, charter)| *charter);
+        others.chain([self.charter]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rt;
+
+    fn peer(n: u8) -> PeerId {
+        PeerId::from_bytes([n; 32])
+    }
+
+    fn on_disk(founded: u32) -> Epoch {
+        Epoch::founded_at(founded, [7; 12])
+    }
+
+    #[tokio::test]
+    async fn client_keeps_to_a_charter_without_a_leader_for_a_minute() {
+        let (began, mut kept) = (rt::now(), Kept::new(on_disk(5)));
+        let until = began + KEEPS_CHARTER;
+        assert_eq!(kept.is_lost(began), until);
+        let later = began + KEEPS_CHARTER / 2;
+        assert_eq!(kept.is_lost(later), until);
+        kept.is_led();
+        assert_eq!(kept.is_lost(later), later + KEEPS_CHARTER);
+    }
+
+    #[test]
+    fn only_a_successor_serves_while_no_node_holds_the_charter() {
+        let (old, young) = (on_disk(1), on_disk(9));
+        let ours = on_disk(5);
+        for (ours, expected) in [
+            (ours, vec![ours]),
+            // What was in memory does not come back.
+            (ours.in_memory(), vec![ours.in_memory(), young]),
+        ] {
+            let mut kept = Kept::new(ours);
+            let beside = [(peer(1), old), (peer(2), young)];
+            let before = [beside[0], beside[1], (peer(3), ours), (peer(4), ours)];
+            assert_eq!(kept.fit(&before), [ours].into());
+            assert_eq!(kept.fit(&beside), expected.into_iter().collect());
+            // One of its members holds another charter: that of the group that it was founded anew as.
+            let next = on_disk(10);
+            let after = [beside[0], (peer(4), next)];
+            assert!(kept.fit(&after).contains(&next) && !kept.fit(&after).contains(&old));
+            assert_eq!(kept.fit(&before), [ours].into(), "it is back");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The leader's side of a command: the request server, batching and linearizable reads.
+//!
+//! Start with [`proposer`], which turns queued commands into log entries for [`raft`](super::raft).
+
+pub(crate) mod batch_delay;
+pub(crate) mod batch_loop;
+pub(crate) mod clock;
+pub(crate) mod proposer;
+pub(crate) mod reads;
+pub(crate) mod request_server;
+pub(crate) mod supported_commands;

@@ -1,0 +1,249 @@
+//! What becomes of items that a node sends to the leader of a group, as its own replica tells.
+//!
+//! Every replica answers an item alike. So whoever waits for one that was sent elsewhere need not wait for the answer to
+//! come back: it comes with the log, as soon as the entry is applied here, and that has to be waited for anyway. The
+//! leader's answer still counts where a replica takes a snapshot in place of the entry.
+
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    pin::Pin,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    task::{Context, Poll, ready},
+};
+
+use futures::FutureExt as _;
+use tokio::sync::oneshot;
+
+use super::{Entry, ItemReply};
+use crate::{
+    groups::proto::{
+        founding::charter::Epoch,
+        log_id::LogId,
+        session::{Request, SessionId},
+    },
+    rt::lock,
+};
+
+/// What an item got, and where it stands in the log.
+type Reply = (LogId, ItemReply);
+/// Which command of which session, of which charter.
+type Key = (Epoch, SessionId, u64);
+
+/// Those who wait for what a replica answers. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outcomes {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    waiting: Mutex<Waiting>,
+    /// How many wait, for who applies entries that nobody here waits for.
+    count: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    /// Each with a number of its own: who waits for the same later takes the place of who did before.
+    replies: BTreeMap<Key, (u64, oneshot::Sender<Reply>)>,
+    next: u64,
+}
+
+impl Outcomes {
+    /// Waits for what the replica here answers an item, from now on.
+    pub(crate) fn expect(&self, epoch: Epoch, request: &Request) -> Expected {
+        let key = (epoch, request.session, request.sequence);
+        let (reply, told) = oneshot::channel();
+        let mut waiting = lock(&self.inner.waiting);
+        let number = waiting.next;
+        waiting.next += 1;
+        waiting.replies.insert(key, (number, reply));
+        self.inner.count(&waiting);
+        Expected {
+            inner: self.inner.clone(),
+            key,
+            number,
+            told: Some(told),
+        }
+    }
+
+    /// Takes out who waits for items of an entry that is applied, with what they got.
+    pub(crate) fn take(
+        &self,
+        epoch: Epoch,
+        (at, payload): (LogId, &[u8]),
+        replies: Vec<ItemReply>,
+    ) -> Vec<Outcome> {
+        if self.inner.count.load(Ordering::Acquire) == 0 || replies.is_empty() {
+            return Vec::new();
+        }
+        // It was decoded to be applied.
+        let Ok(entry) = Entry::decode(payload) else {
+            return Vec::new();
+        };
+        let mut waiting = lock(&self.inner.waiting);
+        let outcomes = entry.items.iter().zip(replies);
+        let outcomes = outcomes.filter_map(|(item, got)| {
+            let request = item.request()?;
+            let key = (epoch, request.session, request.sequence);
+            let (_, reply) = waiting.replies.remove(&key)?;
+            let got = (at, got);
+            Some(Outcome { reply, got })
+        });
+        let outcomes = outcomes.collect();
+        self.inner.count(&waiting);
+        outcomes
+    }
+}
+
+impl Inner {
+    fn count(&self, waiting: &Waiting) {
+        self.count.store(waiting.replies.len(), Ordering::Release);
+    }
+}
+
+/// What an item got, on its way to who waits for it.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    reply: oneshot::Sender<Reply>,
+    got: Reply,
+}
+
+impl Outcome {
+    /// Tells it.
+    pub(crate) fn tell(self) {
+        // Who waited may have gone.
+        drop(self.reply.send(self.got));
+    }
+}
+
+/// Completes with what the replica here answers an item, if it ever does.
+#[derive(Debug)]
+pub(crate) struct Expected {
+    inner: Arc<Inner>,
+    key: Key,
+    number: u64,
+    /// `None` once nothing can come of it any more.
+    told: Option<oneshot::Receiver<Reply>>,
+}
+
+impl Future for Expected {
+    type Output = Reply;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
+        let Some(told) = &mut self.told else {
+            return Poll::Pending;
+        };
+        let told = ready!(told.poll_unpin(cx));
+        self.told = None;
+        told.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for Expected {
+    fn drop(&mut self) {
+        let mut waiting = lock(&self.inner.waiting);
+        if let Some((number, _)) = waiting.replies.get(&self.key)
+            && *number == self.number
+        {
+            waiting.replies.remove(&self.key);
+            self.inner.count(&waiting);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::groups::machine::Item;
+
+    const EPOCH: Epoch = Epoch::from_bytes([1; 16]);
+    const AT: LogId = LogId { term: 1, index: 9 };
+
+    fn request(sequence: u64) -> Request {
+        Request {
+            session: SessionId(7),
+            sequence,
+            unanswered: 0,
+        }
+    }
+
+    /// An entry of a command of each of these numbers, between others that have none.
+    fn payload(sequences: &[u64]) -> Bytes {
+        let close = Item::Close {
+            session: SessionId(7),
+        };
+        let mut items = vec![close];
+        items.extend(sequences.iter().map(|sequence| Item::Commands {
+            request: request(*sequence),
+            count: 1,
+            commands: Bytes::new(),
+        }));
+        let entry = Entry {
+            now: 0,
+            uptime: 0,
+            check: None,
+            items,
+        };
+        entry.encode().unwrap()
+    }
+
+    /// Applies such an entry, each item of which gets its place.
+    fn apply(outcomes: &Outcomes, epoch: Epoch, sequences: &[u64]) -> usize {
+        let place = |place: usize| ItemReply::Opened(SessionId(place as u64));
+        let replies = (0..=sequences.len()).map(place).collect();
+        let told = outcomes.take(epoch, (AT, &payload(sequences)), replies);
+        let count = told.len();
+        told.into_iter().for_each(Outcome::tell);
+        count
+    }
+
+    fn got(place: u64) -> Option<Reply> {
+        Some((AT, ItemReply::Opened(SessionId(place))))
+    }
+
+    #[test]
+    fn each_gets_what_its_own_item_got() {
+        let outcomes = Outcomes::default();
+        assert_eq!(apply(&outcomes, EPOCH, &[1, 2]), 0);
+        let mut expected: Vec<_> = [1, 2, 3]
+            .map(|n| outcomes.expect(EPOCH, &request(n)))
+            .into();
+        assert_eq!(apply(&outcomes, EPOCH, &[3, 4, 1]), 2);
+        assert_eq!((&mut expected[0]).now_or_never(), got(3));
+        assert_eq!((&mut expected[1]).now_or_never(), None);
+        assert_eq!((&mut expected[2]).now_or_never(), got(1));
+        // What is applied again was answered.
+        assert_eq!(apply(&outcomes, EPOCH, &[3]), 0);
+    }
+
+    #[test]
+    fn sessions_of_another_charter_are_others() {
+        let outcomes = Outcomes::default();
+        let expected = outcomes.expect(EPOCH, &request(1));
+        assert_eq!(apply(&outcomes, Epoch::from_bytes([2; 16]), &[1]), 0);
+        assert_eq!(expected.now_or_never(), None);
+    }
+
+    #[test]
+    fn who_gives_up_leaves_nothing_behind_and_takes_nothing_from_who_waits_again() {
+        let outcomes = Outcomes::default();
+        let mut first = outcomes.expect(EPOCH, &request(1));
+        let second = outcomes.expect(EPOCH, &request(1));
+        for _ in 0..2 {
+            assert_eq!((&mut first).now_or_never(), None);
+        }
+        drop(first);
+        assert_eq!(apply(&outcomes, EPOCH, &[1]), 1);
+        assert_eq!(second.now_or_never(), got(1));
+        drop(outcomes.expect(EPOCH, &request(2)));
+        assert!(lock(&outcomes.inner.waiting).replies.is_empty());
+        assert_eq!(outcomes.inner.count.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,192 @@
+//! Tells the handles how the group is doing.
+
+use super::run::Driver;
+use crate::{
+    groups::{
+        api::{
+            error::{Unavailable, peers},
+            status::{GroupStatus, Phase},
+        },
+        proto::{
+            founding::{charter::Epoch, status::Status as Founding},
+            membership::{Membership, quorum},
+        },
+    },
+    id::MemberId,
+};
+
+/// Entries that a replica which was online may fall behind, and still count as online.
+const NEARLY: u64 = 1024;
+
+impl Driver {
+    /// Tells the handles how the group is doing, if that has changed.
+    pub(super) fn describe(&mut self) {
+        let membership = self.membership();
+        let leader = self.running.as_ref().and_then(|running| running.leader());
+        let behind = self.behind();
+        let unavailable = self.why_unavailable(membership.as_ref(), leader);
+        let was_available = self.parts.shared.status().borrow().unavailable.is_none();
+        if was_available && unavailable.is_some() {
+            self.catch_up
+                .begin_again(&self.parts.shared, &self.parts.tasks);
+        }
+        let applied = self.parts.shared.progress().get();
+        let is_caught_up = applied.is_some() && self.catch_up.is_done(applied);
+        // Who only follows has no part in founding.
+        let superseded = matches!(self.front.status(), Some(Founding::Superseded { .. }))
+            || self.follows_ended().is_some();
+        let me = self.front.me();
+        let mut refusals = self.front.refusals();
+        let refused = self.seats.refused.clone();
+        refusals.extend(refused.map(|why| (me.peer, why)));
+        let roster = self.seats.reasons.iter().map(ToString::to_string);
+        let roster = roster.chain(self.version_trouble()).collect();
+        let status = GroupStatus {
+            me: Some(me),
+            phase: self.phase(membership.as_ref()),
+            online: unavailable.is_none() && is_caught_up && behind < NEARLY && !superseded,
+            leader,
+            term: self.term(),
+            unavailable,
+            behind: if is_caught_up && behind < NEARLY {
+                0
+            } else {
+                behind
+            },
+            joining: self.running.is_some() && !is_caught_up && !superseded,
+            membership,
+            roster,
+            refusals,
+            conflicts: self.conflicts.others(),
+            development: self.parts.settled.founders == 1,
+            durable: self.parts.settled.durable,
+            recovery: self
+                .recovery
+                .waits()
+                .map(ToOwned::to_owned)
+                .or_else(|| self.waits_for_charter()),
+            refounded: self.recovery.refounded(),
+            unfenced: peers(self.recovery.unfenced()),
+            rebuilds: self.all_rebuilds,
+            rollbacks: self.rollbacks.clone(),
+            resting: self.is_resting(),
+            clock: self.clock_trouble(),
+            full: self
+                .running
+                .as_ref()
+                .and_then(|running| running.machine().full),
+            timing: self
+                .running
+                .as_ref()
+                .map(|running| self.measured.timing(running.charter())),
+        };
+        if let Some(running) = self.running.as_ref().filter(|_| status.online) {
+            self.kept = Some(running.charter().epoch);
+        }
+        self.parts.shared.set_status(status);
+    }
+
+    /// The charter that a node outside the membership follows although it has ended.
+    fn follows_ended(&self) -> Option<Epoch> {
+        let running = self.running.as_ref()?;
+        let epoch = running.charter().epoch;
+        let ended = running.is_following(epoch) && running.machine().superseded.is_some();
+        ended.then_some(epoch)
+    }
+
+    /// What a node outside the membership can do about a charter that has ended, or has no quorum: while it is announced,
+    /// nobody founds another.
+    fn waits_for_charter(&self) -> Option<String> {
+        if let Some(charter) = self.follows_ended() {
+            return Some(format!(
+                "charter {charter} has ended. This node joins another one as soon as it is connected to one that has a quorum"
+            ));
+        }
+        let running = self.running.as_ref()?;
+        let followed = running.followed();
+        followed.lacks?;
+        let (charter, source) = (running.charter().epoch, followed.source?);
+        Some(format!(
+            "charter {charter}, held by {source}, has no quorum. Start its other voters, found it anew with `mosaik group \
+             recover`, or end it with `mosaik group end {} --charter {charter}`",
+            self.parts.shared.name()
+        ))
+    }
+
+    fn term(&self) -> Option<u64> {
+        let status = self.running.as_ref()?.raft()?;
+        Some(status.term)
+    }
+
+    /// Entries that are known to be committed and are not applied here.
+    fn behind(&self) -> u64 {
+        let Some(running) = &self.running else {
+            return 0;
+        };
+        let known = match running.raft() {
+            Some(status) => status.committed.map(|at| at.index + 1),
+            None => running.followed().applied.map(|index| index + 1),
+        };
+        let applied = self.parts.shared.progress().get();
+        known
+            .unwrap_or(0)
+            .saturating_sub(applied.map_or(0, |index| index + 1))
+    }
+
+    fn phase(&self, membership: Option<&Membership>) -> Phase {
+        let me = self.front.me();
+        match self.front.status() {
+            Some(Founding::Superseded { .. }) => return Phase::Superseded,
+            Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
+            Some(status) => return Phase::Founding(status.to_string()),
+        }
+        match &self.running {
+            Some(running) if running.is_following(running.charter().epoch) => {
+                let source = running.followed().source;
+                return Phase::Following { source };
+            }
+            None if self.rolled_back.is_some() => return Phase::RolledBack,
+            None if !self.recovery.is_bound() => {
+                let waits = "no member that holds the state was heard of yet";
+                return Phase::Founding(waits.into());
+            }
+            _ => {}
+        }
+        if membership.is_some_and(|membership| membership.votes(&me)) {
+            Phase::Voter
+        } else {
+            Phase::Learner
+        }
+    }
+
+    fn why_unavailable(
+        &self,
+        membership: Option<&Membership>,
+        leader: Option<MemberId>,
+    ) -> Option<Unavailable> {
+        if let Some(why) = &self.rolled_back {
+            return Some(Unavailable::RolledBack(why.clone()));
+        }
+        let running = self.running.as_ref();
+        if running.is_none() && !self.recovery.is_bound() {
+            return Some(Unavailable::NotFounded);
+        }
+        if let Some(lacks) = running.and_then(|running| running.followed().lacks) {
+            return Some(lacks.into());
+        }
+        let me = self.front.me();
+        let follows = running.is_some_and(|running| running.raft().is_none());
+        if let (Some(membership), false) = (membership, follows) {
+            let quorum = quorum(membership, &self.live());
+            if !membership.voters.is_empty() && !quorum.reached() {
+                return Some(Unavailable::NoQuorum {
+                    have: quorum.have,
+                    need: quorum.need,
+                    missing: peers(&quorum.missing),
+                });
+            }
+        }
+        let reachable = leader.filter(|leader| *leader == me || self.front.bond(leader).is_some());
+        reachable.is_none().then_some(Unavailable::NoLeader)
+    }
+}

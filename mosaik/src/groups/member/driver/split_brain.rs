@@ -1,0 +1,287 @@
+//! When other established charters are met: whether ours ends, and which one a newcomer joins.
+//!
+//! A charter ends by an entry in its own log, which its leader proposes by the
+//! [rules](crate::groups::proto::founding::verdict). What a member claims of its charter counts while it is connected.
+
+use std::{collections::BTreeMap, future::pending, time::Duration};
+
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
+
+use super::run::{Driver, Ending};
+use crate::{
+    groups::{
+        api::{error::CharterError, status::OtherCharter},
+        leader::proposer::Fate,
+        machine::Item,
+        proto::founding::{
+            charter::{Charter, Epoch},
+            message::Input,
+            verdict::{KEEPS_CHARTER, Rival, ends_for, joins_instead, may_end_for, waits_next_to},
+        },
+    },
+    id::MemberId,
+    rt::{self, Instant},
+};
+
+/// Descendants that are remembered.
+const MAX_DESCENDANTS: usize = 16;
+
+/// How long another charter has to say that it has a quorum before ours ends for it by itself. After a partition its
+/// members may not have noticed yet that they lost it.
+const CONFIRMED: Duration = Duration::from_secs(3);
+
+/// Other established charters that were met.
+#[derive(Default)]
+pub(in crate::groups) struct Conflicts {
+    /// Those that are announced now.
+    rivals: Vec<Rival>,
+    /// Since when those with a quorum have said so without a break.
+    serving: BTreeMap<Epoch, Instant>,
+    /// Descendants of ours that were met, connected or not.
+    descendants: BTreeMap<Epoch, Charter>,
+    /// An entry that ends our charter, or has it go on.
+    committing: Option<Committing>,
+}
+
+/// An entry on its way into the log.
+struct Committing {
+    fate: BoxFuture<'static, Fate>,
+    /// The operator who waits for it.
+    operator: Option<Operator>,
+}
+
+/// Who is told what came of an order.
+pub(crate) type Operator = oneshot::Sender<Result<(), CharterError>>;
+
+impl Conflicts {
+    /// Waits until the entry that is being committed is.
+    pub(crate) async fn settled(&mut self) {
+        let Some(committing) = &mut self.committing else {
+            return pending().await;
+        };
+        let result = (&mut committing.fate).await;
+        let operator = self.committing.take().and_then(|done| done.operator);
+        let outcome = result.map(drop).map_err(|failed| {
+            info!(?failed, "whether the charter ends is not committed yet");
+            CharterError::NotCommitted
+        });
+        if let Some(operator) = operator {
+            // An operator who is gone looks at the group again.
+            let _ = operator.send(outcome);
+        }
+    }
+
+    /// Whether another charter has said for long enough that it has a quorum.
+    fn is_confirmed(&self, other: &Rival) -> bool {
+        let since = self.serving.get(&other.charter.epoch);
+        since.is_some_and(|since| since.elapsed() >= CONFIRMED)
+    }
+
+    /// Whether an entry is being committed.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.committing.is_some()
+    }
+
+    /// Another charter, no descendant of ours, next to which ours is not founded anew without an operator.
+    pub(crate) fn prevails(&self, ours: Epoch, durable: bool) -> Option<&Rival> {
+        let others = self.rivals.iter();
+        let others = others.filter(|other| !other.charter.succeeds(ours));
+        let others = others.filter(|other| waits_next_to(other, durable));
+        others.max_by_key(|other| other.served)
+    }
+
+    /// Whether this one is announced, and has a quorum.
+    pub(crate) fn serves(&self, other: Epoch) -> bool {
+        self.serving.contains_key(&other)
+    }
+
+    /// The charter that goes on if an operator has ours end.
+    pub(crate) fn successor(&self) -> Option<&Rival> {
+        let fit = self.rivals.iter().filter(|rival| may_end_for(rival));
+        fit.max_by_key(|rival| rival.served)
+    }
+
+    /// The descendants of this charter that are announced.
+    pub(crate) fn announced_descendants(&self, of: Epoch) -> impl Iterator<Item = &Rival> {
+        let rivals = self.rivals.iter();
+        rivals.filter(move |rival| rival.charter.succeeds(of))
+    }
+
+    /// The descendants of this charter that were ever met.
+    pub(crate) fn descendants(&self, of: Epoch) -> impl Iterator<Item = &Charter> {
+        let descendants = self.descendants.values();
+        descendants.filter(move |charter| charter.succeeds(of))
+    }
+
+    /// The other charters that are announced, for people.
+    pub(crate) fn others(&self) -> Vec<OtherCharter> {
+        let others = self.rivals.iter().map(OtherCharter::new);
+        others.collect()
+    }
+
+    /// Takes in which others are announced besides ours.
+    fn meet(&mut self, ours: Epoch, rivals: Vec<Rival>) {
+        for Rival {
+            charter, members, ..
+        } in &rivals
+        {
+            let epoch = charter.epoch;
+            if !self.rivals.iter().any(|known| known.charter.epoch == epoch) {
+                warn!(%epoch, by = ?members, "another charter of the group was met");
+            }
+            if charter.succeeds(ours) && self.descendants.len() < MAX_DESCENDANTS {
+                self.descendants.insert(epoch, charter.clone());
+            }
+        }
+        let serving = rivals.iter().filter(|rival| rival.serves());
+        let since = |rival: &Rival| {
+            let epoch = rival.charter.epoch;
+            let since = self.serving.get(&epoch).copied();
+            (epoch, since.unwrap_or_else(rt::now))
+        };
+        self.serving = serving.map(since).collect();
+        self.rivals = rivals;
+    }
+}
+
+impl Driver {
+    /// Looks at the other charters that are announced, and joins one of them if this node is in no membership and that
+    /// one suits it better.
+    pub(crate) async fn meet(&mut self) -> Result<(), Ending> {
+        let running = self.running.as_ref().map(|running| running.charter().epoch);
+        let Some(ours) = running.or(self.recovery.bound_to()) else {
+            self.conflicts.rivals.clear();
+            self.conflicts.serving.clear();
+            if self.seats.refused.is_some() {
+                self.front.pass_over();
+            }
+            return Ok(());
+        };
+        self.conflicts.meet(ours, self.front.rivals(ours));
+        let keeps = self.keeps_to(ours);
+        let running = self.running.as_ref();
+        let follows = running.filter(|running| running.is_following(ours));
+        let Some(follows) = follows.filter(|_| !self.conflicts.rivals.is_empty()) else {
+            return Ok(());
+        };
+        let joined = self.front.described(follows.charter());
+        // What was in memory does not come back. Then a charter that was founded later takes its place.
+        let is_gone =
+            !follows.charter().terms.durable && joined.members.is_empty() && !self.is_held(ours);
+        let mut rivals = self.conflicts.rivals.clone();
+        rivals.retain(|rival| !(keeps && is_gone) || rival.charter.epoch > ours);
+        rivals.retain(|rival| self.may_join(rival));
+        let keeps = keeps && !is_gone;
+        let better = joins_instead(&joined, keeps, &rivals);
+        let Some((from, claim)) = better.and_then(Rival::claim) else {
+            return Ok(());
+        };
+        if !keeps {
+            self.kept = None;
+        }
+        info!(epoch = %claim.charter.epoch, instead_of = %ours, "joins another charter");
+        if self.front.writer() {
+            self.front.tell(Input::Prefers { from, claim });
+            return Ok(());
+        }
+        self.observe(claim.charter).await
+    }
+
+    /// Whether this node keeps to the charter that it follows: it was online there or under its parent, and it has not
+    /// ended. Where nobody announces it any more, those who hold it may be cut off or restarted for a moment.
+    fn keeps_to(&mut self, ours: Epoch) -> bool {
+        let is_announced = self.front.is_announced(ours);
+        let Some(running) = &mut self.running else {
+            return false;
+        };
+        let away = running.unannounced_for(is_announced);
+        let charter = running.charter();
+        let is_kept = |kept: Epoch| kept == ours || charter.succeeds(kept);
+        self.kept.is_some_and(is_kept)
+            && running.machine().superseded.is_none()
+            && (is_announced || away < KEEPS_CHARTER)
+    }
+
+    /// Whether a node holds the charter, as the catalog has it.
+    fn is_held(&self, charter: Epoch) -> bool {
+        let (catalog, group) = (self.parts.bonds.catalog(), self.front.group());
+        let mut entries = catalog.iter();
+        entries.any(|entry| {
+            let info = entry.group(group);
+            info.is_some_and(|info| info.charter.as_ref() == Some(charter.as_bytes()))
+        })
+    }
+
+    /// Follows a charter as a node that only observes.
+    pub(crate) async fn observe(&mut self, charter: Charter) -> Result<(), Ending> {
+        let before = self.running.as_ref().map(|running| running.charter().epoch);
+        if before.is_some_and(|before| before != charter.epoch) {
+            // The log here is that of another charter. That of a descendant begins anew, with what its founder had.
+            self.replace_boot(self.kept).await?;
+        }
+        self.stop_running().await;
+        self.join(charter, false).await
+    }
+
+    /// Ends our charter for another one, if this member leads and the rules say so.
+    pub(crate) fn arbitrate(&mut self) {
+        if self.conflicts.rivals.is_empty() || self.conflicts.is_settling() {
+            return;
+        }
+        let Some(ours) = self.front.claim().filter(|ours| !ours.served.is_zero()) else {
+            return;
+        };
+        if !self.leads() {
+            return;
+        }
+        let other = self.gives_way_to(ours.charter.epoch, ours.commands);
+        let other = other.filter(|other| self.conflicts.is_confirmed(other));
+        let Some(winner) = other.map(|other| Box::new(other.charter.clone())) else {
+            return;
+        };
+        warn!(winner = %winner.epoch, "ends the charter, as another one goes on");
+        let empty = !ours.commands;
+        self.commit(Item::End { winner, empty }, None);
+    }
+
+    /// The charter for which ours ends by itself, if there is one.
+    pub(crate) fn gives_way_to(&self, ours: Epoch, commands: bool) -> Option<&Rival> {
+        let unattended = self.is_unattended();
+        let mut rivals = self.conflicts.rivals.iter();
+        rivals.find(|other| ends_for(ours, commands, other, unattended) && self.may_join(other))
+    }
+
+    /// Whether this node may join another charter, which was founded with certain options.
+    fn may_join(&self, other: &Rival) -> bool {
+        self.parts.settled.joins(&other.charter.terms).is_ok()
+    }
+
+    /// Whether the group is in development mode: it has to do without an operator.
+    pub(crate) fn is_unattended(&self) -> bool {
+        self.parts.settled.founders == 1 && !self.parts.settled.durable
+    }
+
+    /// Whether this member leads its charter.
+    pub(crate) fn leads(&self) -> bool {
+        self.leader() == Some(self.front.me())
+    }
+
+    /// Who leads the charter that runs here.
+    pub(crate) fn leader(&self) -> Option<MemberId> {
+        self.running.as_ref().and_then(|running| running.leader())
+    }
+
+    /// Proposes an entry that ends our charter or has it go on.
+    pub(crate) fn commit(&mut self, item: Item, operator: Option<Operator>) {
+        let Some(running) = &self.running else {
+            return;
+        };
+        let replica = running.replica().clone();
+        self.conflicts.committing = Some(Committing {
+            fate: Box::pin(async move { replica.submit(item).await }),
+            operator,
+        });
+    }
+}

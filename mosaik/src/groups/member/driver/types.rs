@@ -1,0 +1,132 @@
+//! Compares the types of the program with those that the disk was written with, before a value there is read.
+
+use std::{io, path::PathBuf};
+
+use tracing::warn;
+
+use super::run::{Ending, Parts};
+use crate::{
+    groups::{
+        api::error::Refusal,
+        machine::{Entry, Item, StoredTypes},
+        proto::founding::message::Record,
+        storage::{GroupLog, Kind, log_metadata},
+    },
+    rt::{self, fs},
+};
+
+/// Entries that are read at once, about, to see whether one holds a value: 1 MiB.
+const READ_BYTES: usize = 1024 * 1024;
+
+/// Compares the types of the program with those that the log was written with, and writes down the program's.
+///
+/// The released version wrote down only a fingerprint of the state's types, in the charter.
+///
+/// # Errors
+/// When values there would be read as others, or a disk fails.
+pub(super) async fn check(
+    parts: &Parts,
+    log: &GroupLog,
+    record: Option<&Record>,
+) -> Result<(), Ending> {
+    let Some(dir) = parts.dir.clone() else {
+        return Ok(());
+    };
+    let path = dir.join(format!("{}.types", parts.shared.id()));
+    let program = parts.shared.program();
+    let mut types = StoredTypes::clone(program.stored());
+    let mut written = None;
+    // Without an entry, the file is what another log has left.
+    if log.ends().1.is_some() {
+        written = read(path.clone()).await?;
+        let difference = match &written {
+            Some(written) => types.difference(written),
+            None => fingerprint_differs(parts, log, record),
+        };
+        if let Some(why) = difference
+            && !parts.settled.options.ignore_stored_types
+            && holds_values(log).await?
+        {
+            // The snapshots are beside the logs.
+            let dir = dir.parent().unwrap_or(&dir).to_path_buf();
+            return Err(Ending::Refused(Refusal::StoredTypes { dir, why }));
+        }
+        if let Some(written) = written.clone() {
+            types.remember(written);
+        }
+    }
+    if written.as_ref() == Some(&types) {
+        return Ok(());
+    }
+    let bytes = types.encode();
+    let bytes = bytes.map_err(|error| Ending::Halted(error.to_string()))?;
+    let stored = rt::blocking(move || fs::store(&dir, &path, &bytes)).await;
+    stored.map_err(|error| Ending::Storage(format!("the types of the state: {error}")))
+}
+
+/// What the file says, if there is one that can be read.
+async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
+    let reading = path.clone();
+    let bytes = match rt::blocking(move || fs::read(&reading)).await {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => {
+            let path = path.display();
+            return Err(Ending::Storage(format!("{path}: {error}")));
+        }
+    };
+    let types = StoredTypes::decode(&bytes);
+    Ok(types
+        .inspect_err(|why| warn!(why, path = %path.display(), "compares only fingerprints: the file cannot be read"))
+        .ok())
+}
+
+/// Compares the fingerprint in the charter whose log it is.
+fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -> Option<String> {
+    let epoch = log_metadata::epoch(&log.state().notes)?;
+    let record = record?;
+    let bound = record.bound.as_ref().map(|binding| &binding.charter);
+    let mut charters = bound.into_iter().chain(&record.established);
+    let charter = charters.find(|charter| charter.epoch == epoch)?;
+    let is_same = parts
+        .shared
+        .program()
+        .has_fingerprint(&charter.terms.fingerprint.0);
+    (!is_same).then(|| {
+        "only a fingerprint is stored, of the program that founded the group, and this program has another; if this \
+         program used the data last, `ignore_stored_types(true)` is right"
+            .into()
+    })
+}
+
+/// Whether the log, or a snapshot of it, holds a value of the program's types.
+async fn holds_values(log: &GroupLog) -> Result<bool, Ending> {
+    let state = log.state();
+    if state.purged.is_some() || state.notes.contains_key(&log_metadata::SNAPSHOT_NOTE) {
+        return Ok(true);
+    }
+    let mut next = state.first;
+    loop {
+        let records = log.read(next..state.next(), READ_BYTES).await;
+        let records = records.map_err(|error| Ending::Storage(error.to_string()))?;
+        let Some(last) = records.last() else {
+            return Ok(false);
+        };
+        next = last.id.index + 1;
+        let has_value = records.iter().any(|record| {
+            matches!(record.kind, Kind::Commands { .. })
+                && Entry::decode(&record.payload)
+                    .map_or(true, |entry| entry.items.iter().any(is_value))
+        });
+        if has_value {
+            return Ok(true);
+        }
+    }
+}
+
+fn is_value(item: &Item<&[u8]>) -> bool {
+    matches!(
+        item,
+        Item::Commands { .. } | Item::Calls { .. } | Item::Import(_)
+    )
+}

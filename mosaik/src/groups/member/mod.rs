@@ -1,0 +1,11 @@
+//! A node's life as a member: peer sessions, founding, membership changes and recovery.
+//!
+//! Start with [`driver`], the one task of a group that carries out the decisions of [`proto`](super::proto).
+
+pub(crate) mod charter_requests;
+pub(crate) mod client_server;
+pub(crate) mod driver;
+pub(crate) mod follow;
+pub(crate) mod local_member;
+pub(crate) mod peers;
+pub(crate) mod replica;

@@ -1,0 +1,9 @@
+//! Snapshots of a replica: their format, their files and their reception from another member.
+//!
+//! Start with [`mod@format`].
+
+pub(crate) mod file;
+pub(crate) mod format;
+pub(crate) mod image;
+pub(crate) mod receive;
+pub(crate) mod store;
