@@ -4,8 +4,8 @@ use std::{fmt, marker::PhantomData};
 
 use super::{
     builder::Builder,
-    double_buffer::Twin,
-    published::Shown,
+    double_buffer::DoubleBuffer,
+    published::Publisher,
     replica::{Layout, Replica, WRITE},
     store::Store,
     store_layout::{CollectionList, Stored, StoredList},
@@ -69,7 +69,7 @@ pub(super) fn enter<L: Layout>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
     writer: bool,
-) -> (Store, Shown<L::States>) {
+) -> (Store, Publisher<L::States>) {
     let builder = builder.options(options);
     let group = match writer {
         true => builder.join(),
@@ -84,7 +84,7 @@ pub(super) fn enter<L: Layout>(
 }
 
 /// Takes part in a store of one collection, `C`.
-pub(super) fn enter_alone<C: Stored, L: Layout<States = (Twin<C::State>, ())>>(
+pub(super) fn enter_alone<C: Stored, L: Layout<States = (DoubleBuffer<C::State>, ())>>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
     writer: bool,
@@ -98,7 +98,7 @@ pub(super) fn enter_alone<C: Stored, L: Layout<States = (Twin<C::State>, ())>>(
 struct Single<D, C>(PhantomData<fn() -> (D, C)>);
 
 impl<D: DeclaredStore, C: Stored> Layout for Single<D, C> {
-    type States = (Twin<C::State>, ());
+    type States = (DoubleBuffer<C::State>, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 

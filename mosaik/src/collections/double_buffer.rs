@@ -20,13 +20,13 @@ use super::state::State;
 const FEW_STEPS: usize = if cfg!(test) { 4 } else { 64 };
 
 /// A state, and the one that it came of.
-pub struct Twin<S> {
+pub struct DoubleBuffer<S> {
     now: Arc<S>,
     /// As `now` was when its writes began to be counted.
     before: Option<Arc<S>>,
 }
 
-impl<S: State> Twin<S> {
+impl<S: State> DoubleBuffer<S> {
     /// The state.
     pub(super) fn get(&self) -> &S {
         &self.now
@@ -71,13 +71,13 @@ impl<S: State> Twin<S> {
     }
 }
 
-impl<S: State> Default for Twin<S> {
+impl<S: State> Default for DoubleBuffer<S> {
     fn default() -> Self {
         S::default().into()
     }
 }
 
-impl<S> From<S> for Twin<S> {
+impl<S> From<S> for DoubleBuffer<S> {
     fn from(state: S) -> Self {
         Self {
             now: Arc::new(state),
@@ -87,7 +87,7 @@ impl<S> From<S> for Twin<S> {
 }
 
 /// Shares the state.
-impl<S> Clone for Twin<S> {
+impl<S> Clone for DoubleBuffer<S> {
     fn clone(&self) -> Self {
         Self {
             now: self.now.clone(),
@@ -96,19 +96,19 @@ impl<S> Clone for Twin<S> {
     }
 }
 
-impl<S: fmt::Debug> fmt::Debug for Twin<S> {
+impl<S: fmt::Debug> fmt::Debug for DoubleBuffer<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.now.fmt(f)
     }
 }
 
-impl<S: Serialize> Serialize for Twin<S> {
+impl<S: Serialize> Serialize for DoubleBuffer<S> {
     fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
         self.now.serialize(serializer)
     }
 }
 
-impl<'de, S: Deserialize<'de>> Deserialize<'de> for Twin<S> {
+impl<'de, S: Deserialize<'de>> Deserialize<'de> for DoubleBuffer<S> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         S::deserialize(deserializer).map(Self::from)
     }
@@ -150,7 +150,7 @@ mod tests {
     /// A twin, and what is shown of it.
     #[derive(Default)]
     struct Shown {
-        twin: Twin<Map>,
+        twin: DoubleBuffer<Map>,
         stamps: Stamps,
         shown: Arc<Map>,
     }

@@ -4,7 +4,7 @@ use std::{fmt, pin::pin, sync::Arc};
 
 use super::{
     feed::Feed,
-    published::Place,
+    published::Published,
     state::{
         State,
         exchange::{Exchanged, Settled, settle},
@@ -181,7 +181,7 @@ impl<S, C> Handle<S, C> {
         &self.store
     }
 
-    fn place(&self) -> &Place {
+    fn place(&self) -> &Published {
         self.store.place()
     }
 }

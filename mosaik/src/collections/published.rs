@@ -27,7 +27,7 @@ pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
 
 /// All collections of a store as they were at one moment.
 #[derive(Debug)]
-pub struct Shot {
+pub struct StoreSnapshot {
     /// The index of the last entry that is applied to them.
     pub(super) version: u64,
     /// Whose stamps are in them.
@@ -35,7 +35,7 @@ pub struct Shot {
     states: Box<[AnyState]>,
 }
 
-impl Shot {
+impl StoreSnapshot {
     /// The collection at a place of the list that the store consists of.
     fn any(&self, index: usize) -> &AnyState {
         &self.states[index]
@@ -87,8 +87,8 @@ impl Due {
 }
 
 /// Where the collections of a store are shown.
-pub(crate) struct Place {
-    shot: ArcSwap<Shot>,
+pub(crate) struct Published {
+    shot: ArcSwap<StoreSnapshot>,
     /// Tells those who wait that there is another one.
     news: watch::Sender<()>,
     /// When something that is shown comes to its end.
@@ -97,14 +97,14 @@ pub(crate) struct Place {
     is_kept: AtomicBool,
 }
 
-impl Place {
+impl Published {
     /// What is shown now.
-    pub(super) fn load(&self) -> arc_swap::Guard<Arc<Shot>> {
+    pub(super) fn load(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
         self.shot.load()
     }
 
     /// The same, to be kept.
-    pub(super) fn load_full(&self) -> Arc<Shot> {
+    pub(super) fn load_full(&self) -> Arc<StoreSnapshot> {
         self.shot.load_full()
     }
 
@@ -125,21 +125,21 @@ impl Place {
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for Published {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Place").finish_non_exhaustive()
+        f.debug_struct("Published").finish_non_exhaustive()
     }
 }
 
 /// Where the collections of one store are shown, and their changes told. Clones are the same.
-pub(crate) struct Shown<T: States> {
-    place: Arc<Place>,
+pub(crate) struct Publisher<T: States> {
+    place: Arc<Published>,
     pub(super) feeds: T::Feeds,
 }
 
-impl<T: States> Shown<T> {
+impl<T: States> Publisher<T> {
     /// Where they are shown.
-    pub(super) fn place(&self) -> &Arc<Place> {
+    pub(super) fn place(&self) -> &Arc<Published> {
         &self.place
     }
 
@@ -154,7 +154,7 @@ impl<T: States> Shown<T> {
         let before = self.place.load_full();
         let mut shown = Vec::with_capacity(before.states.len());
         states.gather(pending, &before.states, &mut shown);
-        self.place.shot.store(Arc::new(Shot {
+        self.place.shot.store(Arc::new(StoreSnapshot {
             version,
             origin: stamps.origin(),
             states: shown.into(),
@@ -170,7 +170,7 @@ impl<T: States> Shown<T> {
     }
 }
 
-impl<T: States> Clone for Shown<T> {
+impl<T: States> Clone for Publisher<T> {
     fn clone(&self) -> Self {
         Self {
             place: self.place.clone(),
@@ -179,16 +179,16 @@ impl<T: States> Clone for Shown<T> {
     }
 }
 
-impl<T: States> Default for Shown<T> {
+impl<T: States> Default for Publisher<T> {
     fn default() -> Self {
         let mut states = Vec::new();
         T::default().gather(&mut T::Pending::default(), &[], &mut states);
-        let shot = Shot {
+        let shot = StoreSnapshot {
             version: 0,
             origin: Origin::default(),
             states: states.into(),
         };
-        let place = Place {
+        let place = Published {
             shot: ArcSwap::from_pointee(shot),
             news: watch::Sender::new(()),
             expiry: watch::Sender::default(),
@@ -201,7 +201,7 @@ impl<T: States> Default for Shown<T> {
     }
 }
 
-impl<T: States> fmt::Debug for Shown<T> {
+impl<T: States> fmt::Debug for Publisher<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.place.fmt(f)
     }

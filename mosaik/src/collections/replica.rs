@@ -8,8 +8,8 @@ use std::{fmt, marker::PhantomData};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
-    double_buffer::Twin,
-    published::Shown,
+    double_buffer::DoubleBuffer,
+    published::Publisher,
     state::{
         State,
         stamp::{Moment, Origin, Stamps},
@@ -45,7 +45,7 @@ pub(super) const WRITE: &str = "write";
 pub(crate) struct Alone<S>(PhantomData<fn() -> S>);
 
 impl<S: State> Layout for Alone<S> {
-    type States = (Twin<S>, ());
+    type States = (DoubleBuffer<S>, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 
@@ -58,7 +58,7 @@ impl<S: State> Layout for Alone<S> {
 pub(crate) struct Replica<L: Layout> {
     states: L::States,
     stamps: Stamps,
-    shown: Shown<L::States>,
+    shown: Publisher<L::States>,
     pending: Pending<L>,
     /// Whether something may have changed since it was shown last.
     is_news: bool,
@@ -87,14 +87,14 @@ impl<L: Layout> Replica<L> {
         Self {
             states,
             stamps,
-            shown: Shown::default(),
+            shown: Publisher::default(),
             pending: Pending::<L>::default(),
             is_news: true,
         }
     }
 
     /// Where its collections are shown.
-    pub(super) fn shown(&self) -> Shown<L::States> {
+    pub(super) fn shown(&self) -> Publisher<L::States> {
         self.shown.clone()
     }
 
@@ -120,18 +120,18 @@ impl<L: Layout> Replica<L> {
 
     /// Applies the writes of a transaction if it would read now what it has read.
     fn transact(&mut self, origin: Origin, parts: Vec<Part<L>>) -> bool {
-        let is_as_read = |part: &Part<L>| {
-            L::States::is_blind(part)
-                || (origin == self.stamps.origin() && self.states.is_as_read(part))
+        let reads_still_valid = |part: &Part<L>| {
+            L::States::has_no_reads(part)
+                || (origin == self.stamps.origin() && self.states.reads_still_valid(part))
         };
-        let is_as_read = parts.iter().all(is_as_read);
-        if is_as_read {
+        let reads_still_valid = parts.iter().all(reads_still_valid);
+        if reads_still_valid {
             let (states, stamps, pending, feeds) = self.writing();
             for part in parts {
                 states.write_part(part, stamps, pending, feeds);
             }
         }
-        is_as_read
+        reads_still_valid
     }
 
     /// A command begins at this time: removes what has come to its end by then, and returns how much it was.
@@ -224,8 +224,8 @@ impl<L: Layout> Application for Replica<L> {
         operation: Self::Operation,
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
-        if self.stamps.origin().epoch() != ctx.epoch() {
-            self.go_on(Origin::of(ctx.epoch()));
+        if self.stamps.origin().epoch() != ctx.charter_id() {
+            self.go_on(Origin::of(ctx.charter_id()));
         }
         let expired = self.elapse(Moment {
             clock: ctx.now_millis(),

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use super::published::Place;
+use super::published::Published;
 use crate::{
     groups::{
         Events, Group, GroupError, GroupExplanation, Member, RecoverError, TransferError, Version,
@@ -17,11 +17,11 @@ use crate::{
 #[derive(Clone)]
 pub struct Store {
     group: Group<()>,
-    place: Arc<Place>,
+    place: Arc<Published>,
 }
 
 impl Store {
-    pub(super) fn new(group: Group<()>, place: Arc<Place>) -> Self {
+    pub(super) fn new(group: Group<()>, place: Arc<Published>) -> Self {
         Self { group, place }
     }
 
@@ -115,7 +115,7 @@ impl Store {
     }
 
     /// Where its collections are shown.
-    pub(super) fn place(&self) -> &Arc<Place> {
+    pub(super) fn place(&self) -> &Arc<Published> {
         &self.place
     }
 

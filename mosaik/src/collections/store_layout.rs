@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::{
-    double_buffer::Twin,
+    double_buffer::DoubleBuffer,
     feed::Feed,
     handle::Handle,
-    published::Shot,
+    published::StoreSnapshot,
     state::State,
     store::Store,
     store_state::States,
@@ -121,10 +121,15 @@ pub trait StoredList: CollectionList + 'static {
     fn writers(readers: Self::Readers) -> Self::Writers;
 
     /// What is in a shot from `index` on.
-    fn views(shot: &Shot, index: usize) -> Self::Views;
+    fn views(shot: &StoreSnapshot, index: usize) -> Self::Views;
 
     /// A transaction begins with what is in a shot of a store from `index` on.
-    fn begin(store: &Store, shot: &Shot, index: usize, names: &[&str]) -> Self::Transactions;
+    fn begin(
+        store: &Store,
+        shot: &StoreSnapshot,
+        index: usize,
+        names: &[&str],
+    ) -> Self::Transactions;
 
     /// A transaction ends: puts what it did to a proposal.
     fn end(transactions: Self::Transactions, proposal: &mut Proposal);
@@ -137,15 +142,15 @@ impl StoredList for () {
 
     fn writers((): ()) {}
 
-    fn views(_: &Shot, _: usize) {}
+    fn views(_: &StoreSnapshot, _: usize) {}
 
-    fn begin(_: &Store, _: &Shot, _: usize, _: &[&str]) {}
+    fn begin(_: &Store, _: &StoreSnapshot, _: usize, _: &[&str]) {}
 
     fn end((): (), _: &mut Proposal) {}
 }
 
 impl<C: Stored, R: StoredList> StoredList for (C, R) {
-    type States = (Twin<C::State>, R::States);
+    type States = (DoubleBuffer<C::State>, R::States);
 
     fn readers(
         store: &Store,
@@ -165,11 +170,16 @@ impl<C: Stored, R: StoredList> StoredList for (C, R) {
         (C::writer(reader), R::writers(readers))
     }
 
-    fn views(shot: &Shot, index: usize) -> Self::Views {
+    fn views(shot: &StoreSnapshot, index: usize) -> Self::Views {
         (C::view(shot.keep(index)), R::views(shot, index + 1))
     }
 
-    fn begin(store: &Store, shot: &Shot, index: usize, names: &[&str]) -> Self::Transactions {
+    fn begin(
+        store: &Store,
+        shot: &StoreSnapshot,
+        index: usize,
+        names: &[&str],
+    ) -> Self::Transactions {
         let rules = store.rules().clone();
         let draft = Draft::new(index, number(names[index]), shot.keep(index), rules);
         (C::begin(draft), R::begin(store, shot, index + 1, names))

@@ -8,7 +8,7 @@ use std::{any::Any, sync::Arc};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    double_buffer::Twin,
+    double_buffer::DoubleBuffer,
     feed::Feed,
     published::AnyState,
     state::{State, changes::Changes, stamp::Stamps, ttl::Expiry},
@@ -70,10 +70,10 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
     ) -> usize;
 
     /// Whether a transaction has read nothing of it.
-    fn is_blind(part: &Self::Part) -> bool;
+    fn has_no_reads(part: &Self::Part) -> bool;
 
     /// Whether a transaction would read now what its part has read.
-    fn is_as_read(&self, part: &Self::Part) -> bool;
+    fn reads_still_valid(&self, part: &Self::Part) -> bool;
 
     /// Applies what a transaction writes.
     fn write_part(
@@ -118,7 +118,7 @@ pub struct Part<R, W> {
 }
 
 /// What has become of a collection since it was shown.
-pub struct News<S: State> {
+pub struct PendingChanges<S: State> {
     changes: Changes<S::Change>,
     /// Whether something may have changed.
     is_there: bool,
@@ -126,7 +126,7 @@ pub struct News<S: State> {
     shown: Option<Arc<S>>,
 }
 
-impl<S: State> News<S> {
+impl<S: State> PendingChanges<S> {
     /// An entry begins to write, or goes on: keeps its changes if they are wanted. All of an entry are kept, or none.
     fn begin(&mut self, feed: &Feed<S, S::Change>) -> &mut Changes<S::Change> {
         let is_first = !std::mem::replace(&mut self.is_there, true);
@@ -137,7 +137,7 @@ impl<S: State> News<S> {
     }
 }
 
-impl<S: State> Default for News<S> {
+impl<S: State> Default for PendingChanges<S> {
     fn default() -> Self {
         Self {
             changes: Changes::default(),
@@ -147,7 +147,7 @@ impl<S: State> Default for News<S> {
     }
 }
 
-impl<S: State> std::fmt::Debug for News<S> {
+impl<S: State> std::fmt::Debug for PendingChanges<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("News").finish_non_exhaustive()
     }
@@ -190,11 +190,11 @@ impl States for () {
         0
     }
 
-    fn is_blind(part: &Never) -> bool {
+    fn has_no_reads(part: &Never) -> bool {
         match *part {}
     }
 
-    fn is_as_read(&self, part: &Never) -> bool {
+    fn reads_still_valid(&self, part: &Never) -> bool {
         match *part {}
     }
 
@@ -213,10 +213,10 @@ impl States for () {
     }
 }
 
-impl<S: State, R: States> States for (Twin<S>, R) {
+impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
     type Layout = (S::Layout, R::Layout);
     type Feeds = (Feed<S, S::Change>, R::Feeds);
-    type Pending = (News<S>, R::Pending);
+    type Pending = (PendingChanges<S>, R::Pending);
     type Write = Either<S::Write, R::Write>;
     type Part = Either<Part<S::Read, S::Write>, R::Part>;
     type Reads = (S::Read, R::Reads);
@@ -279,17 +279,17 @@ impl<S: State, R: States> States for (Twin<S>, R) {
         expired + self.1.expire(stamps, pending, feeds)
     }
 
-    fn is_blind(part: &Self::Part) -> bool {
+    fn has_no_reads(part: &Self::Part) -> bool {
         match part {
             Either::First(part) => part.read == S::Read::default(),
-            Either::Rest(part) => R::is_blind(part),
+            Either::Rest(part) => R::has_no_reads(part),
         }
     }
 
-    fn is_as_read(&self, part: &Self::Part) -> bool {
+    fn reads_still_valid(&self, part: &Self::Part) -> bool {
         match part {
-            Either::First(part) => self.0.get().is_as_read(&part.read),
-            Either::Rest(part) => self.1.is_as_read(part),
+            Either::First(part) => self.0.get().reads_still_valid(&part.read),
+            Either::Rest(part) => self.1.reads_still_valid(part),
         }
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    double_buffer::Twin,
+    double_buffer::DoubleBuffer,
     map::state::{MapState, MapWrite},
-    published::Place,
+    published::Published,
     replica::{Alone, EXPIRE, Layout, Replica, TRANSACTION, WRITE},
     state::{
         State,
@@ -31,7 +31,7 @@ type PriceStore = Replica<Alone<Prices>>;
 struct Market;
 
 impl Layout for Market {
-    type States = (Twin<Prices>, (Twin<VecState<u64>>, ()));
+    type States = (DoubleBuffer<Prices>, (DoubleBuffer<VecState<u64>>, ()));
 
     const WRITES: &'static [&'static str] = &["prices.write", "trades.write"];
 
@@ -44,7 +44,7 @@ impl Layout for Market {
 struct Pair<const ORDER: usize>;
 
 impl<const ORDER: usize> Layout for Pair<ORDER> {
-    type States = (Twin<Prices>, (Twin<Prices>, ()));
+    type States = (DoubleBuffer<Prices>, (DoubleBuffer<Prices>, ()));
 
     const WRITES: &'static [&'static str] =
         [&["a.write", "b.write"], &["b.write", "a.write"]][ORDER];
@@ -69,7 +69,7 @@ fn insert<L: Layout>(store: &mut Replica<L>, ctx: &Ctx, key: &str, price: u64) {
     apply(store, ctx, L::WRITES[0], &write);
 }
 
-fn price(place: &Place, key: &str) -> Option<u64> {
+fn price(place: &Published, key: &str) -> Option<u64> {
     let shot = place.load();
     let price = shot.state::<Prices>(0).get(&key.to_owned());
     price.map(|price| *price.value())
@@ -119,7 +119,7 @@ fn what_was_not_written_is_shown_as_it_was() {
     store.publish(2);
     let after = place.load_full();
     assert_eq!((before.version, after.version), (1, 2));
-    let trades = |shot: &super::published::Shot| shot.keep::<VecState<u64>>(1);
+    let trades = |shot: &super::published::StoreSnapshot| shot.keep::<VecState<u64>>(1);
     assert!(Arc::ptr_eq(&trades(&before), &trades(&after)));
     assert_eq!(trades(&after).len(), 1);
 }
@@ -195,7 +195,7 @@ fn a_store_has_the_interface_of_its_collections() {
 }
 
 /// A transaction that reads the price of `reads`, puts 10 in its place, and appends a trade.
-fn propose(place: &Place, reads: &str) -> Vec<u8> {
+fn propose(place: &Published, reads: &str) -> Vec<u8> {
     let shot = place.load();
     let mut proposal = Proposal::new(&shot);
     let mut prices = super::map::transaction::MapTransaction::new(Draft::new(
@@ -242,7 +242,7 @@ fn a_transaction_is_applied_whole_if_what_it_read_is_still_there() {
     assert_eq!(trades(&mut store), 1);
 }
 
-fn price_after(store: &mut Replica<Market>, place: &Place, key: &str) -> Option<u64> {
+fn price_after(store: &mut Replica<Market>, place: &Published, key: &str) -> Option<u64> {
     store.publish(9);
     price(place, key)
 }
@@ -290,7 +290,7 @@ fn a_transaction_of_before_an_import_is_refused() {
     let image = wire::encode(&other.image()).unwrap();
     let mut imported = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     imported.succeed(&mut store);
-    imported.imported(ctx.epoch(), 2);
+    imported.imported(ctx.charter_id(), 2);
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &before), refused);
     imported.publish(3);

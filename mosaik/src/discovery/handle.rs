@@ -10,7 +10,7 @@ use super::{
     driver::Driver,
     event::EVENT_BACKLOG,
     hosts, local,
-    local_entry::Own,
+    local_entry::LocalEntry,
     proto::{
         candidates::Source,
         entry::{AccessTicket, Body, GroupInfo, SignedEntry, TopicInfo},
@@ -67,7 +67,7 @@ impl Discovery {
         let id = endpoint.identity().network();
         let network = blake3::derive_key("mosaik/discovery/network/1", id.as_bytes());
         let addr = endpoint.addr().borrow().clone();
-        let own = Own::new(endpoint.identity().clone(), network, addr, |body| {
+        let own = LocalEntry::new(endpoint.identity().clone(), network, addr, |body| {
             body.tags.extend(config.tags.iter().cloned());
             body.tickets.extend(config.tickets.iter().cloned());
         })?;

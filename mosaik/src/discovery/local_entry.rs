@@ -15,12 +15,12 @@ const MAX_VERSION: u64 = u64::MAX / 2;
 
 /// The signer of our own entry.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(super) struct LocalEntry {
     identity: Arc<Identity>,
     record: Arc<Record>,
 }
 
-impl Own {
+impl LocalEntry {
     /// The first entry of this boot.
     pub(super) fn new(
         identity: Arc<Identity>,
@@ -209,14 +209,14 @@ mod tests {
             None,
         ));
         let peer = identity.peer();
-        let check = |own: &Own| {
+        let check = |own: &LocalEntry| {
             let addr = &own.record().body().addr;
             assert_eq!((addr.ips.len(), addr.relays.len()), (MAX_ADDRS, MAX_ADDRS));
             for ip in [[10, 0, 0, 1], [203, 0, 113, 1], [127, 0, 0, 1]] {
                 assert!(addr.ips.contains(&(ip, 1).into()), "{ip:?}");
             }
         };
-        check(&Own::new(identity, [0; 32], many(peer), |_| {}).unwrap());
+        check(&LocalEntry::new(identity, [0; 32], many(peer), |_| {}).unwrap());
         // The same when there are more later.
         let mut later = own();
         let peer = later.record().peer();
@@ -241,10 +241,10 @@ mod tests {
         assert_eq!(widest(&ips, 1), BTreeSet::from([all[2]]));
     }
 
-    fn own() -> Own {
+    fn own() -> LocalEntry {
         let identity = Identity::new(SecretKey::generate(), NetworkId::from("n"), None);
         let addr = PeerAddr::new(identity.peer());
-        Own::new(Arc::new(identity), [0; 32], addr, |_| {}).unwrap()
+        LocalEntry::new(Arc::new(identity), [0; 32], addr, |_| {}).unwrap()
     }
 
     #[test]

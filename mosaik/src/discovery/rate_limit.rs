@@ -28,11 +28,11 @@ const EXCHANGE_BURST: u32 = 16;
 
 /// The meters of all peers.
 #[derive(Debug, Default)]
-pub(super) struct Meters {
+pub(super) struct RateLimits {
     peers: Mutex<BTreeMap<PeerId, Arc<Meter>>>,
 }
 
-impl Meters {
+impl RateLimits {
     /// The meter of a peer, whatever connection it has.
     pub(super) fn of(&self, peer: PeerId) -> Arc<Meter> {
         self.peers().entry(peer).or_default().clone()
@@ -179,7 +179,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_meter_outlives_connections_until_it_admits_everything() {
-        let meters = Meters::default();
+        let meters = RateLimits::default();
         let peer = PeerId::from_bytes([1; 32]);
         while meters.of(peer).admits_gossip(0) {}
         meters.sweep();

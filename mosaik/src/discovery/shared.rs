@@ -11,7 +11,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 use super::{
     Catalog, DiscoveryStatus, Event, Refusal, SyncError, apart,
-    local_entry::{Own, offered},
+    local_entry::{LocalEntry, offered},
     outbound::Target,
     proto::{
         EPOCH, Time,
@@ -20,7 +20,7 @@ use super::{
         pages::Page,
         sync::{Aged, Holdings},
     },
-    rate_limit::Meters,
+    rate_limit::RateLimits,
     rendezvous::Rendezvous,
     snapshot::Rtts,
 };
@@ -101,13 +101,13 @@ pub(super) struct Shared {
     /// The driver holds the strong end, so that listeners end with it.
     pub(super) events: broadcast::WeakSender<Event>,
     pub(super) rtts: Rtts,
-    pub(super) meters: Meters,
+    pub(super) meters: RateLimits,
     /// What ends when we leave: nothing is dialed or posted any more.
     pub(super) leaving: Tasks,
     /// Who was found, and by which source.
     pub(super) rendezvous: Rendezvous,
     started: Instant,
-    own: Mutex<Own>,
+    own: Mutex<LocalEntry>,
     status: Mutex<DiscoveryStatus>,
 }
 
@@ -121,7 +121,7 @@ impl Shared {
         pool: Pool,
         tasks: Tasks,
         network: [u8; 32],
-        own: Own,
+        own: LocalEntry,
         inputs: mpsc::Sender<Input>,
         snapshots: watch::Receiver<Catalog>,
         events: broadcast::WeakSender<Event>,
@@ -140,7 +140,7 @@ impl Shared {
             snapshots,
             events,
             rtts,
-            meters: Meters::default(),
+            meters: RateLimits::default(),
             started: rt::now(),
             own: Mutex::new(own),
             status: Mutex::default(),
@@ -162,7 +162,7 @@ impl Shared {
         self.started + time.since(EPOCH)
     }
 
-    pub(super) fn own(&self) -> MutexGuard<'_, Own> {
+    pub(super) fn own(&self) -> MutexGuard<'_, LocalEntry> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

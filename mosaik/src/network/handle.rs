@@ -213,7 +213,7 @@ impl Drop for Inner {
         let (done, stopped) = std::sync::mpsc::channel::<()>();
         let parts = self.parts.clone();
         // A runtime that is gone, or is being shut down, drops this at once, and `done` with it.
-        let stopping = self.parts.tasks.spawn_last(async move {
+        let stopping = self.parts.tasks.spawn_uncancelled(async move {
             parts.stop(LINGER, CLOSE).await;
             drop(done);
         });

@@ -104,7 +104,7 @@ impl Tasks {
 
     /// Runs `future` to its end, whatever becomes of the set; for what ends the set itself. Dropping the
     /// handle does not end it.
-    pub(crate) fn spawn_last(
+    pub(crate) fn spawn_uncancelled(
         &self,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {

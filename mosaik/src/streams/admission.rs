@@ -5,7 +5,7 @@ use std::future::pending;
 use super::{handle::Inner, topic::Topic};
 use crate::{
     id::PeerId,
-    tickets::{Denial, NotAdmitted, Right},
+    tickets::{Authorization, Denial, NotAdmitted},
 };
 
 impl Inner {
@@ -14,18 +14,18 @@ impl Inner {
         &self,
         peer: &PeerId,
         topic: &Topic,
-    ) -> Result<Option<Right>, NotAdmitted> {
+    ) -> Result<Option<Authorization>, NotAdmitted> {
         let required = &topic.options.tickets;
         if required.is_empty() {
             return Ok(None);
         }
-        Right::soon(peer, required, self.discovery())
+        Authorization::soon(peer, required, self.discovery())
             .await
             .map(Some)
     }
 
     /// Waits until a right is lost; where none is needed, for ever.
-    pub(super) async fn lost(&self, right: Option<Right>) -> Denial {
+    pub(super) async fn lost(&self, right: Option<Authorization>) -> Denial {
         match right {
             Some(right) => right.lost(self.discovery().clone()).await,
             None => pending().await,

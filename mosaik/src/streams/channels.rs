@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::{
-    consumed::Meter,
+    consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
     proto::{
         losses::Losses,
@@ -90,13 +90,13 @@ pub(super) struct Channel {
     /// Bytes that its program is known to have taken.
     taken: u64,
     /// Counts them, when the consumer is on this node.
-    meter: Option<Arc<Meter>>,
-    pub(super) state: Life,
+    meter: Option<Arc<ConsumedBytes>>,
+    pub(super) state: SubscriberState,
     pub(super) counters: Arc<Counters>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum SubscriberState {
     Connected,
     /// Lost without a goodbye; until then its place is kept.
     Lost {
@@ -167,7 +167,7 @@ impl Channels {
         &mut self,
         consumer: Identity,
         resume: Option<Position>,
-        meter: Option<Arc<Meter>>,
+        meter: Option<Arc<ConsumedBytes>>,
     ) -> Attached {
         let attached = self.ring.attach(resume.map(|resume| resume.next));
         // Only now: the place that was kept is what the new one may still need.
@@ -185,7 +185,7 @@ impl Channels {
             last_progress: rt::now(),
             taken: meter.as_ref().map_or(0, |meter| meter.taken()),
             meter,
-            state: Life::Connected,
+            state: SubscriberState::Connected,
             counters: Arc::default(),
         };
         let made = Attached {
@@ -204,9 +204,9 @@ impl Channels {
         let info = |(cursor, channel): (&CursorId, &Channel)| ChannelInfo {
             peer: channel.consumer.peer,
             state: match channel.state {
-                Life::Connected => ChannelState::Connected,
-                Life::Lost { .. } => ChannelState::Reconnecting,
-                Life::Cut { .. } => ChannelState::Cut,
+                SubscriberState::Connected => ChannelState::Connected,
+                SubscriberState::Lost { .. } => ChannelState::Reconnecting,
+                SubscriberState::Cut { .. } => ChannelState::Cut,
             },
             datums: channel.counters.datums(),
             bytes: channel.counters.bytes(),
@@ -230,10 +230,10 @@ impl Channels {
     pub(super) fn forced_end(&self, cursor: CursorId) -> Option<(CloseCode, &'static str)> {
         match self.channels.get(&cursor).map(|channel| channel.state) {
             None => Some((CloseCode::Duplicate, "the consumer connected anew")),
-            Some(Life::Cut { .. }) => {
+            Some(SubscriberState::Cut { .. }) => {
                 Some((CloseCode::TooSlow, "took nothing while others waited"))
             }
-            Some(Life::Connected | Life::Lost { .. }) => None,
+            Some(SubscriberState::Connected | SubscriberState::Lost { .. }) => None,
         }
     }
 
@@ -281,7 +281,7 @@ impl Channels {
         if !channel.is_connected() {
             return None;
         }
-        channel.state = Life::Lost {
+        channel.state = SubscriberState::Lost {
             until,
             next,
             awaited: true,
@@ -300,10 +300,10 @@ impl Channels {
         let place = self.place(cursor, &channel);
         self.ended.push_back(place);
         let missing = match channel.state {
-            Life::Connected => place.received..self.ring.next(),
-            Life::Lost { next, .. } => place.received..next,
+            SubscriberState::Connected => place.received..self.ring.next(),
+            SubscriberState::Lost { next, .. } => place.received..next,
             // The consumer was cut for taking nothing, which has a report of its own.
-            Life::Cut { .. } => place.received..place.received,
+            SubscriberState::Cut { .. } => place.received..place.received,
         };
         self.losses.on_gone(place.first..place.received, missing);
         self.ring.detach(cursor);
@@ -339,7 +339,7 @@ impl Channels {
         let mut lacking = self.losses.is_missing();
         for (cursor, channel) in &self.channels {
             let received = self.place(*cursor, channel).received;
-            if let Life::Lost { next, .. } = channel.state
+            if let SubscriberState::Lost { next, .. } = channel.state
                 && channel.has_lapsed()
                 && received < seq
             {
@@ -412,22 +412,22 @@ impl Channels {
             }
             channel.look(now);
             let deadline = match channel.state {
-                Life::Connected => channel.last_progress.max(since) + stall,
-                Life::Lost { until, .. } | Life::Cut { until } => until,
+                SubscriberState::Connected => channel.last_progress.max(since) + stall,
+                SubscriberState::Lost { until, .. } | SubscriberState::Cut { until } => until,
             };
             if deadline > now {
                 earliest = earliest.min(deadline);
                 continue;
             }
             cut = true;
-            if channel.state != Life::Connected {
+            if channel.state != SubscriberState::Connected {
                 self.lapse(cursor, now);
                 continue;
             }
             let peer = channel.consumer.peer.short();
             warn!(%peer, ?stall, behind, "consumer took nothing and is cut");
             metrics::consumer_cut();
-            channel.state = Life::Cut { until: now + stall };
+            channel.state = SubscriberState::Cut { until: now + stall };
             channel.wake.notify_one();
             self.ring.unpin(cursor);
         }
@@ -471,7 +471,7 @@ impl Channels {
         let Some(channel) = self.channels.get_mut(&cursor) else {
             return false;
         };
-        let Life::Lost { until, awaited, .. } = &mut channel.state else {
+        let SubscriberState::Lost { until, awaited, .. } = &mut channel.state else {
             return false;
         };
         if !std::mem::replace(awaited, false) {
@@ -518,18 +518,18 @@ impl Channels {
 
 impl Channel {
     fn is_connected(&self) -> bool {
-        self.state == Life::Connected
+        self.state == SubscriberState::Connected
     }
 
     /// Whether it was lost for so long that nobody waits for it any more.
     fn has_lapsed(&self) -> bool {
-        matches!(self.state, Life::Lost { awaited: false, .. })
+        matches!(self.state, SubscriberState::Lost { awaited: false, .. })
     }
 
     fn kept_until(&self) -> Option<Instant> {
         match self.state {
-            Life::Connected => None,
-            Life::Lost { until, .. } | Life::Cut { until } => Some(until),
+            SubscriberState::Connected => None,
+            SubscriberState::Lost { until, .. } | SubscriberState::Cut { until } => Some(until),
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{proto::subscription::Position, topic_producer::Hub};
+use super::{proto::subscription::Position, topic_producer::TopicProducer};
 use crate::id::TopicId;
 
 /// Hubs without handles and without connected consumers whose datums are kept; the oldest goes first.
@@ -16,9 +16,9 @@ const MAX_LENGTHS: usize = 1024;
 
 /// The producers of a node that have ended.
 #[derive(Debug, Default)]
-pub(super) struct Past {
+pub(super) struct ClosedProducers {
     /// Those that still serve somebody, or keep a place for somebody.
-    hubs: Vec<Arc<Hub>>,
+    hubs: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
 }
 
@@ -34,7 +34,7 @@ struct Length {
 #[derive(Debug)]
 pub(super) enum Found {
     /// This hub.
-    Hub(Arc<Hub>),
+    Hub(Arc<TopicProducer>),
     /// None any more: the life that it was at ended so far on.
     Over {
         /// Sequence number behind the last datum.
@@ -44,15 +44,15 @@ pub(super) enum Found {
     Nothing,
 }
 
-impl Past {
+impl ClosedProducers {
     /// Takes over a hub whose last handle is gone.
-    pub(super) fn push(&mut self, hub: Arc<Hub>) {
+    pub(super) fn push(&mut self, hub: Arc<TopicProducer>) {
         self.hubs.push(hub);
         self.sweep();
     }
 
     /// Those that still serve somebody, or keep a place for somebody.
-    pub(super) fn hubs(&self) -> &[Arc<Hub>] {
+    pub(super) fn hubs(&self) -> &[Arc<TopicProducer>] {
         &self.hubs
     }
 

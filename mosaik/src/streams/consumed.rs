@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 
 /// Counts what is taken, at the cost of one atomic addition a datum.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
+pub(crate) struct ConsumedBytes {
     /// Bytes of records.
     taken: AtomicU64,
     /// The session wants to hear of the next datum that is taken.
@@ -14,7 +14,7 @@ pub(crate) struct Meter {
     wake: Notify,
 }
 
-impl Meter {
+impl ConsumedBytes {
     /// Notes that the program has taken a record of so many bytes.
     pub(crate) fn take(&self, bytes: usize) {
         self.taken.fetch_add(bytes as u64, Ordering::SeqCst);
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn a_watched_meter_wakes_with_the_next_datum_and_only_that() {
-        let meter = Meter::default();
+        let meter = ConsumedBytes::default();
         meter.take(3);
         assert!(meter.woken().now_or_never().is_none());
         assert_eq!(meter.watch(), 3);

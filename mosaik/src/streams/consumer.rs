@@ -15,7 +15,7 @@ use tracing::warn;
 
 use super::{
     condition::When,
-    consumed::Meter,
+    consumed::ConsumedBytes,
     error::{RecvError, TryRecvError},
     handle::Subscription,
     info::ChannelInfo,
@@ -52,7 +52,7 @@ type Decode<T> = fn(&Bytes, Range<usize>) -> Result<T, DecodeError>;
 struct Current {
     peer: PeerId,
     /// Counts what is taken.
-    meter: Arc<Meter>,
+    meter: Arc<ConsumedBytes>,
     records: Bytes,
     /// Where the next one starts.
     next: usize,

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use super::{
     handle::Inner,
-    receive_queue::Intake,
+    receive_queue::ReceiveQueue,
     serve,
     subscribe::Session,
     topic::{MAX_TOPICS, Topic},
@@ -125,7 +125,7 @@ impl Active {
 
 /// Starts a session of one consumer with every producer that appears, until the consumer is dropped. Reports a
 /// consumer that finds none.
-pub(super) async fn supervise(streams: Inner, intake: Arc<Intake>, consumer: Tasks) {
+pub(super) async fn supervise(streams: Inner, intake: Arc<ReceiveQueue>, consumer: Tasks) {
     let topic = intake.topic().id;
     let active = Active::default();
     let mut catalog = streams.discovery().snapshots();

@@ -15,14 +15,14 @@ use tracing::{debug, warn};
 
 use super::{
     Consumer, DescribeError, Description, Producer,
-    closed_producers::{Found, Past},
+    closed_producers::{ClosedProducers, Found},
     describe, driver,
     proto::subscription::Position,
-    receive_queue::Intake,
+    receive_queue::ReceiveQueue,
     status::{Refused, StreamsStatus},
     subscribe::LEAVE_TIMEOUT,
     topic::{self, Topic},
-    topic_producer::Hub,
+    topic_producer::TopicProducer,
     writing::Writing,
 };
 use crate::{
@@ -146,7 +146,7 @@ impl Streams {
         drained.is_ok()
     }
 
-    fn close_producers(&self) -> Vec<Arc<Intake>> {
+    fn close_producers(&self) -> Vec<Arc<ReceiveQueue>> {
         let (hubs, intakes) = {
             let mut state = self.inner.state();
             state.closed = true;
@@ -279,7 +279,7 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
 impl<T> ConsumerBuilder<T> {
     fn subscribe(self) -> Subscription {
         let window = self.window as u64;
-        let intake = Intake::new(Arc::new(self.topic), window, self.refused);
+        let intake = ReceiveQueue::new(Arc::new(self.topic), window, self.refused);
         self.streams.inner.subscribe(intake)
     }
 }
@@ -305,10 +305,10 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    hubs: BTreeMap<TopicId, (Arc<Hub>, Weak<Lease>)>,
+    hubs: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     /// Hubs without handles.
-    past: Past,
-    intakes: BTreeMap<u64, (Weak<Intake>, Arc<Topic>)>,
+    past: ClosedProducers,
+    intakes: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>)>,
     refusals: Vec<Refused>,
     /// Why the latest topics are not announced.
     unannounced: Option<String>,
@@ -316,12 +316,12 @@ struct State {
 }
 
 impl State {
-    fn all_hubs(&self) -> Vec<Arc<Hub>> {
+    fn all_hubs(&self) -> Vec<Arc<TopicProducer>> {
         let hubs = self.hubs.values().map(|(hub, _)| hub);
         hubs.chain(self.past.hubs()).cloned().collect()
     }
 
-    fn live_intakes(&self) -> Vec<Arc<Intake>> {
+    fn live_intakes(&self) -> Vec<Arc<ReceiveQueue>> {
         let intakes = self.intakes.values();
         intakes.filter_map(|(intake, _)| intake.upgrade()).collect()
     }
@@ -350,7 +350,7 @@ impl Inner {
     }
 
     /// The hub of a topic that is produced here.
-    pub(super) fn hub(&self, topic: &TopicId) -> Option<Arc<Hub>> {
+    pub(super) fn hub(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
         self.state().hubs.get(topic).map(|(hub, _)| hub.clone())
     }
 
@@ -496,7 +496,7 @@ impl Inner {
     }
 
     /// A share in the hub of `topic`, which is made if there is none.
-    fn lease(&self, topic: Topic) -> Arc<Lease> {
+    fn lease(&self, topic: Topic) -> Arc<ProducerGuard> {
         let mut state = self.state();
         if state.closed {
             drop(state);
@@ -535,21 +535,21 @@ impl Inner {
         lease
     }
 
-    fn refused_lease(&self, topic: Topic, reason: String) -> Arc<Lease> {
+    fn refused_lease(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
         self.note_refusal(self.0.me, &topic.name, &reason);
         self.unregistered(topic, Some(reason))
     }
 
-    fn unregistered(&self, topic: Topic, refused: Option<String>) -> Arc<Lease> {
-        Arc::new(Lease {
-            hub: Arc::new(Hub::new(Arc::new(topic), refused)),
+    fn unregistered(&self, topic: Topic, refused: Option<String>) -> Arc<ProducerGuard> {
+        Arc::new(ProducerGuard {
+            hub: Arc::new(TopicProducer::new(Arc::new(topic), refused)),
             streams: self.clone(),
         })
     }
 
     /// Registers a consumer and starts its work.
-    fn subscribe(&self, intake: Intake) -> Subscription {
+    fn subscribe(&self, intake: ReceiveQueue) -> Subscription {
         let intake = Arc::new(intake);
         let tasks = self.0.consumers.child();
         let closed = {
@@ -589,13 +589,13 @@ impl Inner {
 
 /// What the handles of one producer share; the hub closes with it.
 #[derive(Debug)]
-pub(crate) struct Lease {
-    hub: Arc<Hub>,
+pub(crate) struct ProducerGuard {
+    hub: Arc<TopicProducer>,
     streams: Inner,
 }
 
-impl Lease {
-    pub(super) fn hub(&self) -> &Arc<Hub> {
+impl ProducerGuard {
+    pub(super) fn hub(&self) -> &Arc<TopicProducer> {
         &self.hub
     }
 
@@ -604,7 +604,7 @@ impl Lease {
     }
 }
 
-impl Drop for Lease {
+impl Drop for ProducerGuard {
     fn drop(&mut self) {
         self.hub.close(CloseCode::Done, "the producer was dropped");
         let mut state = self.streams.state();
@@ -622,13 +622,13 @@ impl Drop for Lease {
 /// What a consumer's handle holds; its sessions end with it.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    intake: Arc<Intake>,
+    intake: Arc<ReceiveQueue>,
     streams: Inner,
     tasks: Tasks,
 }
 
 impl Subscription {
-    pub(super) fn intake(&self) -> &Arc<Intake> {
+    pub(super) fn intake(&self) -> &Arc<ReceiveQueue> {
         &self.intake
     }
 

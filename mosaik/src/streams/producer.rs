@@ -17,10 +17,10 @@ use serde::Serialize;
 use super::{
     condition::When,
     error::{SendError, TrySendError},
-    handle::{Inner, Lease},
+    handle::{Inner, ProducerGuard},
     info::ChannelInfo,
     reason::Waiting,
-    topic_producer::{Hub, Refusal},
+    topic_producer::{Refusal, TopicProducer},
     writing::Writing,
 };
 use crate::rt::{self, Patience};
@@ -33,7 +33,7 @@ use crate::rt::{self, Patience};
 ///
 /// A producer is also a [`Sink`].
 pub struct Producer<T> {
-    lease: Arc<Lease>,
+    lease: Arc<ProducerGuard>,
     /// The number of undelivered datums that `flush` has reported, on this handle or a clone.
     reported: Arc<AtomicU64>,
     writing: Arc<Writing>,
@@ -43,7 +43,7 @@ pub struct Producer<T> {
 }
 
 impl<T: Serialize + Send + 'static> Producer<T> {
-    pub(super) fn new(lease: Arc<Lease>, writing: Arc<Writing>) -> Self {
+    pub(super) fn new(lease: Arc<ProducerGuard>, writing: Arc<Writing>) -> Self {
         let reported = AtomicU64::new(lease.hub().undelivered());
         Self {
             lease,
@@ -161,7 +161,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         self.hub().buffered_bytes()
     }
 
-    fn hub(&self) -> &Arc<Hub> {
+    fn hub(&self) -> &Arc<TopicProducer> {
         self.lease.hub()
     }
 
@@ -210,7 +210,7 @@ enum Finished {
 
 /// Writes a datum, waiting for consumers and for room.
 async fn push<T: Serialize>(
-    hub: &Hub,
+    hub: &TopicProducer,
     streams: &Inner,
     writing: &Writing,
     datum: T,

@@ -12,8 +12,8 @@ use tracing::warn;
 use super::{
     handle::Inner,
     info::{ChannelInfo, ChannelState},
-    receive_queue::Intake,
-    topic_producer::Hub,
+    receive_queue::ReceiveQueue,
+    topic_producer::TopicProducer,
 };
 use crate::{
     discovery::{Role, is_similar},
@@ -25,14 +25,14 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) enum Waiting {
     /// A producer.
-    Producer(Weak<Hub>),
+    Producer(Weak<TopicProducer>),
     /// A consumer.
-    Consumer(Weak<Intake>),
+    Consumer(Weak<ReceiveQueue>),
 }
 
 impl Inner {
     /// Why the producers of a topic wait for consumers; `None` if they do not.
-    pub(super) fn why_producer_waits(&self, hub: &Hub) -> Option<String> {
+    pub(super) fn why_producer_waits(&self, hub: &TopicProducer) -> Option<String> {
         let name = &hub.topic().name;
         // A hub publishes its status under its lock, so that may not be taken while the status is borrowed.
         let is_online = hub.status().borrow().online;
@@ -77,7 +77,7 @@ impl Inner {
     }
 
     /// Why a consumer waits for producers; `None` if it does not.
-    pub(super) fn why_consumer_waits(&self, intake: &Intake) -> Option<String> {
+    pub(super) fn why_consumer_waits(&self, intake: &ReceiveQueue) -> Option<String> {
         let name = &intake.topic().name;
         if intake.status().borrow().online {
             return None;
@@ -124,7 +124,7 @@ impl Inner {
     }
 
     /// Logs why a consumer has no producer, once each time that it has none for long. Ends with the consumer.
-    pub(super) async fn report_lonely(&self, intake: &Arc<Intake>) {
+    pub(super) async fn report_lonely(&self, intake: &Arc<ReceiveQueue>) {
         let mut status = intake.status();
         loop {
             let online = status.wait_for(|status| status.online);
@@ -144,7 +144,7 @@ impl Inner {
     /// crates that send datums do not compile it.
     pub(super) fn await_consumers<'a>(
         &'a self,
-        hub: &'a Hub,
+        hub: &'a TopicProducer,
         patience: &'a mut Patience<'_>,
         changed: Pin<&'a mut Notified<'_>>,
     ) -> BoxFuture<'a, ()> {
@@ -153,7 +153,7 @@ impl Inner {
     }
 
     /// Logs why a producer waits for consumers.
-    pub(super) fn report_producer(&self, hub: &Hub) {
+    pub(super) fn report_producer(&self, hub: &TopicProducer) {
         if let Some(why) = self.why_producer_waits(hub) {
             warn!(topic = hub.topic().name, %why, "the producer waits for consumers");
         }

@@ -14,7 +14,7 @@ use futures::task::AtomicWaker;
 
 use super::{
     condition::{Status, Subscriber},
-    consumed::Meter,
+    consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
     proto::subscription::Position,
     topic::Topic,
@@ -36,7 +36,7 @@ const GATHERED: usize = 4096;
 
 /// What sessions and the consumer's handle share.
 #[derive(Debug)]
-pub(crate) struct Intake {
+pub(crate) struct ReceiveQueue {
     topic: Arc<Topic>,
     /// Names the consumer among those of its peer, across reconnects.
     id: u64,
@@ -76,7 +76,7 @@ struct Source {
     /// Its producer has not said that nothing follows behind the position.
     unsettled: bool,
     received: u64,
-    meter: Arc<Meter>,
+    meter: Arc<ConsumedBytes>,
     state: ChannelState,
     counters: Arc<Counters>,
     /// No session serves it any more.
@@ -100,7 +100,7 @@ pub(crate) struct Delivery {
     /// The producer.
     pub(crate) peer: PeerId,
     /// Counts what is taken of it.
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<ConsumedBytes>,
     /// What it gives.
     pub(crate) item: Item,
 }
@@ -109,7 +109,7 @@ pub(crate) struct Delivery {
 #[derive(Debug)]
 pub(crate) struct Start {
     /// Counts what is taken, and wakes the session.
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) meter: Arc<ConsumedBytes>,
     /// What it receives.
     pub(crate) counters: Arc<Counters>,
     /// Where to go on.
@@ -140,7 +140,7 @@ pub(crate) enum Records {
     Gathered(Vec<u8>),
 }
 
-impl Intake {
+impl ReceiveQueue {
     pub(crate) fn new(topic: Arc<Topic>, window: u64, refused: Option<String>) -> Self {
         Self {
             topic,
@@ -543,9 +543,12 @@ impl From<Bytes> for Records {
 mod tests {
     use super::*;
 
-    fn intake() -> (Intake, PeerId) {
+    fn intake() -> (ReceiveQueue, PeerId) {
         let topic = Arc::new(Topic::raw("test"));
-        (Intake::new(topic, 100, None), PeerId::from_bytes([1; 32]))
+        (
+            ReceiveQueue::new(topic, 100, None),
+            PeerId::from_bytes([1; 32]),
+        )
     }
 
     fn datums(records: &'static [u8]) -> Item {
@@ -556,7 +559,7 @@ mod tests {
         Position { epoch: 1, next }
     }
 
-    fn all(intake: &Intake) -> Vec<String> {
+    fn all(intake: &ReceiveQueue) -> Vec<String> {
         let mut items = vec![];
         while let Taken::Item(delivery) = intake.take() {
             items.push(match delivery.item {

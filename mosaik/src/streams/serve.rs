@@ -19,14 +19,14 @@ use super::{
         ring::Batch,
         subscription::{self, Accept, ConsumerMessage, MAX_MESSAGE, ProducerMessage, Subscribe},
     },
-    subscriber_slot::{Next, Seat},
-    topic_producer::Hub,
+    subscriber_slot::{Next, SubscriberSlot},
+    topic_producer::TopicProducer,
 };
 use crate::{
     declare::Schema,
     id::PeerId,
     metrics, rt,
-    tickets::Right,
+    tickets::Authorization,
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, SendHalf},
 };
 
@@ -135,9 +135,9 @@ async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(),
 async fn admit(
     streams: &Inner,
     peer: PeerId,
-    hub: &Hub,
+    hub: &TopicProducer,
     schema: Option<&[u8]>,
-) -> Result<Option<Right>, (CloseCode, String)> {
+) -> Result<Option<Authorization>, (CloseCode, String)> {
     let schema = schema.map(Schema::decode).transpose();
     let schema = schema.map_err(|error| (CloseCode::Malformed, error.to_string()))?;
     let topic = hub.topic();
@@ -223,7 +223,7 @@ async fn subscribed(
 
 /// Writes batches as the consumer grants them, until the hub says to stop.
 async fn write(
-    seat: &Seat,
+    seat: &SubscriberSlot,
     sending: &Mutex<Sending>,
     half: &mut SendHalf,
 ) -> Result<(), LinkError> {
@@ -268,7 +268,7 @@ async fn write(
 
 /// Says why nothing follows, and waits until that has arrived, as long as the consumer takes anything.
 async fn finish(
-    seat: &Seat,
+    seat: &SubscriberSlot,
     half: &mut SendHalf,
     code: CloseCode,
     reason: &str,
@@ -304,7 +304,7 @@ async fn finish(
 
 /// Takes the consumer's acknowledgements until it leaves. After our end, it may leave in silence.
 async fn acks(
-    seat: &Seat,
+    seat: &SubscriberSlot,
     sending: &Mutex<Sending>,
     connection: &Connection,
     rx: &mut LinkReceiver<ConsumerMessage>,

@@ -4,8 +4,8 @@ use std::{fmt, sync::Arc};
 
 use super::{
     info::{ChannelInfo, ChannelState},
-    receive_queue::Intake,
-    topic_producer::Hub,
+    receive_queue::ReceiveQueue,
+    topic_producer::TopicProducer,
 };
 use crate::id::PeerId;
 
@@ -47,13 +47,13 @@ pub(crate) struct Refused {
 
 impl StreamsStatus {
     pub(super) fn new(
-        hubs: &[Arc<Hub>],
-        intakes: &[Arc<Intake>],
+        hubs: &[Arc<TopicProducer>],
+        intakes: &[Arc<ReceiveQueue>],
         refusals: Vec<Refused>,
         unannounced: Option<String>,
         waits: Vec<String>,
     ) -> Self {
-        let producer = |hub: &Arc<Hub>| {
+        let producer = |hub: &Arc<TopicProducer>| {
             // A hub publishes its status under its lock, so that may not be taken while the status is borrowed.
             let online = hub.status().borrow().online;
             ProducerStatus {
@@ -65,7 +65,7 @@ impl StreamsStatus {
                 channels: hub.channels(),
             }
         };
-        let consumer = |intake: &Arc<Intake>| ConsumerStatus {
+        let consumer = |intake: &Arc<ReceiveQueue>| ConsumerStatus {
             topic: intake.topic().name.clone(),
             unchecked: intake.topic().unchecked.as_ref().map(ToString::to_string),
             channels: intake.channels(),

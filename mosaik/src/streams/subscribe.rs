@@ -19,14 +19,14 @@ use super::{
             Subscribe,
         },
     },
-    receive_queue::{Intake, Item, Start},
+    receive_queue::{Item, ReceiveQueue, Start},
     subscriber_slot::Next,
 };
 use crate::{
     id::PeerId,
     metrics,
     rt::{self, Instant, Tasks},
-    tickets::Right,
+    tickets::Authorization,
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, RecvHalf},
 };
 
@@ -49,7 +49,7 @@ const BACKOFF_LAST: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) streams: Inner,
-    pub(super) intake: Arc<Intake>,
+    pub(super) intake: Arc<ReceiveQueue>,
     pub(super) peer: PeerId,
     /// Cancelled when the consumer is dropped.
     pub(super) consumer: Tasks,
@@ -345,7 +345,7 @@ struct Records<'a> {
 }
 
 impl Records<'_> {
-    async fn run(mut self, connection: &Connection, right: Option<Right>) -> Ended {
+    async fn run(mut self, connection: &Connection, right: Option<Authorization>) -> Ended {
         let streams = self.session.streams.clone();
         let mut lost = pin!(streams.lost(right));
         let mut ack_at: Option<Instant> = None;

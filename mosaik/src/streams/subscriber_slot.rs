@@ -6,18 +6,18 @@ use tokio::sync::Notify;
 use tracing::info;
 
 use super::{
-    channels::{Attached, Life},
+    channels::{Attached, SubscriberState},
     info::Counters,
     proto::ring::{Batch, CursorId},
-    topic_producer::Hub,
+    topic_producer::TopicProducer,
 };
 use crate::{rt, transport::CloseCode};
 
 /// A consumer's place at a hub. Dropping it keeps the place for a while, so that the consumer can come back. Writers wait
-/// for it during the topic's `stall`. [`Seat::leave`] gives the place up.
+/// for it during the topic's `stall`. [`SubscriberSlot::leave`] gives the place up.
 #[derive(Debug)]
-pub(crate) struct Seat {
-    hub: Arc<Hub>,
+pub(crate) struct SubscriberSlot {
+    hub: Arc<TopicProducer>,
     cursor: CursorId,
     /// Sequence number of the first datum it will read.
     pub(crate) first: u64,
@@ -38,8 +38,8 @@ pub(crate) enum Next {
     End(CloseCode, &'static str),
 }
 
-impl Seat {
-    pub(super) fn new(hub: Arc<Hub>, attached: Attached) -> Self {
+impl SubscriberSlot {
+    pub(super) fn new(hub: Arc<TopicProducer>, attached: Attached) -> Self {
         Self {
             hub,
             cursor: attached.cursor,
@@ -105,7 +105,7 @@ impl Seat {
         {
             let mut state = self.hub.state();
             let channel = state.get_mut(self.cursor);
-            if channel.is_some_and(|channel| channel.state == Life::Connected) {
+            if channel.is_some_and(|channel| channel.state == SubscriberState::Connected) {
                 state.remove(self.cursor);
             }
         }
@@ -113,7 +113,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for SubscriberSlot {
     fn drop(&mut self) {
         let until = rt::now() + self.hub.topic().options.stall;
         let lost = self.hub.state().lose(self.cursor, until);

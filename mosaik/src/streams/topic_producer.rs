@@ -16,13 +16,13 @@ use super::channels::Place;
 use super::{
     channels::{Channels, Identity},
     condition::{Status, Subscriber},
-    consumed::Meter,
+    consumed::ConsumedBytes,
     info::ChannelInfo,
     proto::{
         ring::{PushError, Ring},
         subscription::Position,
     },
-    subscriber_slot::Seat,
+    subscriber_slot::SubscriberSlot,
     topic::Topic,
     writing::Writing,
 };
@@ -37,7 +37,7 @@ const ACK_PART: usize = 8;
 
 /// The producers of a topic on this node.
 #[derive(Debug)]
-pub(crate) struct Hub {
+pub(crate) struct TopicProducer {
     topic: Arc<Topic>,
     epoch: u64,
     /// Why the hub can do nothing, if that is so.
@@ -48,7 +48,7 @@ pub(crate) struct Hub {
     status: watch::Sender<Status>,
 }
 
-impl Hub {
+impl TopicProducer {
     pub(crate) fn new(topic: Arc<Topic>, refused: Option<String>) -> Self {
         let options = &topic.options;
         let ring = Ring::new(options.capacity, options.capacity_bytes);
@@ -175,8 +175,8 @@ impl Hub {
         self: &Arc<Self>,
         consumer: Identity,
         resume: Option<Position>,
-        meter: Option<Arc<Meter>>,
-    ) -> Result<Seat, (CloseCode, &'static str)> {
+        meter: Option<Arc<ConsumedBytes>>,
+    ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
@@ -193,7 +193,7 @@ impl Hub {
             state.attach(consumer, resume, meter)
         };
         self.refresh();
-        Ok(Seat::new(self.clone(), attached))
+        Ok(SubscriberSlot::new(self.clone(), attached))
     }
 
     /// Lets writers write no more and channels end once they have read everything. Places that are kept
@@ -296,7 +296,7 @@ impl Hub {
 
 /// A writer that waits for room.
 #[derive(Debug)]
-pub(crate) struct Waiting<'a>(&'a Hub);
+pub(crate) struct Waiting<'a>(&'a TopicProducer);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -328,24 +328,24 @@ mod tests {
         declare::TopicOptions,
         id::PeerId,
         streams::{
-            closed_producers::{Found, Past},
+            closed_producers::{ClosedProducers, Found},
             info::ChannelState,
             subscriber_slot::Next,
         },
         transport::SHORT_BREAK,
     };
 
-    fn hub(max_consumers: usize, online_when: usize) -> Arc<Hub> {
+    fn hub(max_consumers: usize, online_when: usize) -> Arc<TopicProducer> {
         let mut topic = Topic::raw("test");
         topic.options = TopicOptions {
             max_consumers,
             online_when,
             ..TopicOptions::DEFAULT
         };
-        Arc::new(Hub::new(Arc::new(topic), None))
+        Arc::new(TopicProducer::new(Arc::new(topic), None))
     }
 
-    fn push(hub: &Hub, datum: u64) -> Result<(), Refusal> {
+    fn push(hub: &TopicProducer, datum: u64) -> Result<(), Refusal> {
         hub.try_push(&datum, &Writing::default())
     }
 
@@ -354,7 +354,7 @@ mod tests {
         Identity { peer, consumer }
     }
 
-    fn at(hub: &Hub, next: u64) -> Option<Position> {
+    fn at(hub: &TopicProducer, next: u64) -> Option<Position> {
         let epoch = hub.epoch();
         Some(Position { epoch, next })
     }
@@ -405,7 +405,7 @@ mod tests {
     const STALL: Duration = Duration::from_secs(1);
 
     /// A hub whose ring is full with four datums.
-    fn small() -> Arc<Hub> {
+    fn small() -> Arc<TopicProducer> {
         let mut topic = Topic::raw("test");
         topic.options = TopicOptions {
             capacity: 4,
@@ -413,14 +413,14 @@ mod tests {
             online_when: 0,
             ..TopicOptions::DEFAULT
         };
-        Arc::new(Hub::new(Arc::new(topic), None))
+        Arc::new(TopicProducer::new(Arc::new(topic), None))
     }
 
-    fn fill(hub: &Hub) {
+    fn fill(hub: &TopicProducer) {
         while push(hub, 0).is_ok() {}
     }
 
-    fn read(seat: &Seat) -> (u64, Next) {
+    fn read(seat: &SubscriberSlot) -> (u64, Next) {
         let mut batches = vec![];
         let mut next = seat.read(u64::MAX, &mut batches);
         if matches!(next, Next::Go) {
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(hub: &Hub, states: &[ChannelState]) {
+    fn check(hub: &TopicProducer, states: &[ChannelState]) {
         let channels = hub.channels();
         let found: Vec<_> = channels.into_iter().map(|channel| channel.state).collect();
         assert_eq!(found, states);
@@ -439,7 +439,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_consumer_whose_program_takes_something_is_not_cut() {
         let hub = small();
-        let meter = Arc::new(Meter::default());
+        let meter = Arc::new(ConsumedBytes::default());
         let remote = hub.attach(of(1, 1), None, None).unwrap();
         let local = hub.attach(of(2, 1), None, Some(meter.clone())).unwrap();
         fill(&hub);
@@ -652,7 +652,7 @@ mod tests {
     async fn what_ended_is_served_from_its_remains_and_then_known_by_its_length() {
         let hub = small();
         let resume = at(&hub, 0).unwrap();
-        let mut past = Past::default();
+        let mut past = ClosedProducers::default();
         let topic = hub.topic().id;
         drop(hub.attach(of(1, 1), None, None).unwrap());
         fill(&hub);

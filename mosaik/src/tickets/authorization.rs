@@ -20,7 +20,7 @@ const SHORTEST: Duration = Duration::from_millis(10);
 
 /// A right that a peer has by the tickets that it carries.
 #[derive(Clone, Debug)]
-pub(crate) struct Right {
+pub(crate) struct Authorization {
     required: RequiredTickets,
     /// What it was found in.
     entry: Entry,
@@ -38,7 +38,7 @@ pub(crate) enum NotAdmitted {
     Denied(Denial),
 }
 
-impl Right {
+impl Authorization {
     /// That of a peer, by what the catalog shows of it now.
     pub(crate) fn of(
         peer: &PeerId,

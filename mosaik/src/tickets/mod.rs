@@ -39,7 +39,7 @@ mod required;
 
 use std::time::SystemTime;
 
-pub(crate) use authorization::{NotAdmitted, Right, look_at};
+pub(crate) use authorization::{Authorization, NotAdmitted, look_at};
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};

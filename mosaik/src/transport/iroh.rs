@@ -218,7 +218,7 @@ impl Endpoint {
         };
         let handshakes = self.shared.handshakes.clone();
         // In a task of its own, because a close that is given up in the middle can never be completed.
-        let closing = self.shared.tasks.spawn_last(async move {
+        let closing = self.shared.tasks.spawn_uncancelled(async move {
             // Whoever dials this endpoint now is answered as well, and need not wait for it.
             let refuse = async {
                 while let Some(incoming) = inner.accept().await {

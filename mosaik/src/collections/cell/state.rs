@@ -158,7 +158,7 @@ impl<T: Value> State for CellState<T> {
         }
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_still(self.get())
     }
 

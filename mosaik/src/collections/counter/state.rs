@@ -85,7 +85,7 @@ impl State for CounterState {
         CounterWrote(answer)
     }
 
-    fn is_as_read(&self, CounterRead(seen): &CounterRead) -> bool {
+    fn reads_still_valid(&self, CounterRead(seen): &CounterRead) -> bool {
         seen.is_none_or(|seen| seen == self.changed)
     }
 

@@ -195,7 +195,7 @@ impl State for LockState {
         }
     }
 
-    fn is_as_read(&self, LockRead(seen): &LockRead) -> bool {
+    fn reads_still_valid(&self, LockRead(seen): &LockRead) -> bool {
         seen.is_none_or(|seen| seen == self.token())
     }
 

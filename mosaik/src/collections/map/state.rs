@@ -9,11 +9,11 @@ use crate::collections::state::{
     changes::Changes,
     codec::{self, Ascending, Each, Gather, Gathered, Newest, Unsound},
     exchange::{self, Exchanged},
-    journal::Traced,
+    journal::Journaled,
     read_set::Seen,
     shared::Shared,
     stamp::{Mark, Stamp, Stamps},
-    table::{self, Hashed, Sorted, Span, Table},
+    table::{self, HashTrie, Sorted, Span, Table},
     ttl::{Deadlines, Expiry},
 };
 
@@ -22,8 +22,8 @@ use crate::collections::state::{
 /// The two are told apart by their type, and answer the same. By hash, a key is found in constant time and a range
 /// of keys costs a look at all of them; by order, both take logarithmic time.
 #[derive(Clone, Debug)]
-pub struct MapState<K, V, B = Hashed<K, Shared<V>>> {
-    entries: Traced<B, K, Shared<V>>,
+pub struct MapState<K, V, B = HashTrie<K, Shared<V>>> {
+    entries: Journaled<B, K, Shared<V>>,
     deadlines: Deadlines<K>,
     /// The stamp of the last change.
     changed: Stamp,
@@ -367,7 +367,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
         self.changed = newer.changed;
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_still(self.changed, |key| self.get(key).map(Shared::stamp))
     }
 
@@ -379,7 +379,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
 impl<K, V, B: Default> Default for MapState<K, V, B> {
     fn default() -> Self {
         Self {
-            entries: Traced::default(),
+            entries: Journaled::default(),
             deadlines: Deadlines::default(),
             changed: Stamp::NEVER,
             types: PhantomData,
@@ -419,7 +419,7 @@ impl<'de, K: Key, V: Value, B: Table<K, Shared<V>>> Deserialize<'de> for MapStat
 
 /// The entries that were read so far.
 struct Entries<K, V, B> {
-    entries: Traced<B, K, Shared<V>>,
+    entries: Journaled<B, K, Shared<V>>,
     order: Ascending<K>,
     newest: Newest,
     types: PhantomData<V>,
@@ -458,7 +458,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> Gather for Entries<K, V, B> {
 impl<K: Key, V: Value, B: Table<K, Shared<V>>> Default for Entries<K, V, B> {
     fn default() -> Self {
         Self {
-            entries: Traced::default(),
+            entries: Journaled::default(),
             order: Ascending::default(),
             newest: Newest::default(),
             types: PhantomData,

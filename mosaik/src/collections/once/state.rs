@@ -73,7 +73,7 @@ impl<T: Value> State for OnceState<T> {
         OnceWrote(Ok(()))
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_still(self.get())
     }
 

@@ -415,7 +415,7 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
         self.changed = newer.changed;
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         let is_end = |end, seen: &[Option<Stamp>]| {
             let mut items = self.items_from(end).map(Queued::stamp);
             seen.iter().all(|seen| items.next() == *seen)

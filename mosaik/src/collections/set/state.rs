@@ -206,7 +206,7 @@ impl<T: Key> State for SetState<T> {
         self.changed = newer.changed;
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_still(self.changed, |element| self.contains(element))
     }
 

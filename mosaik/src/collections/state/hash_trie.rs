@@ -38,12 +38,12 @@ const LINE: usize = 64;
 /// Cache lines that are read at once though one is wanted, at most: to read sixteen takes longer than to wait for two.
 const MAX_LINES: usize = 8;
 
-/// Keys that are [read ahead](Hashed::read_ahead) at once: about what a core fetches side by side.
+/// Keys that are [read ahead](HashTrie::read_ahead) at once: about what a core fetches side by side.
 pub(crate) const AHEAD: usize = 16;
 
 /// A table by hash. A clone takes constant time; looking a key up, inserting and removing one do as well, but for three
 /// bits of hash a branch.
-pub struct Hashed<K, T> {
+pub struct HashTrie<K, T> {
     root: Node<K, T>,
     len: usize,
 }
@@ -104,7 +104,7 @@ impl Path {
     }
 }
 
-impl<K: Hash + Ord, T> Hashed<K, T> {
+impl<K: Hash + Ord, T> HashTrie<K, T> {
     /// What stands at a key.
     pub(crate) fn get(&self, key: &K) -> Option<&T> {
         self.look(Path::to(key), key)
@@ -137,7 +137,7 @@ impl<K: Hash + Ord, T> Hashed<K, T> {
     }
 }
 
-impl<K: Hash, T> Hashed<K, T> {
+impl<K: Hash, T> HashTrie<K, T> {
     /// Reads what lies on the way to keys that are about to be written, up to [`AHEAD`] of them, side by side: what no
     /// cache holds is waited for once a branch, and not for each. Changes nothing.
     ///
@@ -164,7 +164,7 @@ impl<K: Hash, T> Hashed<K, T> {
     }
 }
 
-impl<K, T> Hashed<K, T> {
+impl<K, T> HashTrie<K, T> {
     /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -191,7 +191,7 @@ impl<K, T> Hashed<K, T> {
     }
 }
 
-impl<K: Hash + Ord + Clone, T: Clone> Hashed<K, T> {
+impl<K: Hash + Ord + Clone, T: Clone> HashTrie<K, T> {
     /// Puts `item` at a key, and the key in the place of one that is equal; returns what stood there.
     pub(crate) fn insert(&mut self, key: K, item: T) -> Option<T> {
         let old = self.root.insert(Path::to(&key), key, item);
@@ -513,7 +513,7 @@ impl<'a, K, T> Iterator for Iter<'a, K, T> {
 
 impl<K, T> ExactSizeIterator for Iter<'_, K, T> {}
 
-impl<K, T> Default for Hashed<K, T> {
+impl<K, T> Default for HashTrie<K, T> {
     fn default() -> Self {
         Self {
             root: Node::default(),
@@ -522,7 +522,7 @@ impl<K, T> Default for Hashed<K, T> {
     }
 }
 
-impl<K, T> Clone for Hashed<K, T> {
+impl<K, T> Clone for HashTrie<K, T> {
     fn clone(&self) -> Self {
         Self {
             root: self.root.clone(),
@@ -531,7 +531,7 @@ impl<K, T> Clone for Hashed<K, T> {
     }
 }
 
-impl<K: fmt::Debug, T: fmt::Debug> fmt::Debug for Hashed<K, T> {
+impl<K: fmt::Debug, T: fmt::Debug> fmt::Debug for HashTrie<K, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }

@@ -2,14 +2,14 @@
 
 use std::{marker::PhantomData, ops::Deref};
 
-use super::table::{AHEAD, Hashed, Sorted, Table};
+use super::table::{AHEAD, HashTrie, Sorted, Table};
 
 /// Writes that are remembered at most; beyond, a copy is made anew. Few in tests, so that they come there.
 const MAX_STEPS: usize = if cfg!(test) { 8 } else { 4096 };
 
 /// A [table](Table), and the keys that were written since it was cloned from another, or has caught up with one.
 #[derive(Debug)]
-pub(crate) struct Traced<B, K, T> {
+pub(crate) struct Journaled<B, K, T> {
     table: B,
     /// The keys, some of them perhaps twice; nothing if there were too many.
     steps: Option<Vec<K>>,
@@ -17,12 +17,12 @@ pub(crate) struct Traced<B, K, T> {
 }
 
 /// A table by hash that remembers.
-pub(crate) type TracedHashed<K, T> = Traced<Hashed<K, T>, K, T>;
+pub(crate) type TracedHashed<K, T> = Journaled<HashTrie<K, T>, K, T>;
 
 /// A table by order that remembers.
-pub(crate) type TracedSorted<K, T> = Traced<Sorted<K, T>, K, T>;
+pub(crate) type TracedSorted<K, T> = Journaled<Sorted<K, T>, K, T>;
 
-impl<B: Table<K, T>, K: Clone, T: Clone> Traced<B, K, T> {
+impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
     /// Puts `item` at a key; returns what stood there.
     pub(crate) fn insert(&mut self, key: K, item: T) -> Option<T> {
         self.note(&key);
@@ -77,7 +77,7 @@ impl<B: Table<K, T>, K: Clone, T: Clone> Traced<B, K, T> {
     }
 }
 
-impl<B, K, T> Deref for Traced<B, K, T> {
+impl<B, K, T> Deref for Journaled<B, K, T> {
     type Target = B;
 
     fn deref(&self) -> &B {
@@ -85,7 +85,7 @@ impl<B, K, T> Deref for Traced<B, K, T> {
     }
 }
 
-impl<B, K, T> From<B> for Traced<B, K, T> {
+impl<B, K, T> From<B> for Journaled<B, K, T> {
     fn from(table: B) -> Self {
         Self {
             table,
@@ -95,14 +95,14 @@ impl<B, K, T> From<B> for Traced<B, K, T> {
     }
 }
 
-impl<B: Default, K, T> Default for Traced<B, K, T> {
+impl<B: Default, K, T> Default for Journaled<B, K, T> {
     fn default() -> Self {
         B::default().into()
     }
 }
 
 /// Nothing was written yet.
-impl<B: Clone, K, T> Clone for Traced<B, K, T> {
+impl<B: Clone, K, T> Clone for Journaled<B, K, T> {
     fn clone(&self) -> Self {
         self.table.clone().into()
     }

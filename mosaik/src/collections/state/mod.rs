@@ -85,7 +85,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     }
 
     /// Whether a transaction would read now what it has read.
-    fn is_as_read(&self, read: &Self::Read) -> bool;
+    fn reads_still_valid(&self, read: &Self::Read) -> bool;
 
     /// The greatest stamp in it, [`Stamp::NEVER`] if there is none.
     fn last_stamp(&self) -> Stamp;
@@ -130,7 +130,7 @@ mod tests {
 
     fn check_state<S: State>() {
         let (state, stamps) = (S::default(), Stamps::default());
-        assert!(state.is_as_read(&S::Read::default()));
+        assert!(state.reads_still_valid(&S::Read::default()));
         assert_eq!(state.last_stamp(), Stamp::NEVER);
         assert!(state.fits(&stamps));
     }

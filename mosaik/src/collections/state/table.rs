@@ -8,7 +8,7 @@ use std::{
 use imbl::{GenericOrdMap, shared_ptr::ArcK};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(crate) use super::hash_trie::{AHEAD, Hashed};
+pub(crate) use super::hash_trie::{AHEAD, HashTrie};
 
 /// A table by order.
 pub(crate) type Sorted<K, T> = GenericOrdMap<K, T, ArcK>;
@@ -55,7 +55,7 @@ pub trait Table<K, T>: Clone + Default + Send + Sync + 'static {
     fn keys_outside(&self, span: &Span<K>) -> Vec<K>;
 }
 
-impl<K, T> Table<K, T> for Hashed<K, T>
+impl<K, T> Table<K, T> for HashTrie<K, T>
 where
     K: Ord + Hash + Clone + Send + Sync + 'static,
     T: Clone + Send + Sync + 'static,
@@ -63,23 +63,23 @@ where
     type Kind = ByHash;
 
     fn get(&self, key: &K) -> Option<&T> {
-        Hashed::get(self, key)
+        HashTrie::get(self, key)
     }
 
     fn insert(&mut self, key: K, item: T) -> Option<T> {
-        Hashed::insert(self, key, item)
+        HashTrie::insert(self, key, item)
     }
 
     fn remove(&mut self, key: &K) -> Option<T> {
-        Hashed::remove(self, key)
+        HashTrie::remove(self, key)
     }
 
     fn read_ahead(&self, keys: &[K]) {
-        Hashed::read_ahead(self, keys);
+        HashTrie::read_ahead(self, keys);
     }
 
     fn len(&self) -> usize {
-        Hashed::len(self)
+        HashTrie::len(self)
     }
 
     fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)>
@@ -87,7 +87,7 @@ where
         K: 'a,
         T: 'a,
     {
-        Hashed::iter(self)
+        HashTrie::iter(self)
     }
 
     fn ascending<'a>(&'a self) -> impl ExactSizeIterator<Item = (&'a K, &'a T)>
@@ -95,17 +95,17 @@ where
         K: 'a,
         T: 'a,
     {
-        let mut items: Vec<_> = Hashed::iter(self).collect();
+        let mut items: Vec<_> = HashTrie::iter(self).collect();
         items.sort_unstable_by_key(|(key, _)| *key);
         items.into_iter()
     }
 
     fn keys_in(&self, span: &Span<K>) -> Vec<K> {
-        sorted(Hashed::keys(self).filter(|key| span.contains(*key)))
+        sorted(HashTrie::keys(self).filter(|key| span.contains(*key)))
     }
 
     fn keys_outside(&self, span: &Span<K>) -> Vec<K> {
-        sorted(Hashed::keys(self).filter(|key| !span.contains(*key)))
+        sorted(HashTrie::keys(self).filter(|key| !span.contains(*key)))
     }
 }
 

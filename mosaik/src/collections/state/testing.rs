@@ -16,7 +16,7 @@ use super::{
     stamp::{Mark, Moment, Origin, Stamps},
     table::Span,
 };
-use crate::collections::double_buffer::Twin;
+use crate::collections::double_buffer::DoubleBuffer;
 
 /// Encodes as snapshots and answers are.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
@@ -196,7 +196,7 @@ where
 ///
 /// What is shown when, and read for how long, is up to `choices`.
 fn check_twin<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
-    let (mut twin, mut stamps) = (Twin::<S>::default(), Stamps::default());
+    let (mut twin, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
     let mut shown = twin.share();
     let mut read: Vec<(Arc<S>, Vec<u8>)> = Vec::new();
     let check_read = |(state, bytes): (Arc<S>, Vec<u8>)| assert_eq!(encode(&*state), bytes);
@@ -301,18 +301,18 @@ pub(crate) fn check_reads<S: State, P, F: PartialEq + Debug, O: PartialEq + Debu
         (noted, found)
     };
     let (noted, (stamps, values)) = reads(&replica.state);
-    assert!(replica.state.is_as_read(&noted));
+    assert!(replica.state.reads_still_valid(&noted));
     for (write, now) in later.iter().zip(0..) {
         replica.elapse(now);
         replica.write_all(std::slice::from_ref(write));
         let (_, (stamps_now, values_now)) = reads(&replica.state);
-        let is_as_read = replica.state.is_as_read(&noted);
+        let reads_still_valid = replica.state.reads_still_valid(&noted);
         assert_eq!(
-            is_as_read,
+            reads_still_valid,
             stamps_now == stamps,
             "{stamps_now:?} {stamps:?}"
         );
-        if is_as_read {
+        if reads_still_valid {
             assert_eq!(values_now, values);
         }
     }

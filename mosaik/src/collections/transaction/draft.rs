@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::{
     collections::{
         handle::may_be_sent,
-        published::Shot,
+        published::StoreSnapshot,
         state::{
             State,
             changes::Changes,
@@ -129,7 +129,7 @@ impl<S: State> Draft<S, S::Read> {
         }
         let put = proposal.add(&rules, number, &read, &writes);
         proposal.fault = proposal.fault.take().or(put.err());
-        let is_still = move |shot: &Shot| shot.state::<S>(index).is_as_read(&read);
+        let is_still = move |shot: &StoreSnapshot| shot.state::<S>(index).reads_still_valid(&read);
         proposal.reads.push(Box::new(is_still));
     }
 }
@@ -143,7 +143,7 @@ impl<S, R> fmt::Debug for Draft<S, R> {
 }
 
 /// Whether what was read of a collection would be read again.
-type IsStill = Box<dyn Fn(&Shot) -> bool + Send>;
+type IsStill = Box<dyn Fn(&StoreSnapshot) -> bool + Send>;
 
 /// What a transaction has read and writes, of all collections.
 pub struct Proposal {
@@ -159,7 +159,7 @@ pub struct Proposal {
 
 impl Proposal {
     /// Of one that began with what was shown then.
-    pub(crate) fn new(shot: &Shot) -> Self {
+    pub(crate) fn new(shot: &StoreSnapshot) -> Self {
         Self {
             origin: shot.origin,
             count: 0,
@@ -193,7 +193,7 @@ impl Proposal {
     }
 
     /// Whether it would read what it has read if it began with this.
-    pub(crate) fn is_as_read(&self, shot: &Shot) -> bool {
+    pub(crate) fn reads_still_valid(&self, shot: &StoreSnapshot) -> bool {
         self.origin == shot.origin && self.reads.iter().all(|is_still| is_still(shot))
     }
 

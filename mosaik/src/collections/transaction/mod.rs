@@ -75,7 +75,7 @@ pub use super::vec::transaction::VecTransaction;
 pub use draft::{Draft, Proposal};
 
 use super::{
-    published::Shot,
+    published::StoreSnapshot,
     replica::TRANSACTION,
     store::Store,
     store_layout::{HandleOf, Stored},
@@ -121,7 +121,7 @@ impl<T: Send, E> Outcome for Result<T, E> {
 /// As [`MapWriter::transaction`](super::MapWriter::transaction).
 pub(super) async fn transact<T>(
     store: &Store,
-    mut attempt: impl FnMut(&Shot) -> (Option<T>, Proposal),
+    mut attempt: impl FnMut(&StoreSnapshot) -> (Option<T>, Proposal),
 ) -> Result<Option<T>, GroupError> {
     let deadline = rt::now() + store.command_timeout();
     // Whether what is shown holds all that was acknowledged before this was called.
@@ -141,7 +141,7 @@ pub(super) async fn transact<T>(
             if !is_fresh {
                 store.refresh().await?;
             }
-            if is_fresh || proposal.is_as_read(&store.place().load()) {
+            if is_fresh || proposal.reads_still_valid(&store.place().load()) {
                 return Ok(outcome);
             }
         }

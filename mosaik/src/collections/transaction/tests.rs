@@ -59,10 +59,10 @@ fn check<C: Stored, T>(
     replica.write_all(before);
     let (seen, draft) = play::<C, T>(&replica.state, script, &step);
     let (read, writes) = draft.recorded();
-    assert!(replica.state.is_as_read(&read));
+    assert!(replica.state.reads_still_valid(&read));
     for count in 0..=later.len() {
         replica.write_all(&later[count.saturating_sub(1)..count]);
-        if !replica.state.is_as_read(&read) {
+        if !replica.state.reads_still_valid(&read) {
             continue;
         }
         let (seen_now, draft) = play::<C, T>(&replica.state, script, &step);
@@ -488,7 +488,7 @@ fn survives<C: Stored>(
     transaction(&mut begun);
     let (read, _) = C::end(begun).recorded();
     replica.write_all(later);
-    replica.state.is_as_read(&read)
+    replica.state.reads_still_valid(&read)
 }
 
 #[test]

@@ -369,7 +369,7 @@ impl<T: Value> State for VecState<T> {
         }
     }
 
-    fn is_as_read(&self, read: &Self::Read) -> bool {
+    fn reads_still_valid(&self, read: &Self::Read) -> bool {
         let is_back = |back| self.back().map(Shared::stamp) == back;
         let now = |index: &u64| self.get(*index).map(Shared::stamp);
         read.back.is_none_or(is_back)

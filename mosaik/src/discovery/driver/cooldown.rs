@@ -9,12 +9,12 @@ const MAX_RECENT: usize = 4096;
 
 /// Things that happened within the last `span`.
 #[derive(Debug)]
-pub(super) struct Recent<K> {
+pub(super) struct Cooldown<K> {
     span: Duration,
     at: BTreeMap<K, Instant>,
 }
 
-impl<K: Ord + Copy> Recent<K> {
+impl<K: Ord + Copy> Cooldown<K> {
     /// Nothing has happened. What does is remembered for `span`.
     pub(super) fn new(span: Duration) -> Self {
         Self {
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn what_happened_counts_for_its_span_and_memory_is_bounded() {
         let (now, span) = (rt::now(), Duration::from_secs(5));
-        let mut recent = Recent::new(span);
+        let mut recent = Cooldown::new(span);
         recent.note(0, now);
         assert!(recent.contains(&0, now) && !recent.contains(&1, now));
         assert_eq!(recent.left(&0, now + span / 5), span * 4 / 5);

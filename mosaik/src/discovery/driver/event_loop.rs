@@ -9,7 +9,7 @@ use std::{
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
-    cooldown::Recent,
+    cooldown::Cooldown,
     peers::{Connected, GossipLink},
 };
 use crate::{
@@ -94,22 +94,22 @@ pub(in crate::discovery) struct Driver {
     pub(super) settling: bool,
     pub(super) fetching: BTreeSet<PeerId>,
     /// Whose entries were fetched lately, and whose hints wait because of it.
-    pub(super) fetched: Recent<PeerId>,
+    pub(super) fetched: Cooldown<PeerId>,
     pub(super) hinted: BTreeSet<PeerId>,
     /// Whose pages are being fetched.
     pub(super) paging: BTreeSet<PeerId>,
     /// Those whose pages are fetched later, and who sent their entries.
     pub(super) unpaged: BTreeMap<PeerId, Option<PeerId>>,
     /// Who is dialed for a question alone.
-    pub(super) asking: Recent<PeerId>,
+    pub(super) asking: Cooldown<PeerId>,
     /// Who has proved to live.
-    pub(super) answered: Recent<PeerId>,
+    pub(super) answered: Cooldown<PeerId>,
     /// Of which boots the others were told that they are suspected.
-    pub(super) told: Recent<(PeerId, u64)>,
+    pub(super) told: Cooldown<(PeerId, u64)>,
     /// Buried peers whose suspicion was announced again lately.
-    pub(super) disputed: Recent<PeerId>,
+    pub(super) disputed: Cooldown<PeerId>,
     /// Whose connections were not admitted, which listeners were told of.
-    pub(super) turned_away: Recent<PeerId>,
+    pub(super) turned_away: Cooldown<PeerId>,
     /// Lost peers that are dialed without a pause.
     pub(super) redialed: BTreeSet<PeerId>,
     /// The peer that was lost and looked for last, when the next one is, and the wait after that.
@@ -166,16 +166,16 @@ impl Driver {
             asked: None,
             settling: false,
             fetching: BTreeSet::new(),
-            fetched: Recent::new(FETCH_INTERVAL),
+            fetched: Cooldown::new(FETCH_INTERVAL),
             hinted: BTreeSet::new(),
             paging: BTreeSet::new(),
             unpaged: BTreeMap::new(),
             // The connection may be told of later than what was asked on it.
-            asking: Recent::new(PROBE_TIMEOUT * 2),
-            answered: Recent::new(ANSWERED),
-            told: Recent::new(TELL_INTERVAL),
-            disputed: Recent::new(DISPUTE_INTERVAL),
-            turned_away: Recent::new(TURNED_AWAY_INTERVAL),
+            asking: Cooldown::new(PROBE_TIMEOUT * 2),
+            answered: Cooldown::new(ANSWERED),
+            told: Cooldown::new(TELL_INTERVAL),
+            disputed: Cooldown::new(DISPUTE_INTERVAL),
+            turned_away: Cooldown::new(TURNED_AWAY_INTERVAL),
             redialed: BTreeSet::new(),
             revisited: None,
             revisit_at: None,

@@ -9,7 +9,7 @@ use crate::{
     discovery::{
         SyncError,
         event::EVENT_BACKLOG,
-        local_entry::Own,
+        local_entry::LocalEntry,
         outbound::Target,
         proto::entry::{Body, Record},
         shared::{INPUT_BACKLOG, Input, Shared, empty_snapshot},
@@ -37,7 +37,7 @@ async fn driver() -> (Driver, mpsc::Receiver<Input>) {
     let tasks = Tasks::new(tracing::Span::none());
     let (pool, _connections) = Pool::new(endpoint.clone(), Alpn::Discovery, tasks.clone());
     let addr = endpoint.addr().borrow().clone();
-    let own = Own::new(identity, NETWORK, addr, |_| {}).unwrap();
+    let own = LocalEntry::new(identity, NETWORK, addr, |_| {}).unwrap();
     let (inputs, received) = mpsc::channel(INPUT_BACKLOG);
     let rtts = Rtts::default();
     let (snapshot_sender, snapshots) = watch::channel(empty_snapshot(&rtts));

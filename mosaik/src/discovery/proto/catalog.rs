@@ -20,7 +20,7 @@ use super::{
     entry::{Record, Version},
     millis,
     pages::{Page, PageId},
-    tombstones::Burials,
+    tombstones::Tombstones,
 };
 use crate::id::PeerId;
 
@@ -127,7 +127,7 @@ pub(crate) struct Catalog {
     own: Option<Arc<Record>>,
     slots: BTreeMap<PeerId, Slot>,
     births: BTreeSet<(Time, PeerId)>,
-    burials: Burials,
+    burials: Tombstones,
     live: usize,
     bytes: usize,
     max_bytes: usize,
@@ -148,7 +148,7 @@ impl Catalog {
             own: None,
             slots: BTreeMap::new(),
             births: BTreeSet::new(),
-            burials: Burials::default(),
+            burials: Tombstones::default(),
             live: 0,
             bytes: 0,
             max_bytes: MAX_BYTES,
@@ -233,7 +233,7 @@ impl Catalog {
     }
 
     /// The peers that are buried here, or were not long ago.
-    pub(crate) fn burials(&self) -> &Burials {
+    pub(crate) fn burials(&self) -> &Tombstones {
         &self.burials
     }
 

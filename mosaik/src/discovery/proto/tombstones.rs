@@ -30,7 +30,7 @@ pub(crate) const MAX_LOST_BYTES: usize = 16 * 1024 * 1024;
 
 /// The buried, of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Burials {
+pub(crate) struct Tombstones {
     buried: BTreeMap<PeerId, (Version, Time)>,
     burials: BTreeSet<(Time, PeerId)>,
     lost: BTreeMap<PeerId, (Arc<Record>, Time)>,
@@ -38,7 +38,7 @@ pub(crate) struct Burials {
     lost_bytes: usize,
 }
 
-impl Burials {
+impl Tombstones {
     /// Buries a peer under its entry. One that has left by itself is not lost.
     pub(crate) fn bury(&mut self, record: Arc<Record>, now: Time) {
         let peer = record.peer();
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn addresses_of_the_lost_outlive_their_burial_and_those_of_the_departed_do_not() {
-        let (now, mut burials) = (Time(1000), Burials::default());
+        let (now, mut burials) = (Time(1000), Tombstones::default());
         let (lost, left) = (record(1, 1, 1, false), record(2, 1, 1, true));
         burials.bury(Arc::new(lost.clone()), now);
         burials.bury(Arc::new(left.clone()), now);
@@ -156,6 +156,6 @@ mod tests {
         assert!(burials.lost(&lost.peer()).is_some());
         assert_eq!(burials.deadline(), Some(now.after(LOST_FOR)));
         burials.tick(now.after(LOST_FOR));
-        assert_eq!(burials, Burials::default());
+        assert_eq!(burials, Tombstones::default());
     }
 }

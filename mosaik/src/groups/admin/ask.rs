@@ -6,14 +6,16 @@ use futures::future::join_all;
 use serde::Serialize;
 
 use super::{
-    message::{Answer, MAX_ANSWER, MAX_ORDER, MAX_REPORT, Order, Reported, What},
+    message::{
+        AdminAction, AdminRequest, AdminResponse, MAX_ANSWER, MAX_ORDER, MAX_REPORT, ReportResponse,
+    },
     report::{GroupReport, MemberReport, Part, ReportError},
     serve,
 };
 use crate::{
     groups::{
         Groups,
-        member::peers::{Bonds, Header, Line, OpenError},
+        member::peers::{Header, OpenError, PeerConnection, PeerTable},
     },
     id::{GroupId, PeerId},
     rt,
@@ -88,8 +90,8 @@ impl Groups {
     pub async fn report(&self, name: impl Into<String>) -> Result<GroupReport, ReportError> {
         let name = name.into();
         let id = GroupId::from_name(&name);
-        let bonds = self.bonds();
-        let catalog = bonds.catalog();
+        let peer_table = self.peer_table();
+        let catalog = peer_table.catalog();
         let mut found: Vec<_> = catalog
             .iter()
             .filter_map(|entry| {
@@ -104,7 +106,7 @@ impl Groups {
             .enumerate()
             .map(async |(n, (_, peer, writer))| {
                 let answer = match n < MAX_ASKED {
-                    true => ask(bonds, *peer, id).await,
+                    true => ask(peer_table, *peer, id).await,
                     false => Err(Unanswered::NotAsked),
                 };
                 Part {
@@ -114,10 +116,10 @@ impl Groups {
                 }
             });
         let mut parts = join_all(asking).await;
-        parts.extend(bonds.front(&id).map(|front| Part {
-            peer: front.me().peer,
-            writer: front.writer(),
-            answer: Ok(serve::of(&front).printable()),
+        parts.extend(peer_table.local_member(&id).map(|local_member| Part {
+            peer: local_member.me().peer,
+            writer: local_member.writer(),
+            answer: Ok(serve::of(&local_member).printable()),
         }));
         parts.sort_by_key(|part| part.peer);
         if parts.is_empty() {
@@ -128,10 +130,14 @@ impl Groups {
 }
 
 /// Asks a node for its report.
-async fn ask(bonds: &Bonds, peer: PeerId, group: GroupId) -> Result<MemberReport, Unanswered> {
+async fn ask(
+    peer_table: &PeerTable,
+    peer: PeerId,
+    group: GroupId,
+) -> Result<MemberReport, Unanswered> {
     let asking = async {
-        let (_line, halves) = bonds.open_to(peer, &Header::Report { group }).await?;
-        let mut link = Link::<(), Reported>::resume(halves, MAX_REPORT);
+        let (_line, halves) = peer_table.open_to(peer, &Header::Report { group }).await?;
+        let mut link = Link::<(), ReportResponse>::resume(halves, MAX_REPORT);
         let reported = link.rx.recv().await;
         let reported = reported.map_err(|error| Unanswered::link(&error))?;
         let report = reported.ok_or(Unanswered::NoPart)?.read()?;
@@ -147,9 +153,9 @@ async fn ask(bonds: &Bonds, peer: PeerId, group: GroupId) -> Result<MemberReport
 
 /// What a node answers next, if it does so in time.
 pub(super) async fn answer<S: Serialize>(
-    link: &mut Link<S, Answer>,
+    link: &mut Link<S, AdminResponse>,
     patience: Duration,
-) -> Result<Answer, Unanswered> {
+) -> Result<AdminResponse, Unanswered> {
     let answer = rt::timeout(patience, link.rx.recv()).await;
     let answer = answer.map_err(|_| Unanswered::TimedOut)?;
     let answer = answer.map_err(|error| Unanswered::link(&error))?;
@@ -159,15 +165,15 @@ pub(super) async fn answer<S: Serialize>(
 /// Orders a node to do something: returns its control stream, by which it is proved who answers, and where the answers
 /// come.
 pub(super) async fn order(
-    bonds: &Bonds,
+    peer_table: &PeerTable,
     peer: PeerId,
-    what: What,
+    what: AdminAction,
     key: &[u8; 32],
     group: GroupId,
-) -> Result<(Line, Link<(), Answer>), Unanswered> {
-    let (line, halves) = bonds.open_to(peer, &Header::Order { group }).await?;
-    let mut link = Link::<Order, ()>::resume(halves, MAX_ORDER);
-    let order = Order::new(what, &line, key, group);
+) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
+    let (line, halves) = peer_table.open_to(peer, &Header::Order { group }).await?;
+    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_ORDER);
+    let order = AdminRequest::new(what, &line, key, group);
     let sent = link.tx.send(&order).await;
     sent.map_err(|error| Unanswered::link(&error))?;
     Ok((line, Link::resume(link.into_halves(), MAX_ANSWER)))

@@ -2,7 +2,7 @@
 
 use super::{
     ask::{self, Unanswered},
-    message::{Answer, What},
+    message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, MemberRole, ReportError},
     serve,
 };
@@ -14,7 +14,7 @@ use crate::{
             options,
         },
         client::group_inner::RECOVERY,
-        member::charter_requests::CharterOrder,
+        member::charter_requests::CharterRequest,
     },
     id::{GroupId, PeerId},
     rt,
@@ -79,7 +79,7 @@ impl Groups {
         charter: [u8; 16],
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
-        let order = CharterOrder::End;
+        let order = CharterRequest::End;
         self.order_charter(name.into(), order, charter, key).await
     }
 
@@ -94,7 +94,7 @@ impl Groups {
         charter: [u8; 16],
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
-        let order = CharterOrder::Resume;
+        let order = CharterRequest::Resume;
         self.order_charter(name.into(), order, charter, key).await
     }
 
@@ -102,7 +102,7 @@ impl Groups {
     async fn order_charter(
         &self,
         name: String,
-        order: CharterOrder,
+        order: CharterRequest,
         charter: [u8; 16],
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
@@ -115,10 +115,14 @@ impl Groups {
         for peer in told.into_iter().map(|said| said.peer) {
             let answer = self.order_at(group, peer, order, charter, &key).await;
             match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
-                Answer::Charter(Ok(())) => {}
-                Answer::Charter(Err(why)) => return Err(CharterOrderError::Failed { peer, why }),
-                Answer::Refused(why) => return Err(CharterOrderError::Refused { peer, why }),
-                Answer::Busy => return Err(CharterOrderError::Busy(peer)),
+                AdminResponse::Charter(Ok(())) => {}
+                AdminResponse::Charter(Err(why)) => {
+                    return Err(CharterOrderError::Failed { peer, why });
+                }
+                AdminResponse::Refused(why) => {
+                    return Err(CharterOrderError::Refused { peer, why });
+                }
+                AdminResponse::Busy => return Err(CharterOrderError::Busy(peer)),
                 _ => {
                     let why = Unanswered::Malformed("it answers something else".into());
                     return Err(CharterOrderError::Unanswered { peer, why });
@@ -132,24 +136,27 @@ impl Groups {
         &self,
         group: GroupId,
         at: PeerId,
-        order: CharterOrder,
+        order: CharterRequest,
         charter: [u8; 16],
         key: &[u8; 32],
-    ) -> Result<Answer, Unanswered> {
-        let bonds = self.bonds();
-        if let Some(front) = bonds.front(&group).filter(|front| front.me().peer == at) {
-            if front.key() != key {
-                return Ok(Answer::Refused(Refusal::Key));
+    ) -> Result<AdminResponse, Unanswered> {
+        let peer_table = self.peer_table();
+        if let Some(local_member) = peer_table
+            .local_member(&group)
+            .filter(|local_member| local_member.me().peer == at)
+        {
+            if local_member.key() != key {
+                return Ok(AdminResponse::Refused(Refusal::Key));
             }
-            let outcome = serve::decide(&front, order, charter).await;
-            return Ok(Answer::Charter(outcome));
+            let outcome = serve::decide(&local_member, order, charter).await;
+            return Ok(AdminResponse::Charter(outcome));
         }
         let what = match order {
-            CharterOrder::End => What::EndCharter(charter),
-            CharterOrder::Resume => What::ResumeCharter(charter),
+            CharterRequest::End => AdminAction::EndCharter(charter),
+            CharterRequest::Resume => AdminAction::ResumeCharter(charter),
         };
         let asking = async {
-            let (_line, mut link) = ask::order(bonds, at, what, key, group).await?;
+            let (_line, mut link) = ask::order(peer_table, at, what, key, group).await?;
             ask::answer(&mut link, RECOVERY + ask::TIMEOUT).await
         };
         let asked = rt::timeout(RECOVERY + ask::TIMEOUT, asking).await;
@@ -158,8 +165,8 @@ impl Groups {
 }
 
 /// The members who are told: the leader, if there is one. Without an online one a charter ends at each member.
-fn told(order: CharterOrder, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
-    let ends = order == CharterOrder::End;
+fn told(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
+    let ends = order == CharterRequest::End;
     let mut leaders = members.iter().filter(|said| said.leads());
     match leaders.find(|said| said.online || !ends) {
         Some(leader) => vec![*leader],

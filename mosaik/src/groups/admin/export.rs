@@ -9,7 +9,7 @@ use tracing::warn;
 use super::{
     ask::{self, Unanswered},
     file::{Export, ExportHeader},
-    message::{Answer, What},
+    message::{AdminAction, AdminResponse},
     serve::Operator,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
         Groups,
         api::{error::Refusal, options},
         client::remote::End,
-        member::{local_member::Front, peers::Line, replica::Replica},
+        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
         snapshot::{format::CHUNK, image::Parts},
     },
     id::{GroupId, PeerId},
@@ -107,23 +107,26 @@ impl Groups {
             None => self.exporter(&name).await?,
         };
         let group = GroupId::from_name(&name);
-        let (bonds, key) = (self.bonds(), options::derived(key));
-        if let Some(front) = bonds.front(&group).filter(|front| front.me().peer == at) {
-            if *front.key() != key {
+        let (peer_table, key) = (self.peer_table(), options::derived(key));
+        if let Some(local_member) = peer_table
+            .local_member(&group)
+            .filter(|local_member| local_member.me().peer == at)
+        {
+            if *local_member.key() != key {
                 return Err(ExportError::Refused(Refusal::Key));
             }
-            let replica = front.serving().borrow().clone();
+            let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(NoExport::NoState)?;
-            let (header, chunks) = Chunks::take(&front, &replica).await?;
-            return Ok(Exporting::new(at, header, Source::Here(chunks)));
+            let (header, chunks) = Chunks::take(&local_member, &replica).await?;
+            return Ok(Exporting::new(at, header, ExportSource::Here(chunks)));
         }
-        let ordered = ask::order(bonds, at, What::Export, &key, group);
+        let ordered = ask::order(peer_table, at, AdminAction::Export, &key, group);
         let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
         let (line, mut link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
         let answer = rt::timeout(IMAGE + ask::TIMEOUT, link.rx.recv()).await;
         let answer = answer.map_err(|_| Unanswered::TimedOut)?;
         match answer.map_err(|error| Unanswered::link(&error))? {
-            Some(Answer::Exporting { header, proof }) => {
+            Some(AdminResponse::Exporting { header, proof }) => {
                 if proof != line.proof_as(&key, End::Exporter, group) {
                     return Err(ExportError::Refused(Refusal::Key));
                 }
@@ -134,12 +137,12 @@ impl Groups {
                 Ok(Exporting::new(
                     at,
                     header,
-                    Source::There(Box::new(There { _line: line, link })),
+                    ExportSource::There(Box::new(RemoteExport { _line: line, link })),
                 ))
             }
-            Some(Answer::NoExport(why)) => Err(why.into()),
-            Some(Answer::Refused(why)) => Err(ExportError::Refused(why)),
-            Some(Answer::Busy) => Err(ExportError::Busy),
+            Some(AdminResponse::NoExport(why)) => Err(why.into()),
+            Some(AdminResponse::Refused(why)) => Err(ExportError::Refused(why)),
+            Some(AdminResponse::Busy) => Err(ExportError::Busy),
             Some(_) => Err(Unanswered::Malformed("it answers something else".into()).into()),
             None => Err(Unanswered::NoPart.into()),
         }
@@ -174,26 +177,26 @@ impl Groups {
 pub struct Exporting {
     at: PeerId,
     header: ExportHeader,
-    source: Source,
+    source: ExportSource,
     /// Bytes that are still to come.
     left: u64,
 }
 
 /// Where a state comes from.
-enum Source {
+enum ExportSource {
     Here(Chunks),
-    There(Box<There>),
+    There(Box<RemoteExport>),
 }
 
 /// The way from a member.
-struct There {
+struct RemoteExport {
     /// Its control stream, which keeps the connection open.
-    _line: Line,
-    link: Link<(), Answer>,
+    _line: PeerConnection,
+    link: Link<(), AdminResponse>,
 }
 
 impl Exporting {
-    fn new(at: PeerId, header: ExportHeader, source: Source) -> Self {
+    fn new(at: PeerId, header: ExportHeader, source: ExportSource) -> Self {
         let left = header.length;
         Self {
             at,
@@ -220,12 +223,12 @@ impl Exporting {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ExportError> {
         let broken = |error: &dyn fmt::Display| ExportError::Broken(error.to_string());
         let chunk = match &mut self.source {
-            Source::Here(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
-            Source::There(there) => {
+            ExportSource::Here(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
+            ExportSource::There(there) => {
                 let received = rt::timeout(PROGRESS, there.link.rx.recv()).await;
                 let received = received.map_err(|_| broken(&"nothing comes any more"))?;
                 match received.map_err(|error| broken(&error))? {
-                    Some(Answer::Chunk(chunk)) => Some(chunk),
+                    Some(AdminResponse::Chunk(chunk)) => Some(chunk),
                     None => None,
                     Some(_) => return Err(broken(&"the member sends something else")),
                 }
@@ -275,14 +278,14 @@ impl fmt::Debug for Exporting {
 
 /// Sends the state of this member to an operator who may have it, for as long as what it is of runs here.
 pub(super) async fn send(
-    front: &Front,
-    line: &Line,
+    local_member: &LocalMember,
+    line: &PeerConnection,
     mut operator: Operator<()>,
 ) -> Result<(), LinkError> {
-    let replica = front.serving().borrow().clone();
+    let replica = local_member.serving().borrow().clone();
     let taken = match replica {
         Some(replica) => {
-            let taken = Chunks::take(front, &replica).await;
+            let taken = Chunks::take(local_member, &replica).await;
             taken.map(|taken| (replica, taken))
         }
         None => Err(NoExport::NoState),
@@ -290,16 +293,18 @@ pub(super) async fn send(
     let (replica, (header, mut chunks)) = match taken {
         Ok(taken) => taken,
         Err(why) => {
-            operator.tell(&Answer::NoExport(why)).await?;
+            operator.tell(&AdminResponse::NoExport(why)).await?;
             return operator.finish().await;
         }
     };
-    let proof = line.proof_as(front.key(), End::Exporter, front.group());
+    let proof = line.proof_as(local_member.key(), End::Exporter, local_member.group());
     let sending = async {
-        operator.tell(&Answer::Exporting { header, proof }).await?;
+        operator
+            .tell(&AdminResponse::Exporting { header, proof })
+            .await?;
         loop {
             match chunks.next().await {
-                Ok(Some(chunk)) => operator.tell(&Answer::Chunk(chunk)).await?,
+                Ok(Some(chunk)) => operator.tell(&AdminResponse::Chunk(chunk)).await?,
                 Ok(None) => return operator.finish().await,
                 // The operator sees that there is no end.
                 Err(error) => {
@@ -309,7 +314,7 @@ pub(super) async fn send(
             }
         }
     };
-    front.while_served(&replica, sending).await
+    local_member.while_served(&replica, sending).await
 }
 
 /// The state of a member, chunk by chunk.
@@ -322,7 +327,10 @@ struct Chunks {
 
 impl Chunks {
     /// Takes the state of what runs here, as it is now.
-    async fn take(front: &Front, replica: &Replica) -> Result<(ExportHeader, Self), NoExport> {
+    async fn take(
+        local_member: &LocalMember,
+        replica: &Replica,
+    ) -> Result<(ExportHeader, Self), NoExport> {
         let node = replica.node().ok_or(NoExport::Follower)?;
         let failed = |error: &dyn fmt::Display| NoExport::Image(error.to_string());
         let taken = async {
@@ -336,10 +344,10 @@ impl Chunks {
         let taken = rt::timeout(IMAGE, taken).await;
         let (version, parts) = taken.map_err(|_| late())??;
         let header = ExportHeader {
-            group: front.shared().name().into(),
-            charter: *replica.epoch().as_bytes(),
+            group: local_member.shared().name().into(),
+            charter: *replica.charter_id().as_bytes(),
             version,
-            layout: front.fingerprint().0,
+            layout: local_member.fingerprint().0,
             length: parts.len(),
         };
         let rest = Bytes::new();

@@ -11,17 +11,17 @@ use serde::{Deserialize, Serialize};
 use super::{
     ask::{self, Unanswered},
     file::{Export, ExportHeader},
-    message::{Answer, MAX_ANSWER, Sent, What},
+    message::{AdminAction, AdminResponse, ImportFrame, MAX_ANSWER},
     serve::Operator,
 };
 use crate::{
     groups::{
         Groups,
         api::{error::Refusal, options},
-        client::{group_inner::Ended, remote::End, route::Route},
-        leader::proposer::Failed,
+        client::{group_inner::CloseReason, remote::End, route::LeaderRoute},
+        leader::proposer::SubmitError,
         machine::{ImportId, Item, ItemReply, MAX_IMPORT, Step, Taken},
-        member::{local_member::Front, peers::Line, replica::Replica},
+        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
         snapshot::format::CHUNK,
     },
     id::{GroupId, PeerId},
@@ -142,14 +142,14 @@ pub enum ImportStep {
 
 /// What an operator says of the state that follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Announced {
+pub(super) struct ImportOffer {
     header: ExportHeader,
     /// The BLAKE3 digest of the state.
     digest: [u8; 32],
     replace: bool,
 }
 
-impl Announced {
+impl ImportOffer {
     fn of(export: &Export, replace: bool) -> Self {
         Self {
             header: export.header.clone(),
@@ -185,44 +185,47 @@ impl Groups {
             None => self.importer(&name).await?,
         };
         let group = GroupId::from_name(&name);
-        let announced = Announced::of(&export, replace);
+        let announced = ImportOffer::of(&export, replace);
         let state = Bytes::from(export.state);
-        let (bonds, key) = (self.bonds(), options::derived(key));
-        if let Some(front) = bonds.front(&group).filter(|front| front.me().peer == at) {
-            if *front.key() != key {
+        let (peer_table, key) = (self.peer_table(), options::derived(key));
+        if let Some(local_member) = peer_table
+            .local_member(&group)
+            .filter(|local_member| local_member.me().peer == at)
+        {
+            if *local_member.key() != key {
                 return Err(ImportError::Refused(Refusal::Key));
             }
-            let mut steps = Steps::begin(&front, &announced).await?;
+            let mut steps = Steps::begin(&local_member, &announced).await?;
             steps.check(state).await?;
-            return Ok(Importing::new(at, Way::Here(steps)));
+            return Ok(Importing::new(at, ImportRoute::Here(steps)));
         }
-        let ordered = ask::order(bonds, at, What::Import, &key, group);
+        let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
         let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
         let (line, link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
-        let mut link = Link::<Sent, Answer>::resume(link.into_halves(), MAX_ANSWER);
+        let mut link = Link::<ImportFrame, AdminResponse>::resume(link.into_halves(), MAX_ANSWER);
         match ask::answer(&mut link, ask::TIMEOUT).await? {
-            Answer::Importing { proof } => {
+            AdminResponse::Importing { proof } => {
                 if proof != line.proof_as(&key, End::Importer, group) {
                     return Err(ImportError::Refused(Refusal::Key));
                 }
             }
             answer => return Err(refusal(answer)),
         }
-        let sent = rt::timeout(PROGRESS, link.tx.send(&Sent::Announced(announced))).await;
+        let sent = rt::timeout(PROGRESS, link.tx.send(&ImportFrame::Announced(announced))).await;
         let sent = sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)));
         sent.map_err(|error| Unanswered::link(&error))?;
         match ask::answer(&mut link, LEADER + ask::TIMEOUT).await? {
-            Answer::Replicated(_) => {}
+            AdminResponse::Replicated(_) => {}
             answer => return Err(refusal(answer)),
         }
-        let there = There {
+        let there = RemoteImport {
             _line: line,
             link,
             left: state,
             sent: 0,
             all: false,
         };
-        Ok(Importing::new(at, Way::There(Box::new(there))))
+        Ok(Importing::new(at, ImportRoute::There(Box::new(there))))
     }
 
     /// Whom to send a state to, once there is somebody.
@@ -246,11 +249,11 @@ impl Groups {
 }
 
 /// What an answer says that is not the one that was waited for.
-fn refusal(answer: Answer) -> ImportError {
+fn refusal(answer: AdminResponse) -> ImportError {
     match answer {
-        Answer::Refused(why) => ImportError::Refused(why),
-        Answer::Busy => ImportError::Busy,
-        Answer::NoImport(why) => why.into(),
+        AdminResponse::Refused(why) => ImportError::Refused(why),
+        AdminResponse::Busy => ImportError::Busy,
+        AdminResponse::NoImport(why) => why.into(),
         _ => Unanswered::Malformed("it answers something else".into()).into(),
     }
 }
@@ -258,21 +261,21 @@ fn refusal(answer: Answer) -> ImportError {
 /// A state that is being imported: from [`Groups::import`]. Dropped before its end, the group forgets what has come.
 pub struct Importing {
     at: PeerId,
-    way: Way,
+    way: ImportRoute,
     ended: bool,
 }
 
 /// How a state comes into the group.
-enum Way {
+enum ImportRoute {
     Here(Steps),
-    There(Box<There>),
+    There(Box<RemoteImport>),
 }
 
 /// The way to a member.
-struct There {
+struct RemoteImport {
     /// Its control stream, which keeps the connection open.
-    _line: Line,
-    link: Link<Sent, Answer>,
+    _line: PeerConnection,
+    link: Link<ImportFrame, AdminResponse>,
     /// What is not sent yet.
     left: Bytes,
     sent: u64,
@@ -281,7 +284,7 @@ struct There {
 }
 
 impl Importing {
-    fn new(at: PeerId, way: Way) -> Self {
+    fn new(at: PeerId, way: ImportRoute) -> Self {
         let ended = false;
         Self { at, way, ended }
     }
@@ -301,27 +304,27 @@ impl Importing {
             return Ok(None);
         }
         let step = match &mut self.way {
-            Way::Here(steps) => steps.next().await.map_err(ImportError::from),
-            Way::There(there) => there.next().await,
+            ImportRoute::Here(steps) => steps.next().await.map_err(ImportError::from),
+            ImportRoute::There(there) => there.next().await,
         };
         self.ended = matches!(step, Ok(ImportStep::Imported(_)) | Err(_));
         step.map(Some)
     }
 }
 
-impl There {
+impl RemoteImport {
     /// Sends the next bytes, or hears how far the member is once all are sent.
     async fn next(&mut self) -> Result<ImportStep, ImportError> {
         if !self.left.is_empty() {
             let len = self.left.len().min(CHUNK);
             let chunk = self.left.split_to(len);
-            self.send(&Sent::Chunk(chunk)).await?;
+            self.send(&ImportFrame::Chunk(chunk)).await?;
             self.sent += len as u64;
             return Ok(ImportStep::Sent(self.sent));
         }
         let mut patience = LEADER + PROGRESS;
         if !std::mem::replace(&mut self.all, true) {
-            self.send(&Sent::End).await?;
+            self.send(&ImportFrame::End).await?;
             patience += CHECK;
         }
         let answer = rt::timeout(patience, self.link.rx.recv()).await;
@@ -329,14 +332,14 @@ impl There {
             .map_err(|_| late())?
             .map_err(|error| broken(&error))?
         {
-            Some(Answer::Replicated(bytes)) => Ok(ImportStep::Replicated(bytes)),
-            Some(Answer::Imported(version)) => Ok(ImportStep::Imported(version)),
+            Some(AdminResponse::Replicated(bytes)) => Ok(ImportStep::Replicated(bytes)),
+            Some(AdminResponse::Imported(version)) => Ok(ImportStep::Imported(version)),
             Some(answer) => Err(refusal(answer)),
             None => Err(broken(&"the member says no more")),
         }
     }
 
-    async fn send(&mut self, sent: &Sent) -> Result<(), ImportError> {
+    async fn send(&mut self, sent: &ImportFrame) -> Result<(), ImportError> {
         let done = rt::timeout(PROGRESS, self.link.tx.send(sent)).await;
         match done.map_err(|_| late())? {
             Ok(()) => Ok(()),
@@ -367,44 +370,44 @@ impl fmt::Debug for Importing {
 
 /// Takes a state from an operator who may give it, and brings it into the group.
 pub(super) async fn receive(
-    front: &Arc<Front>,
-    line: &Line,
-    mut operator: Operator<Sent>,
+    local_member: &Arc<LocalMember>,
+    line: &PeerConnection,
+    mut operator: Operator<ImportFrame>,
 ) -> Result<(), LinkError> {
-    let proof = line.proof_as(front.key(), End::Importer, front.group());
-    operator.tell(&Answer::Importing { proof }).await?;
-    let answer = match take(front, &mut operator).await? {
-        Ok(version) => Answer::Imported(version),
-        Err(why) => Answer::NoImport(why),
+    let proof = line.proof_as(local_member.key(), End::Importer, local_member.group());
+    operator.tell(&AdminResponse::Importing { proof }).await?;
+    let answer = match take(local_member, &mut operator).await? {
+        Ok(version) => AdminResponse::Imported(version),
+        Err(why) => AdminResponse::NoImport(why),
     };
     operator.tell(&answer).await?;
     operator.finish().await
 }
 
 async fn take(
-    front: &Arc<Front>,
-    operator: &mut Operator<Sent>,
+    local_member: &Arc<LocalMember>,
+    operator: &mut Operator<ImportFrame>,
 ) -> Result<Result<u64, NoImport>, LinkError> {
     let malformed = || LinkError::Stream(CloseCode::Malformed);
-    let Sent::Announced(announced) = operator.hear(PROGRESS).await? else {
+    let ImportFrame::Announced(announced) = operator.hear(PROGRESS).await? else {
         return Err(malformed());
     };
-    let mut steps = match Steps::begin(front, &announced).await {
+    let mut steps = match Steps::begin(local_member, &announced).await {
         Ok(steps) => steps,
         Err(why) => return Ok(Err(why)),
     };
-    operator.tell(&Answer::Replicated(0)).await?;
+    operator.tell(&AdminResponse::Replicated(0)).await?;
     let mut state = Vec::new();
     loop {
         match operator.hear(PROGRESS).await? {
-            Sent::Chunk(chunk) => {
+            ImportFrame::Chunk(chunk) => {
                 state.extend_from_slice(&chunk);
                 if state.len() as u64 > announced.header.length {
                     return Ok(Err(NoImport::Damaged));
                 }
             }
-            Sent::End => break,
-            Sent::Announced(_) => return Err(malformed()),
+            ImportFrame::End => break,
+            ImportFrame::Announced(_) => return Err(malformed()),
         }
     }
     if let Err(why) = steps.check(state.into()).await {
@@ -414,7 +417,7 @@ async fn take(
         match steps.next().await {
             Ok(ImportStep::Imported(version)) => return Ok(Ok(version)),
             Ok(ImportStep::Replicated(bytes) | ImportStep::Sent(bytes)) => {
-                operator.tell(&Answer::Replicated(bytes)).await?;
+                operator.tell(&AdminResponse::Replicated(bytes)).await?;
             }
             Err(why) => return Ok(Err(why)),
         }
@@ -423,10 +426,10 @@ async fn take(
 
 /// Brings a state into the group, step by step. Given up unless it comes to its end.
 struct Steps {
-    front: Arc<Front>,
+    local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     id: ImportId,
-    announced: Announced,
+    announced: ImportOffer,
     /// What is not in the log yet.
     left: VecDeque<Bytes>,
     replicated: u64,
@@ -435,18 +438,21 @@ struct Steps {
 
 impl Steps {
     /// Asks the group whether it takes this state.
-    async fn begin(front: &Arc<Front>, announced: &Announced) -> Result<Self, NoImport> {
+    async fn begin(
+        local_member: &Arc<LocalMember>,
+        announced: &ImportOffer,
+    ) -> Result<Self, NoImport> {
         let header = &announced.header;
-        if header.group != front.shared().name() {
+        if header.group != local_member.shared().name() {
             let found = header.group.clone();
             return Err(NoImport::Group { found });
         }
-        if header.layout != front.fingerprint().0 {
+        if header.layout != local_member.fingerprint().0 {
             return Err(NoImport::Layout);
         }
-        let replica = front.serving().borrow().clone();
+        let replica = local_member.serving().borrow().clone();
         let mut steps = Self {
-            front: front.clone(),
+            local_member: local_member.clone(),
             replica: replica.ok_or(NoImport::NotFounded)?,
             id: rt::random_bytes(),
             announced: announced.clone(),
@@ -489,7 +495,7 @@ impl Steps {
             let (index, _) = self.step(Step::Finish { id }).await?;
             self.ended = true;
             // What is acknowledged can be seen here.
-            self.front.shared().progress().reach(index).await;
+            self.local_member.shared().progress().reach(index).await;
             return Ok(ImportStep::Imported(index));
         };
         let at = self.replicated;
@@ -506,7 +512,7 @@ impl Steps {
 
     /// Takes a step, as often as it takes until it is answered.
     async fn step(&mut self, step: Step) -> Result<(u64, Taken), NoImport> {
-        let taken = rt::timeout(LEADER, submit(&self.front, &step)).await;
+        let taken = rt::timeout(LEADER, submit(&self.local_member, &step)).await;
         let late = match step {
             Step::Finish { .. } => NoImport::Outcome,
             _ => NoImport::NoLeader,
@@ -530,10 +536,10 @@ impl Steps {
 impl Drop for Steps {
     fn drop(&mut self) {
         if !self.ended {
-            let (front, id) = (self.front.clone(), self.id);
-            self.front.shared().tasks().spawn(async move {
+            let (local_member, id) = (self.local_member.clone(), self.id);
+            self.local_member.shared().tasks().spawn(async move {
                 let abandon = Step::Abandon { id };
-                let abandoned = rt::timeout(LEADER, submit(&front, &abandon)).await;
+                let abandoned = rt::timeout(LEADER, submit(&local_member, &abandon)).await;
                 tracing::debug!(?abandoned, "an import was given up");
             });
         }
@@ -541,13 +547,13 @@ impl Drop for Steps {
 }
 
 /// Has a step applied, by whoever leads.
-async fn submit(front: &Front, step: &Step) -> Result<(u64, Taken), NoImport> {
-    let mut routes = front.shared().routes();
+async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, Taken), NoImport> {
+    let mut routes = local_member.shared().routes();
     loop {
         let route = way(&mut routes).await?;
         match route.submit(Item::Import(Box::new(step.clone()))).await {
             Ok((at, ItemReply::Import(taken))) => return Ok((at.index, taken)),
-            Ok(_) | Err(Failed::Malformed | Failed::Unsupported { .. }) => {
+            Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
                 return Err(NoImport::Unsupported);
             }
             // A step that is taken twice does nothing the second time.
@@ -559,12 +565,12 @@ async fn submit(front: &Front, step: &Step) -> Result<(u64, Taken), NoImport> {
 
 /// The way to the leader, once there is one.
 async fn way(
-    routes: &mut watch::Receiver<Result<Option<Route>, Ended>>,
-) -> Result<Route, NoImport> {
+    routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
+) -> Result<LeaderRoute, NoImport> {
     let known = routes.wait_for(|route| !matches!(route, Ok(None))).await;
     match known.as_deref() {
         Ok(Ok(Some(route))) => Ok(route.clone()),
-        Ok(Err(Ended::Superseded)) => Err(NoImport::Superseded),
+        Ok(Err(CloseReason::Superseded)) => Err(NoImport::Superseded),
         Ok(Ok(None) | Err(_)) | Err(_) => Err(NoImport::Closed),
     }
 }

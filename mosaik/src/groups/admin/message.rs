@@ -7,14 +7,14 @@ use super::{
     ask::Unanswered,
     export::NoExport,
     file::ExportHeader,
-    import::{Announced, NoImport},
+    import::{ImportOffer, NoImport},
     report::MemberReport,
 };
 use crate::{
     groups::{
         api::error::{CharterError, RecoverError, Refusal},
         client::remote::End,
-        member::peers::Line,
+        member::peers::PeerConnection,
         snapshot::format::CHUNK,
     },
     id::GroupId,
@@ -28,12 +28,12 @@ pub(super) const MAX_REPORT: usize = 64 * 1024;
 
 /// A report, in a format that may be another one than this version knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reported {
+pub(super) struct ReportResponse {
     format: u16,
     report: Bytes,
 }
 
-impl Reported {
+impl ReportResponse {
     /// As it is sent.
     pub(super) fn new(report: &MemberReport) -> Result<Self, wire::EncodeError> {
         Ok(Self {
@@ -60,16 +60,16 @@ pub(super) const MAX_ANSWER: usize = CHUNK + 16 * 1024;
 
 /// What an operator has a member do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct AdminRequest {
     /// It.
-    pub(super) what: What,
+    pub(super) what: AdminAction,
     /// Proves that the operator knows the group's key, in this session.
     pub(super) proof: [u8; 32],
 }
 
 /// What there is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum What {
+pub(super) enum AdminAction {
     /// Found a descendant charter after a quorum was lost.
     Recover,
     /// Send the state.
@@ -82,7 +82,7 @@ pub(super) enum What {
     ResumeCharter([u8; 16]),
 }
 
-impl What {
+impl AdminAction {
     /// Which end proves that it may ask for it.
     pub(super) fn end(self) -> End {
         match self {
@@ -96,7 +96,7 @@ impl What {
 
 /// What a member answers to an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum AdminResponse {
     /// The proof is none of this group's key.
     Refused(Refusal),
     /// As many orders are carried out as may be at once.
@@ -131,18 +131,23 @@ pub(super) enum Answer {
 
 /// What an operator sends of a state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Sent {
+pub(super) enum ImportFrame {
     /// What it is.
-    Announced(Announced),
+    Announced(ImportOffer),
     /// A part of it.
     Chunk(Bytes),
     /// That was all.
     End,
 }
 
-impl Order {
+impl AdminRequest {
     /// An order with its proof.
-    pub(super) fn new(what: What, line: &Line, key: &[u8; 32], group: GroupId) -> Self {
+    pub(super) fn new(
+        what: AdminAction,
+        line: &PeerConnection,
+        key: &[u8; 32],
+        group: GroupId,
+    ) -> Self {
         let proof = line.proof_as(key, what.end(), group);
         Self { what, proof }
     }
@@ -184,27 +189,27 @@ mod tests {
     #[test]
     fn a_report_arrives_as_it_was_sent() {
         let report = report();
-        let sent = wire::encode(&Reported::new(&report).unwrap()).unwrap();
-        let reported = wire::decode::<Reported>(&sent).unwrap();
+        let sent = wire::encode(&ReportResponse::new(&report).unwrap()).unwrap();
+        let reported = wire::decode::<ReportResponse>(&sent).unwrap();
         assert_eq!(reported.read(), Ok(report));
     }
 
     #[test]
     fn what_is_no_report_of_this_format_is_refused() {
-        let good = Reported::new(&report()).unwrap();
-        let newer = Reported {
+        let good = ReportResponse::new(&report()).unwrap();
+        let newer = ReportResponse {
             format: REPORT_FORMAT + 1,
             ..good.clone()
         };
         assert_eq!(newer.read(), Err(Unanswered::Format { found: 2 }));
         for cut in 0..good.report.len() {
-            let cut = Reported {
+            let cut = ReportResponse {
                 report: good.report.slice(..cut),
                 ..good.clone()
             };
             assert!(matches!(cut.read(), Err(Unanswered::Malformed(_))));
         }
-        let longer = Reported {
+        let longer = ReportResponse {
             report: [&good.report[..], &[0]].concat().into(),
             ..good
         };
@@ -213,8 +218,8 @@ mod tests {
 
     #[test]
     fn orders_and_answers_are_whole_and_bounded() {
-        let order = Order {
-            what: What::Export,
+        let order = AdminRequest {
+            what: AdminAction::Export,
             proof: [0xff; 32],
         };
         let frame = wire::encode_frame(&order, MAX_ORDER).unwrap();
@@ -227,14 +232,14 @@ mod tests {
             length: u64::MAX,
         };
         let proof = [0xff; 32];
-        let exporting = wire::encode(&Answer::Exporting { header, proof }).unwrap();
+        let exporting = wire::encode(&AdminResponse::Exporting { header, proof }).unwrap();
         for cut in 0..order.len() {
-            assert!(wire::decode::<Order>(&order[..cut]).is_err());
+            assert!(wire::decode::<AdminRequest>(&order[..cut]).is_err());
         }
         for cut in 0..exporting.len() {
-            assert!(wire::decode::<Answer>(&exporting[..cut]).is_err());
+            assert!(wire::decode::<AdminResponse>(&exporting[..cut]).is_err());
         }
-        let chunk = |len| Answer::Chunk(vec![0xff; len].into());
+        let chunk = |len| AdminResponse::Chunk(vec![0xff; len].into());
         wire::encode_frame(&chunk(CHUNK), MAX_ANSWER).unwrap();
         assert!(wire::encode_frame(&chunk(2 * CHUNK), MAX_ANSWER).is_err());
     }
@@ -243,7 +248,7 @@ mod tests {
     fn a_report_moves_no_cursor() {
         let mut bad = report();
         bad.notes = vec!["\u{1b}[2Jgone\nleader: me".into()];
-        let read = Reported::new(&bad).unwrap().read().unwrap();
+        let read = ReportResponse::new(&bad).unwrap().read().unwrap();
         assert_eq!(read.notes, [r"\u{1b}[2Jgone\nleader: me"]);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     ask::{self, Unanswered},
-    message::{Answer, What},
+    message::{AdminAction, AdminResponse},
 };
 use crate::{
     groups::{
@@ -51,23 +51,27 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), RecoverAtError> {
         let group = GroupId::from_name(&name.into());
-        let (bonds, key) = (self.bonds(), options::derived(key));
-        if let Some(front) = bonds.front(&group).filter(|front| front.me().peer == at) {
-            if *front.key() != key {
+        let (peer_table, key) = (self.peer_table(), options::derived(key));
+        if let Some(local_member) = peer_table
+            .local_member(&group)
+            .filter(|local_member| local_member.me().peer == at)
+        {
+            if *local_member.key() != key {
                 return Err(RecoverAtError::Refused(Refusal::Key));
             }
-            return Ok(front.shared().recover().await?);
+            return Ok(local_member.shared().recover().await?);
         }
         let asking = async {
-            let (_line, mut link) = ask::order(bonds, at, What::Recover, &key, group).await?;
+            let (_line, mut link) =
+                ask::order(peer_table, at, AdminAction::Recover, &key, group).await?;
             let answer = link.rx.recv().await;
             answer.map_err(|error| Unanswered::link(&error))
         };
         let asked = rt::timeout(RECOVERY + ask::TIMEOUT, asking).await;
         match asked.unwrap_or(Err(Unanswered::TimedOut))? {
-            Some(Answer::Recovered(recovered)) => Ok(recovered?),
-            Some(Answer::Refused(why)) => Err(RecoverAtError::Refused(why)),
-            Some(Answer::Busy) => Err(RecoverAtError::Busy),
+            Some(AdminResponse::Recovered(recovered)) => Ok(recovered?),
+            Some(AdminResponse::Refused(why)) => Err(RecoverAtError::Refused(why)),
+            Some(AdminResponse::Busy) => Err(RecoverAtError::Busy),
             Some(_) => Err(Unanswered::Malformed("it answers something else".into()).into()),
             None => Err(Unanswered::NoPart.into()),
         }

@@ -8,7 +8,9 @@ use tracing::warn;
 
 use super::{
     export, import,
-    message::{Answer, MAX_ANSWER, MAX_ORDER, MAX_REPORT, Order, Reported, What},
+    message::{
+        AdminAction, AdminRequest, AdminResponse, MAX_ANSWER, MAX_ORDER, MAX_REPORT, ReportResponse,
+    },
     report::{MemberReport, MemberRole, Place},
 };
 use crate::{
@@ -18,9 +20,10 @@ use crate::{
             status::{GroupStatus, Phase},
         },
         member::{
-            charter_requests::CharterOrder, local_member::Front, peers::Line, replica::Replica,
+            charter_requests::CharterRequest, local_member::LocalMember, peers::PeerConnection,
+            replica::Replica,
         },
-        proto::founding::charter::Epoch,
+        proto::founding::charter::CharterId,
     },
     id::MemberId,
     rt,
@@ -43,15 +46,15 @@ const PROGRESS: Duration = Duration::from_secs(30);
 
 /// The places for the orders that a member carries out.
 #[derive(Clone, Debug)]
-pub(crate) struct Orders(Arc<Semaphore>);
+pub(crate) struct AdminPermits(Arc<Semaphore>);
 
-impl Default for Orders {
+impl Default for AdminPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_ORDERS)))
     }
 }
 
-impl Orders {
+impl AdminPermits {
     /// One of them, if any is free.
     fn place(&self) -> Option<OwnedSemaphorePermit> {
         self.0.clone().try_acquire_owned().ok()
@@ -60,7 +63,7 @@ impl Orders {
 
 /// The way to an operator, for whom nobody waits longer than he may take.
 pub(super) struct Operator<R> {
-    link: Link<Answer, R>,
+    link: Link<AdminResponse, R>,
 }
 
 impl<R: DeserializeOwned> Operator<R> {
@@ -78,7 +81,7 @@ impl<R: DeserializeOwned> Operator<R> {
     }
 
     /// Sends an answer.
-    pub(super) async fn tell(&mut self, answer: &Answer) -> Result<(), LinkError> {
+    pub(super) async fn tell(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
         let sent = rt::timeout(PROGRESS, self.link.tx.send(answer)).await;
         sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
     }
@@ -91,54 +94,61 @@ impl<R: DeserializeOwned> Operator<R> {
 }
 
 /// Answers an operator that opened a stream for it. Whoever was admitted to the network may ask.
-pub(in crate::groups) async fn report(front: &Front, halves: Halves) -> Result<(), LinkError> {
-    let report = Reported::new(&of(front))?;
-    let mut link = Link::<Reported, ()>::resume(halves, MAX_REPORT);
+pub(in crate::groups) async fn report(
+    local_member: &LocalMember,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let report = ReportResponse::new(&of(local_member))?;
+    let mut link = Link::<ReportResponse, ()>::resume(halves, MAX_REPORT);
     link.tx.send(&report).await?;
     link.tx.finish().await
 }
 
 /// Does what an operator orders that opened a stream for it, if it proves to know the group's key.
 pub(in crate::groups) async fn obey(
-    front: &Arc<Front>,
-    line: &Line,
+    local_member: &Arc<LocalMember>,
+    line: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let mut link = Link::<Answer, Order>::resume(halves, MAX_ORDER);
+    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_ORDER);
     let order = rt::timeout(ORDER_TIMEOUT, link.rx.recv()).await;
     let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
     let order = order.ok_or(LinkError::Truncated)?;
     let halves = link.into_halves();
-    let proof = line.proof_as(front.key(), order.what.end(), front.group());
+    let proof = line.proof_as(local_member.key(), order.what.end(), local_member.group());
     let answer = if order.proof != proof {
         warn!(peer = %line.connection.peer().short(), "an order does not prove to know the key");
-        Answer::Refused(Refusal::Key)
+        AdminResponse::Refused(Refusal::Key)
     } else if let Err(why) = line
         .admissions
-        .admit_soon(front.group(), front.tickets())
+        .admit_soon(local_member.group(), local_member.tickets())
         .await
     {
         match why {
-            NotAdmitted::Unknown => Answer::Busy,
-            NotAdmitted::Denied(denial) => Answer::Refused(denial.into()),
+            NotAdmitted::Unknown => AdminResponse::Busy,
+            NotAdmitted::Denied(denial) => AdminResponse::Refused(denial.into()),
         }
-    } else if let Some(_place) = front.orders().place() {
+    } else if let Some(_place) = local_member.orders().place() {
         match order.what {
-            What::Recover => {
+            AdminAction::Recover => {
                 warn!(peer = %line.connection.peer().short(), "an operator asks to recover");
-                Answer::Recovered(front.shared().recover().await)
+                AdminResponse::Recovered(local_member.shared().recover().await)
             }
-            What::EndCharter(charter) => {
-                Answer::Charter(decide(front, CharterOrder::End, charter).await)
+            AdminAction::EndCharter(charter) => {
+                AdminResponse::Charter(decide(local_member, CharterRequest::End, charter).await)
             }
-            What::ResumeCharter(charter) => {
-                Answer::Charter(decide(front, CharterOrder::Resume, charter).await)
+            AdminAction::ResumeCharter(charter) => {
+                AdminResponse::Charter(decide(local_member, CharterRequest::Resume, charter).await)
             }
-            What::Export => return export::send(front, line, Operator::resume(halves)).await,
-            What::Import => return import::receive(front, line, Operator::resume(halves)).await,
+            AdminAction::Export => {
+                return export::send(local_member, line, Operator::resume(halves)).await;
+            }
+            AdminAction::Import => {
+                return import::receive(local_member, line, Operator::resume(halves)).await;
+            }
         }
     } else {
-        Answer::Busy
+        AdminResponse::Busy
     };
     let mut operator = Operator::<()>::resume(halves);
     operator.tell(&answer).await?;
@@ -147,21 +157,21 @@ pub(in crate::groups) async fn obey(
 
 /// Carries out an order about a charter.
 pub(super) async fn decide(
-    front: &Front,
-    order: CharterOrder,
+    local_member: &LocalMember,
+    order: CharterRequest,
     charter: [u8; 16],
 ) -> Result<(), CharterError> {
-    let orders = front.shared().charter_orders();
-    orders.give(order, Epoch::from_bytes(charter)).await
+    let orders = local_member.shared().charter_orders();
+    orders.give(order, CharterId::from_bytes(charter)).await
 }
 
 /// What this node says of a group.
-pub(super) fn of(front: &Front) -> MemberReport {
-    let status = front.shared().status().borrow().clone();
-    let replica = front.serving().borrow().clone();
-    let me = status.me.unwrap_or_else(|| front.me());
-    let version = front.shared().progress().get();
-    let standing = replica.as_deref().and_then(Standing::of);
+pub(super) fn of(local_member: &LocalMember) -> MemberReport {
+    let status = local_member.shared().status().borrow().clone();
+    let replica = local_member.serving().borrow().clone();
+    let me = status.me.unwrap_or_else(|| local_member.me());
+    let version = local_member.shared().progress().get();
+    let standing = replica.as_deref().and_then(LogPosition::of);
     let standing = standing.unwrap_or_default();
     MemberReport {
         peer: me.peer,
@@ -170,7 +180,7 @@ pub(super) fn of(front: &Front) -> MemberReport {
         online: status.online,
         leader: status.leader.map(|leader| leader.peer),
         term: status.term,
-        charter: replica.map(|replica| *replica.epoch().as_bytes()),
+        charter: replica.map(|replica| *replica.charter_id().as_bytes()),
         version,
         behind: match standing.committed {
             Some(committed) => lag(committed, version),
@@ -186,13 +196,13 @@ pub(super) fn of(front: &Front) -> MemberReport {
 
 /// What Raft knows of the log.
 #[derive(Debug, Default)]
-struct Standing {
+struct LogPosition {
     committed: Option<u64>,
     /// If this member leads: what the others are known to have.
     matched: Option<BTreeMap<MemberId, Option<u64>>>,
 }
 
-impl Standing {
+impl LogPosition {
     fn of(replica: &Replica) -> Option<Self> {
         let status = replica.node()?.status();
         let status = status.borrow();
@@ -230,7 +240,7 @@ fn role(phase: &Phase) -> MemberRole {
     }
 }
 
-fn places(status: &GroupStatus, standing: &Standing) -> Vec<Place> {
+fn places(status: &GroupStatus, standing: &LogPosition) -> Vec<Place> {
     let Some(membership) = &status.membership else {
         return Vec::new();
     };

@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     caller::{Caller, append_arguments, decode_all, too_many},
-    encode_buffer::packed,
+    encode_buffer::encode_pooled,
     group::Group,
     group_client::GroupClient,
 };
@@ -70,7 +70,7 @@ impl Caller {
     where
         F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
     {
-        let command = packed(|bytes| append_call(self.rules(), bytes, number, arguments));
+        let command = encode_pooled(|bytes| append_call(self.rules(), bytes, number, arguments));
         let command = command.and_then(|command| {
             may(command.len() - size_of_val(&number))?;
             Ok(command)
@@ -177,7 +177,7 @@ impl<M: Send + Sync> GroupClient<M> {
         arguments: &A,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<M, A, T> {
         let caller = self.caller();
-        let query = packed(|bytes| append_call(caller.rules(), bytes, number, arguments));
+        let query = encode_pooled(|bytes| append_call(caller.rules(), bytes, number, arguments));
         async move { caller.query(query?).await }
     }
 }

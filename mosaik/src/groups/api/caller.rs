@@ -13,17 +13,17 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use super::{
-    encode_buffer::packed,
+    encode_buffer::encode_pooled,
     error::{GroupError, Refusal, Unavailable},
     pending::Pending,
 };
 use crate::{
     groups::{
         client::{
-            group_inner::Shared,
-            pending_command::Execution,
+            group_inner::GroupInner,
+            pending_command::PendingCommand,
             remote::{Answer, Connected, Unanswered},
-            session::Client,
+            session::ClientSession,
         },
         machine::{MAX_COMMANDS, StateMachine, number},
         proto::blob::Blob,
@@ -34,12 +34,12 @@ use crate::{
 };
 
 /// What became of a query.
-type Asked = Result<Result<Answer, Unanswered>, GroupError>;
+type QueryAnswer = Result<Result<Answer, Unanswered>, GroupError>;
 
 /// What sends the commands of one call.
 #[derive(Clone)]
 pub(crate) struct Caller {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<GroupInner>,
     /// How long to wait for an answer.
     pub(crate) timeout: Duration,
     /// What has to live for as long as a command is under way: a client's connection, if it is one.
@@ -57,7 +57,7 @@ impl Caller {
         self,
         command: M::Command,
     ) -> Result<M::Output, GroupError> {
-        let command = packed(|bytes| append(self.rules(), bytes, &command))?;
+        let command = encode_pooled(|bytes| append(self.rules(), bytes, &command))?;
         self.run(1, command, decode_all).await
     }
 
@@ -112,8 +112,8 @@ impl Caller {
             return Err(error);
         }
         let mut execution = match count {
-            1 => Execution::of_one(shared.clone(), commands)?,
-            _ => Execution::new(shared.clone(), count, commands)?,
+            1 => PendingCommand::of_one(shared.clone(), commands)?,
+            _ => PendingCommand::new(shared.clone(), count, commands)?,
         };
         let began = rt::now();
         let executed = {
@@ -147,7 +147,7 @@ impl Caller {
             return Err(error);
         }
         let began = rt::now();
-        let ready = self.answered(Client::read(&self.shared)).await;
+        let ready = self.answered(ClientSession::read(&self.shared)).await;
         metrics::query_ended(began.elapsed());
         ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)))
     }
@@ -164,8 +164,9 @@ impl Caller {
     }
 
     /// Asks a member, until the time-out.
-    async fn ask(&self, query: &Bytes) -> Result<Asked, Elapsed> {
-        self.answered(Client::query(&self.shared, query)).await
+    async fn ask(&self, query: &Bytes) -> Result<QueryAnswer, Elapsed> {
+        self.answered(ClientSession::query(&self.shared, query))
+            .await
     }
 
     /// Asks a member for the answer to an encoded query.
@@ -202,7 +203,7 @@ impl fmt::Debug for Caller {
 /// Waits for commands for the rest of the time-out, and logs what is in the way. Boxed here, so that crates that send
 /// commands do not compile it.
 fn go_on<'a>(
-    shared: &'a Shared,
+    shared: &'a GroupInner,
     outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
     rest: Duration,
 ) -> BoxFuture<'a, Result<Result<Blob, GroupError>, Elapsed>> {
@@ -211,7 +212,7 @@ fn go_on<'a>(
 }
 
 /// Why a command of a call that began then was not sent in time.
-fn unsent(shared: &Shared, began: Instant, waits_for_room: bool) -> GroupError {
+fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupError {
     match shared.lacks(began) {
         None if waits_for_room => GroupError::Busy,
         lacks => GroupError::Unavailable(lacks.unwrap_or(Unavailable::NoLeader)),
@@ -219,7 +220,7 @@ fn unsent(shared: &Shared, began: Instant, waits_for_room: bool) -> GroupError {
 }
 
 /// Why a query that began then has no answer in time. A leader that is known and does not answer is none.
-fn unanswered(shared: &Shared, began: Instant) -> GroupError {
+fn unanswered(shared: &GroupInner, began: Instant) -> GroupError {
     GroupError::Unavailable(shared.lacks(began).unwrap_or(Unavailable::NoLeader))
 }
 
@@ -306,11 +307,11 @@ mod tests {
     /// Commands that may be under way at once.
     const ROOM: usize = 2048;
 
-    fn execution(shared: &Arc<Shared>) -> Execution {
-        Execution::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
+    fn execution(shared: &Arc<GroupInner>) -> PendingCommand {
+        PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
-    fn set(shared: &Shared, phase: Phase, unavailable: Option<Unavailable>) {
+    fn set(shared: &GroupInner, phase: Phase, unavailable: Option<Unavailable>) {
         let mut status = shared.status().borrow().clone();
         (status.phase, status.unavailable) = (phase, unavailable);
         shared.set_status(status);
@@ -319,7 +320,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_waits_for_room_in_vain_says_what_is_in_its_way() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         let called = || async {
             let caller = Caller {
                 shared: shared.clone(),
@@ -360,15 +361,18 @@ mod tests {
 
         set(&shared, Phase::Voter, None);
         drop(before.pop());
-        let let_in = called().await;
-        let no_leader = matches!(let_in, Err(GroupError::Unavailable(Unavailable::NoLeader)));
-        assert!(no_leader, "{let_in:?}");
+        let acquire_permits = called().await;
+        let no_leader = matches!(
+            acquire_permits,
+            Err(GroupError::Unavailable(Unavailable::NoLeader))
+        );
+        assert!(no_leader, "{acquire_permits:?}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn waiting_call_keeps_its_place_in_the_queue() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         set(&shared, Phase::Voter, None);
         let mut before: Vec<_> = (0..ROOM).map(|_| execution(&shared)).collect();
         for execution in &mut before {

@@ -15,7 +15,7 @@ use super::{
     status::{GroupStatus, Phase},
 };
 use crate::{
-    groups::client::{group_inner::Shared, remote::Connected},
+    groups::client::{group_inner::GroupInner, remote::Connected},
     id::PeerId,
     rt::Patience,
 };
@@ -26,13 +26,13 @@ use crate::{
 /// network is gone, unless the state held last.
 #[derive(Clone, Debug)]
 pub struct When {
-    shared: Arc<Shared>,
+    shared: Arc<GroupInner>,
     /// What a client is connected by: it goes on for as long as somebody waits.
     connected: Option<Arc<Connected>>,
 }
 
 impl When {
-    pub(crate) fn new(shared: Arc<Shared>, connected: Option<Arc<Connected>>) -> Self {
+    pub(crate) fn new(shared: Arc<GroupInner>, connected: Option<Arc<Connected>>) -> Self {
         Self { shared, connected }
     }
 
@@ -112,7 +112,7 @@ impl When {
 /// after 5 seconds, the cause is logged once as a warning.
 #[must_use = "a condition waits when it is awaited"]
 pub struct Condition {
-    shared: Arc<Shared>,
+    shared: Arc<GroupInner>,
     connected: Option<Arc<Connected>>,
     wanted: Vec<Wanted>,
     waiting: Option<BoxFuture<'static, ()>>,
@@ -191,7 +191,7 @@ impl Wanted {
 }
 
 /// Waits until all that is wanted holds at once. Reports a group that is not online although something else is wanted.
-async fn wait(shared: Arc<Shared>, wanted: Vec<Wanted>) {
+async fn wait(shared: Arc<GroupInner>, wanted: Vec<Wanted>) {
     let is_end = |wanted: &Wanted| matches!(wanted, Wanted::Online(false) | Wanted::Ended);
     if wanted.iter().any(is_end) {
         return hold(&shared, &wanted).await;
@@ -206,7 +206,7 @@ async fn wait(shared: Arc<Shared>, wanted: Vec<Wanted>) {
 }
 
 /// Waits until all that is wanted holds at once. A version that was reached stays so.
-async fn hold(shared: &Shared, wanted: &[Wanted]) {
+async fn hold(shared: &GroupInner, wanted: &[Wanted]) {
     for each in wanted {
         if let Wanted::Reaches(version) = each {
             shared.progress().reach(version.0).await;
@@ -260,7 +260,7 @@ mod tests {
     #[tokio::test]
     async fn all_that_is_wanted_holds_at_once() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", peer(1), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
         let mut both = when.leader_is(peer(2)).reaches(Version(7));
         let lead = |leader: Option<u8>| {
@@ -286,10 +286,10 @@ mod tests {
     #[tokio::test]
     async fn of_a_group_that_is_gone_only_what_held_last_completes() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", peer(1), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
         let (online, offline) = (when.online(), when.offline());
-        shared.end(crate::groups::client::group_inner::Ended::Closed);
+        shared.end(crate::groups::client::group_inner::CloseReason::Closed);
         assert!(online.now_or_never().is_none());
         assert!(offline.now_or_never().is_some());
     }

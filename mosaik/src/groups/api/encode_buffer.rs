@@ -28,19 +28,21 @@ thread_local! {
 }
 
 /// What `encode` puts into the empty vector that it is given.
-pub(crate) fn packed<E>(encode: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, E>) -> Result<Bytes, E> {
+pub(crate) fn encode_pooled<E>(
+    encode: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, E>,
+) -> Result<Bytes, E> {
     // Taken out, since what is encoded is of users' types: it may come here again, or panic.
     let mut memory = MEMORY.try_with(Cell::take).unwrap_or_default();
     let scratch = std::mem::take(&mut memory.scratch);
-    let packed = memory.pack(encode(scratch)?);
+    let encode_pooled = memory.pack(encode(scratch)?);
     // A thread that ends keeps nothing.
     let _ = MEMORY.try_with(|kept| kept.set(memory));
-    Ok(packed)
+    Ok(encode_pooled)
 }
 
 impl Memory {
     fn pack(&mut self, mut bytes: Vec<u8>) -> Bytes {
-        let packed = match bytes.len() {
+        let encode_pooled = match bytes.len() {
             len @ 0..=SHARED => {
                 if self.chunk.capacity() < len {
                     self.chunk = BytesMut::with_capacity(CHUNK);
@@ -54,7 +56,7 @@ impl Memory {
         bytes.clear();
         bytes.shrink_to(KEPT);
         self.scratch = bytes;
-        packed
+        encode_pooled
     }
 }
 
@@ -68,7 +70,7 @@ mod tests {
             bytes.resize(len, byte);
             Ok::<_, ()>(bytes)
         };
-        packed(encode).unwrap()
+        encode_pooled(encode).unwrap()
     }
 
     #[test]
@@ -76,20 +78,20 @@ mod tests {
         let lens = [0, 1, 100, SHARED - 1, SHARED, SHARED + 1, KEPT, KEPT + 1];
         let lens: Vec<usize> = lens.into_iter().cycle().take(200).collect();
         let byte = |n: usize| n as u8;
-        let packed = lens.iter().enumerate();
-        let packed: Vec<Bytes> = packed.map(|(n, len)| pack(byte(n), *len)).collect();
-        for (n, (packed, len)) in packed.iter().zip(&lens).enumerate() {
-            assert_eq!(packed.len(), *len);
-            assert!(packed.iter().all(|each| *each == byte(n)));
+        let encode_pooled = lens.iter().enumerate();
+        let encode_pooled: Vec<Bytes> = encode_pooled.map(|(n, len)| pack(byte(n), *len)).collect();
+        for (n, (encode_pooled, len)) in encode_pooled.iter().zip(&lens).enumerate() {
+            assert_eq!(encode_pooled.len(), *len);
+            assert!(encode_pooled.iter().all(|each| *each == byte(n)));
         }
     }
 
     #[test]
     fn small_ones_share_memory_and_none_keeps_much() {
-        let packed: Vec<Bytes> = (0..10).map(|n| pack(n, 100)).collect();
+        let encode_pooled: Vec<Bytes> = (0..10).map(|n| pack(n, 100)).collect();
         let follows = |pair: &&[Bytes]| pair[0].as_ptr_range().end == pair[1].as_ptr();
         // But where the memory of whoever came before ended.
-        assert!(packed.windows(2).filter(follows).count() >= 8);
+        assert!(encode_pooled.windows(2).filter(follows).count() >= 8);
         pack(0, 100 * KEPT);
         pack(0, KEPT);
         let kept = MEMORY.take();
@@ -98,8 +100,8 @@ mod tests {
 
     #[test]
     fn encoding_may_fail_or_encode_something_else() {
-        assert_eq!(packed(|_| Err(7)), Err(7));
-        let outer = packed(|mut bytes| {
+        assert_eq!(encode_pooled(|_| Err(7)), Err(7));
+        let outer = encode_pooled(|mut bytes| {
             bytes.extend_from_slice(b"outer");
             assert_eq!(&*pack(b'i', 3), b"iii");
             Ok::<_, ()>(bytes)

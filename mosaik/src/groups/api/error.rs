@@ -332,7 +332,7 @@ impl fmt::Display for Refusal {
 #[non_exhaustive]
 pub enum TransferError {
     /// Ask the leader, or wait until there is one.
-    #[error("this member does not lead; the leader is {}", Known(*.leader))]
+    #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
     NotLeader {
         /// Who leads, if known.
         leader: Option<PeerId>,
@@ -391,7 +391,7 @@ pub enum CharterError {
     )]
     EndsAgain,
     /// Order it of the leader.
-    #[error("this member does not lead; the leader is {}", Known(*.leader))]
+    #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
@@ -404,9 +404,9 @@ pub enum CharterError {
     TimedOut,
 }
 
-struct Known(Option<PeerId>);
+struct KnownCharters(Option<PeerId>);
 
-impl fmt::Display for Known {
+impl fmt::Display for KnownCharters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(peer) => f.write_str(&peer.short().to_string()),

@@ -9,12 +9,12 @@ use super::{
     condition::When,
     error::{GroupError, RecoverError, TransferError, Unavailable},
     event::Events,
-    handle::{self, Joined},
+    handle::{self, JoinedGroup},
     status::GroupExplanation,
 };
 use crate::{
     groups::{
-        client::group_inner::Shared,
+        client::group_inner::GroupInner,
         machine::{Local, StateMachine},
         member::driver::Stop,
     },
@@ -46,7 +46,7 @@ impl fmt::Display for Version {
 /// A command is acknowledged once a majority of the voters has it, on disk if the group is durable, and this
 /// replica has applied it. It is applied exactly once, however often the way to the leader breaks.
 pub struct Group<M> {
-    joined: Joined,
+    joined: JoinedGroup,
     local: Local<M>,
 }
 
@@ -106,7 +106,7 @@ impl<M: Default> Group<M> {
 }
 
 impl<M> Group<M> {
-    pub(crate) fn new(joined: Joined, local: Local<M>) -> Self {
+    pub(crate) fn new(joined: JoinedGroup, local: Local<M>) -> Self {
         Self { joined, local }
     }
 
@@ -200,7 +200,7 @@ impl<M> Group<M> {
             return Ok(());
         }
         let route = self.joined.shared.routes().borrow().clone();
-        let Ok(Some(crate::groups::client::route::Route::Here(replica))) = route else {
+        let Ok(Some(crate::groups::client::route::LeaderRoute::Here(replica))) = route else {
             return Err(TransferError::NotLeader { leader });
         };
         let voter = {
@@ -312,7 +312,7 @@ pub struct Member {
 }
 
 /// The members of a group, as far as is known.
-pub(crate) fn members(shared: &Shared) -> Vec<Member> {
+pub(crate) fn members(shared: &GroupInner) -> Vec<Member> {
     let status = shared.status().borrow();
     let Some(membership) = &status.membership else {
         return Vec::new();

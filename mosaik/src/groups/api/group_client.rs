@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData};
 use super::{
     caller::{Caller, append},
     condition::When,
-    encode_buffer::packed,
+    encode_buffer::encode_pooled,
     error::GroupError,
     event::Events,
     group::{Member, Version, members},
@@ -70,7 +70,7 @@ impl<M: StateMachine> GroupClient<M> {
     /// # Errors
     /// See [`GroupError`].
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, GroupError> {
-        let query = packed(|bytes| append(self.caller.rules(), bytes, &query))?;
+        let query = encode_pooled(|bytes| append(self.caller.rules(), bytes, &query))?;
         self.caller.query(query).await
     }
 }

@@ -17,20 +17,20 @@ use super::{
     error::{Refusal, Unavailable},
     group::Group,
     group_client::GroupClient,
-    options::{Durability, Options, Settled, setters},
+    options::{Durability, Options, ResolvedOptions, setters},
     status::{GroupExplanation, Phase},
 };
 use crate::{
     discovery::Discovery,
     groups::{
         client::{
-            group_inner::{Ended, Shared},
+            group_inner::{CloseReason, GroupInner},
             remote::{Connected, Connector, Version, close},
         },
-        machine::{Application, Hosted, Local, Machine, Program, StateMachine},
+        machine::{Application, ErasedMachine, Local, Machine, Program, StateMachine},
         member::{
             driver::{Driver, Ending, Parts, Stop},
-            peers::Bonds,
+            peers::PeerTable,
         },
         proto::founding::message::Awaited,
         raft::Slots,
@@ -73,7 +73,7 @@ pub(crate) struct Config {
 #[derive(Debug)]
 struct Inner {
     config: Config,
-    bonds: Bonds,
+    peer_table: PeerTable,
     peer: PeerId,
     tasks: Tasks,
     state: Mutex<State>,
@@ -96,19 +96,19 @@ enum Disk {
 
 #[derive(Debug, Default)]
 struct State {
-    joined: BTreeMap<GroupId, Joined>,
+    joined: BTreeMap<GroupId, JoinedGroup>,
     /// Whether somebody opens the storage on disk.
     opening: bool,
     /// Whether the node stops: nothing is opened any more.
     stopping: bool,
     /// What the handles of this node's clients share.
-    clients: Vec<Weak<Shared>>,
+    clients: Vec<Weak<GroupInner>>,
 }
 
 /// A group that this node takes part in.
 #[derive(Clone, Debug)]
-pub(crate) struct Joined {
-    pub(crate) shared: Arc<Shared>,
+pub(crate) struct JoinedGroup {
+    pub(crate) shared: Arc<GroupInner>,
     pub(crate) options: Arc<Options>,
     /// Whether it may vote.
     writer: bool,
@@ -128,10 +128,10 @@ impl Groups {
     ) -> Self {
         let peer = discovery.me().peer();
         let volatile = Storage::volatile(&tasks);
-        let bonds = Bonds::start(pool, connections, discovery, tasks.clone());
+        let peer_table = PeerTable::start(pool, connections, discovery, tasks.clone());
         let inner = Inner {
             config,
-            bonds,
+            peer_table,
             peer,
             tasks,
             state: Mutex::default(),
@@ -178,13 +178,13 @@ impl Groups {
     }
 
     /// The bonds of this node.
-    pub(crate) fn bonds(&self) -> &Bonds {
-        &self.inner.bonds
+    pub(crate) fn peer_table(&self) -> &PeerTable {
+        &self.inner.peer_table
     }
 
     /// How every group is doing.
     pub(crate) fn explain(&self) -> Vec<GroupExplanation> {
-        let joined: Vec<Arc<Shared>> = {
+        let joined: Vec<Arc<GroupInner>> = {
             let state = lock(&self.inner.state);
             let joined = state.joined.values();
             joined.map(|joined| joined.shared.clone()).collect()
@@ -198,7 +198,7 @@ impl Groups {
 
     /// Hands over and says good-bye everywhere, then ends.
     pub(crate) async fn stop(&self) {
-        let joined: Vec<Joined> = {
+        let joined: Vec<JoinedGroup> = {
             let mut state = lock(&self.inner.state);
             state.stopping = true;
             state.joined.values().cloned().collect()
@@ -224,10 +224,10 @@ impl Groups {
         join_all(clients.map(|client| close(client, GOODBYE))).await;
         let says_goodbye = !joined.is_empty();
         for group in joined {
-            group.shared.end(Ended::Closed);
+            group.shared.end(CloseReason::Closed);
         }
         if says_goodbye {
-            self.inner.bonds.flush(GOODBYE).await;
+            self.inner.peer_table.flush(GOODBYE).await;
         }
         let durable = self.inner.durable.borrow().clone();
         if let Disk::Open(storage) = durable {
@@ -255,11 +255,11 @@ impl Groups {
             Ok(settled) => settled,
             Err(why) => return self.refused(&name, options, why),
         };
-        let hosted = Hosted::<M>::with(program.rules().clone());
+        let hosted = ErasedMachine::<M>::with(program.rules().clone());
         let local = hosted.local();
         let shared = self.host(&name, program, &settled);
         let stop = watch::Sender::new(Stop::No);
-        let joined = Joined {
+        let joined = JoinedGroup {
             shared: shared.clone(),
             options: Arc::new(options),
             writer,
@@ -268,7 +268,7 @@ impl Groups {
         };
         state.joined.insert(id, joined.clone());
         drop(state);
-        let driving = Driving {
+        let driving = DriverHandle {
             groups: self.clone(),
             shared,
             settled,
@@ -281,7 +281,7 @@ impl Groups {
     }
 
     /// What the handles of a group that is entered share.
-    fn host(&self, name: &str, program: Program, settled: &Settled) -> Arc<Shared> {
+    fn host(&self, name: &str, program: Program, settled: &ResolvedOptions) -> Arc<GroupInner> {
         let awaited = if settled.founders == 1 {
             warn!(
                 group = name,
@@ -292,8 +292,8 @@ impl Groups {
             Vec::new()
         };
         let (peer, tasks) = (self.inner.peer, &self.inner.tasks);
-        let shared = Shared::hosting(name, peer, program, awaited, tasks);
-        shared.explained_by(self.inner.bonds.discovery(), settled.options.fail_fast);
+        let shared = GroupInner::hosting(name, peer, program, awaited, tasks);
+        shared.explained_by(self.inner.peer_table.discovery(), settled.options.fail_fast);
         shared
     }
 
@@ -302,7 +302,7 @@ impl Groups {
         &self,
         options: Options,
         has_dir: bool,
-    ) -> Result<(Program, Settled), Refusal> {
+    ) -> Result<(Program, ResolvedOptions), Refusal> {
         let (program, fingerprint) =
             Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
         let settled = options.settle(self.inner.config.founders, has_dir, fingerprint)?;
@@ -325,11 +325,17 @@ impl Groups {
     }
 
     /// Connects a client whose application was checked, of which nothing here depends any more.
-    fn serve(&self, name: &str, program: Program, settled: Settled, timeout: Duration) -> Caller {
+    fn serve(
+        &self,
+        name: &str,
+        program: Program,
+        settled: ResolvedOptions,
+        timeout: Duration,
+    ) -> Caller {
         let tasks = self.inner.tasks.child();
         let version = Version::of(&program, settled.terms.fingerprint);
-        let shared = Shared::hosting(name, self.inner.peer, program, Vec::new(), &tasks);
-        shared.explained_by(self.inner.bonds.discovery(), settled.options.fail_fast);
+        let shared = GroupInner::hosting(name, self.inner.peer, program, Vec::new(), &tasks);
+        shared.explained_by(self.inner.peer_table.discovery(), settled.options.fail_fast);
         let stopping = {
             let mut state = lock(&self.inner.state);
             state.clients.retain(|client| client.strong_count() > 0);
@@ -337,11 +343,11 @@ impl Groups {
             state.stopping
         };
         if stopping {
-            shared.end(Ended::Closed);
+            shared.end(CloseReason::Closed);
         }
         let connector = Connector {
             shared: shared.clone(),
-            bonds: self.inner.bonds.clone(),
+            peer_table: self.inner.peer_table.clone(),
             key: settled.key,
             tickets: settled.options.tickets,
             version,
@@ -359,7 +365,7 @@ impl Groups {
     /// A client that answers every call with why it is refused.
     fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         warn!(group = name, %why, "the client is refused");
-        let shared = Shared::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);
         Caller {
             shared,
@@ -368,7 +374,7 @@ impl Groups {
         }
     }
 
-    fn clients(&self) -> Vec<Arc<Shared>> {
+    fn clients(&self) -> Vec<Arc<GroupInner>> {
         let state = lock(&self.inner.state);
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
@@ -376,10 +382,10 @@ impl Groups {
     /// A handle that answers every call with why it is refused.
     fn refused<M: Application>(&self, name: &str, options: Options, why: Refusal) -> Group<M> {
         warn!(group = name, %why, "the group is refused");
-        let shared = Shared::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
+        let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
         shared.refuse(why);
-        let local = Hosted::<M>::new().local();
-        let joined = Joined {
+        let local = ErasedMachine::<M>::new().local();
+        let joined = JoinedGroup {
             shared,
             options: Arc::new(options),
             writer: false,
@@ -402,8 +408,8 @@ impl Groups {
     /// Waits until this node carries the tickets that a group asks for. Tells the group while it does not.
     ///
     /// Others would not let it in; without them, it would found a group of its own.
-    async fn admitted(&self, required: &RequiredTickets, shared: &Shared) {
-        let discovery = self.inner.bonds.discovery();
+    async fn admitted(&self, required: &RequiredTickets, shared: &GroupInner) {
+        let discovery = self.inner.peer_table.discovery();
         let mut edits = discovery.edits();
         loop {
             edits.mark_unchanged();
@@ -431,7 +437,7 @@ impl Groups {
 
     /// The storage for a group, opened when it is first asked for, and anew after it has failed. Tells the group
     /// while it cannot be opened.
-    async fn storage(&self, durable: bool, shared: &Shared) -> Option<Storage> {
+    async fn storage(&self, durable: bool, shared: &GroupInner) -> Option<Storage> {
         if !durable {
             return Some(self.inner.volatile.clone());
         }
@@ -487,16 +493,16 @@ impl Groups {
 }
 
 /// What runs a group's driver, again after its storage has failed.
-struct Driving {
+struct DriverHandle {
     groups: Groups,
-    shared: Arc<Shared>,
-    settled: Settled,
+    shared: Arc<GroupInner>,
+    settled: ResolvedOptions,
     writer: bool,
     hosted: crate::groups::member::driver::MakeMachine,
     stop: watch::Sender<Stop>,
 }
 
-impl Driving {
+impl DriverHandle {
     /// Runs it in the background. Depends on no application: what does is compiled by whoever has one, with all that it
     /// starts.
     fn start(self, name: &str) {
@@ -530,9 +536,9 @@ impl Driving {
                 None => (Ending::Asked, None),
             };
             let (text, ended) = match ending {
-                Ending::Asked => ("left".to_owned(), Some(Ended::Closed)),
-                Ending::Halted(why) => (why.clone(), Some(Ended::Stopped(why))),
-                Ending::Refused(why) => (why.to_string(), Some(Ended::Refused(why))),
+                Ending::Asked => ("left".to_owned(), Some(CloseReason::Closed)),
+                Ending::Halted(why) => (why.clone(), Some(CloseReason::Stopped(why))),
+                Ending::Refused(why) => (why.to_string(), Some(CloseReason::Refused(why))),
                 Ending::Storage(why) => (why, None),
             };
             let Some(ended) = ended else {
@@ -547,9 +553,9 @@ impl Driving {
                 continue;
             };
             match &ended {
-                Ended::Stopped(why) => warn!(why, "the replica stopped for good"),
-                Ended::Refused(why) => warn!(%why, "the group is refused"),
-                Ended::Superseded | Ended::Closed => {}
+                CloseReason::Stopped(why) => warn!(why, "the replica stopped for good"),
+                CloseReason::Refused(why) => warn!(%why, "the group is refused"),
+                CloseReason::Superseded | CloseReason::Closed => {}
             }
             // Whoever sees the status end may join again at once, and finds the old handle ended.
             lock(&self.groups.inner.state)
@@ -577,7 +583,7 @@ impl Driving {
             settled: self.settled.clone(),
             writer: self.writer,
             machine: self.hosted.clone(),
-            bonds: inner.bonds.clone(),
+            peer_table: inner.peer_table.clone(),
             storage,
             volatile: inner.volatile.clone(),
             dir: dir.filter(|_| self.settled.durable),
@@ -656,7 +662,7 @@ impl<M: Application> GroupBuilder<M> {
 }
 
 /// How a group is doing, for people.
-pub(crate) fn explanation(shared: &Shared) -> GroupExplanation {
+pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
     let status = shared.status().borrow().clone();
     let is_over = status.online || matches!(status.phase, Phase::Ended(_) | Phase::Superseded);
     GroupExplanation {

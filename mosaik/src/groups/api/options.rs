@@ -123,7 +123,7 @@ pub enum Preference {
 
 /// Options that were checked, of a member on a network.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Settled {
+pub(crate) struct ResolvedOptions {
     pub(crate) founders: usize,
     pub(crate) durable: bool,
     /// What was declared of it; `None` measures.
@@ -141,7 +141,7 @@ impl Options {
         default_founders: usize,
         has_data_dir: bool,
         fingerprint: [u8; 32],
-    ) -> Result<Settled, Refusal> {
+    ) -> Result<ResolvedOptions, Refusal> {
         let founders = self.founders.unwrap_or(default_founders);
         let durable = match self.durable {
             Durability::IfPossible => has_data_dir,
@@ -179,7 +179,7 @@ impl Options {
             fingerprint: Digest(fingerprint),
             options: self.compared(founders)?,
         };
-        Ok(Settled {
+        Ok(ResolvedOptions {
             founders,
             durable,
             timing,
@@ -216,7 +216,7 @@ impl Options {
     }
 }
 
-impl Settled {
+impl ResolvedOptions {
     /// Why a member with these terms is none of ours, if so. Durability may differ.
     pub(crate) fn compare(&self, theirs: &Terms) -> Result<(), Refusal> {
         let ours = &self.terms;
@@ -399,7 +399,7 @@ mod tests {
         }
     }
 
-    fn settle(options: Options) -> Result<Settled, Refusal> {
+    fn settle(options: Options) -> Result<ResolvedOptions, Refusal> {
         options.settle(1, false, [7; 32])
     }
 

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     discovery::is_similar,
-    groups::client::group_inner::Shared,
+    groups::client::group_inner::GroupInner,
     id::PeerId,
     rt::{self, Instant},
 };
@@ -33,7 +33,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-impl Shared {
+impl GroupInner {
     /// What keeps the group from answering, as far as is known here.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();

@@ -81,7 +81,7 @@ impl OtherCharter {
     pub(crate) fn new(rival: &Rival) -> Self {
         let holders = rival.members.iter().map(|member| member.peer);
         Self {
-            charter: rival.charter.epoch.to_string(),
+            charter: rival.charter.charter_id.to_string(),
             holders: holders.take(MAX_HOLDERS).collect(),
             quorum: rival.serves(),
         }

@@ -22,11 +22,11 @@ use futures::FutureExt as _;
 use tokio::sync::{Notify, oneshot};
 use tracing::{debug, warn};
 
-use super::{group_inner::Shared, pending_command::Execution};
+use super::{group_inner::GroupInner, pending_command::PendingCommand};
 use crate::{
     groups::{
         api::error::GroupError,
-        leader::batch_loop::{Gather, Outcome, gather},
+        leader::batch_loop::{BatchFuture, BatchSource, gather},
         machine::{MAX_APART, Outputs},
         proto::blob::Blob,
     },
@@ -48,7 +48,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// The calls of this node that may join each other.
 #[derive(Debug, Default)]
-pub(crate) struct Joining {
+pub(crate) struct CallBatcher {
     /// How many are under way, joined or not.
     under_way: AtomicUsize,
     queue: Mutex<Queue>,
@@ -58,7 +58,7 @@ pub(crate) struct Joining {
 /// Those that are not sent yet.
 #[derive(Debug)]
 struct Queue {
-    calls: Vec<Call>,
+    calls: Vec<QueuedCall>,
     /// How many a batch holds, by what the last returned. When as many wait, others go alone.
     most: usize,
     /// So many calls are still to go alone.
@@ -74,15 +74,15 @@ struct Queue {
 }
 
 #[derive(Debug)]
-struct Call {
+struct QueuedCall {
     number: u64,
     command: Bytes,
-    reply: oneshot::Sender<Joined>,
+    reply: oneshot::Sender<BatchResult>,
 }
 
 /// What becomes of a call that has joined others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Joined {
+pub(crate) enum BatchResult {
     /// It is applied, here too, and returned this.
     Applied(Blob),
     /// It was not applied with them, and never will be: it has to be sent alone.
@@ -95,21 +95,21 @@ pub(crate) enum Joined {
 
 /// Waits for what becomes of a call that has joined others.
 #[derive(Debug)]
-pub(crate) struct Wait {
+pub(crate) struct BatchedCall {
     number: u64,
-    told: oneshot::Receiver<Joined>,
+    told: oneshot::Receiver<BatchResult>,
 }
 
-impl Future for Wait {
-    type Output = Joined;
+impl Future for BatchedCall {
+    type Output = BatchResult;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Joined> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<BatchResult> {
         let joined = ready!(self.told.poll_unpin(cx));
-        Poll::Ready(joined.unwrap_or(Joined::Ended))
+        Poll::Ready(joined.unwrap_or(BatchResult::Ended))
     }
 }
 
-impl Joining {
+impl CallBatcher {
     /// A call begins.
     pub(crate) fn enter(&self) {
         self.under_way.fetch_add(1, Ordering::Relaxed);
@@ -121,7 +121,7 @@ impl Joining {
     }
 
     /// Has a command join others, if there are many.
-    pub(crate) fn join(&self, shared: &Arc<Shared>, command: &Bytes) -> Option<Wait> {
+    pub(crate) fn join(&self, shared: &Arc<GroupInner>, command: &Bytes) -> Option<BatchedCall> {
         if self.under_way.load(Ordering::Relaxed) < CROWD || command.len() > MAX_LEN {
             return None;
         }
@@ -136,7 +136,7 @@ impl Joining {
         }
         let number = queue.next;
         queue.next += 1;
-        queue.calls.push(Call {
+        queue.calls.push(QueuedCall {
             number,
             command: command.clone(),
             reply,
@@ -145,7 +145,7 @@ impl Joining {
         let served = std::mem::replace(&mut queue.served, true);
         drop(queue);
         if !served {
-            let sending = Sending {
+            let sending = BatchSender {
                 shared: shared.clone(),
                 ended: false,
             };
@@ -153,11 +153,11 @@ impl Joining {
         } else if enough {
             self.enough.notify_one();
         }
-        Some(Wait { number, told })
+        Some(BatchedCall { number, told })
     }
 
     /// Takes a call back; `false` if it was sent.
-    pub(crate) fn take_back(&self, wait: &Wait) -> bool {
+    pub(crate) fn take_back(&self, wait: &BatchedCall) -> bool {
         let mut queue = lock(&self.queue);
         let at = queue
             .calls
@@ -168,7 +168,7 @@ impl Joining {
 
     /// Waits until so many are there, or as many as a batch holds. `None` if none came for a while: the next one finds
     /// another task then.
-    async fn next(&self, target: usize) -> Option<Vec<Call>> {
+    async fn next(&self, target: usize) -> Option<Vec<QueuedCall>> {
         loop {
             if let Some(batch) = lock(&self.queue).take(target) {
                 return Some(batch);
@@ -199,7 +199,7 @@ impl Default for Queue {
 
 impl Queue {
     /// The next batch, if so many are there; else they are waited for.
-    fn take(&mut self, target: usize) -> Option<Vec<Call>> {
+    fn take(&mut self, target: usize) -> Option<Vec<QueuedCall>> {
         let target = target.min(self.most);
         if self.calls.len() < target {
             self.target = target;
@@ -232,53 +232,53 @@ impl Queue {
 }
 
 /// Sends batches of calls, until none come any more.
-struct Sending {
-    shared: Arc<Shared>,
+struct BatchSender {
+    shared: Arc<GroupInner>,
     /// Whether another task sends those that come now.
     ended: bool,
 }
 
-impl Drop for Sending {
+impl Drop for BatchSender {
     /// The network stops: those who wait find that out by themselves.
     fn drop(&mut self) {
         if !self.ended {
             let mut queue = lock(&self.shared.client().joining().queue);
             queue.served = false;
-            tell_all(std::mem::take(&mut queue.calls), &Joined::Alone);
+            tell_all(std::mem::take(&mut queue.calls), &BatchResult::Alone);
         }
     }
 }
 
-impl Gather for Sending {
-    type Each = Call;
+impl BatchSource for BatchSender {
+    type Each = QueuedCall;
 
     /// On long ways there are many, one every [millisecond](crate::groups::leader::batch_loop) or so.
-    const MAX_UNDER_WAY: usize = 1024;
+    const MAX_IN_FLIGHT: usize = 1024;
 
     fn len(&mut self) -> usize {
         lock(&self.shared.client().joining().queue).calls.len()
     }
 
-    async fn next(&mut self, target: usize) -> Option<Vec<Call>> {
+    async fn next(&mut self, target: usize) -> Option<Vec<QueuedCall>> {
         let next = self.shared.client().joining().next(target).await;
         self.ended = next.is_none();
         next
     }
 
-    async fn send(&mut self, batch: Vec<Call>) -> Outcome {
+    async fn send(&mut self, batch: Vec<QueuedCall>) -> BatchFuture {
         send(self.shared.clone(), batch).boxed()
     }
 }
 
 /// Has calls applied as one batch, unless all give up, and tells them what became of it; how many were applied.
-async fn send(shared: Arc<Shared>, mut calls: Vec<Call>) -> usize {
+async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     calls.retain(|call| !call.reply.is_closed());
     if calls.is_empty() {
         return 0;
     }
     // Without a leader each waits by itself, and is told what is missing.
     if !shared.is_led() {
-        tell_all(calls, &Joined::Alone);
+        tell_all(calls, &BatchResult::Alone);
         return 0;
     }
     let len = calls.iter().map(|call| call.command.len()).sum();
@@ -294,7 +294,7 @@ async fn send(shared: Arc<Shared>, mut calls: Vec<Call>) -> usize {
     };
     let applied = async {
         let count = u32::try_from(called).unwrap_or(u32::MAX);
-        let mut execution = Execution::of_calls(shared.clone(), count, commands.into())?;
+        let mut execution = PendingCommand::of_calls(shared.clone(), count, commands.into())?;
         execution.outcome().await
     };
     let outcome = tokio::select! {
@@ -307,9 +307,9 @@ async fn send(shared: Arc<Shared>, mut calls: Vec<Call>) -> usize {
         Err(error) => {
             debug!(%error, "calls that were to go together were not applied");
             let joined = match error {
-                GroupError::SessionExpired => Joined::Unknown,
+                GroupError::SessionExpired => BatchResult::Unknown,
                 // It was not applied, or there is nothing left that anything could be sent to.
-                _ => Joined::Alone,
+                _ => BatchResult::Alone,
             };
             tell_all(calls, &joined);
             (0, 0)
@@ -319,20 +319,20 @@ async fn send(shared: Arc<Shared>, mut calls: Vec<Call>) -> usize {
     applied
 }
 
-fn tell_all(calls: Vec<Call>, joined: &Joined) {
+fn tell_all(calls: Vec<QueuedCall>, joined: &BatchResult) {
     for call in calls {
         call.tell(joined.clone());
     }
 }
 
 /// Tells calls what they returned, or that they were not applied, by encoded [`Outputs`]; how many were.
-fn tell_each(calls: Vec<Call>, outputs: &[u8]) -> usize {
+fn tell_each(calls: Vec<QueuedCall>, outputs: &[u8]) -> usize {
     let outputs = match Outputs::decode(outputs) {
         Ok(outputs) => outputs,
         Err(error) => {
             // They were applied, and nobody knows what they returned.
             warn!(%error, "the answer to a batch of calls cannot be read");
-            tell_all(calls, &Joined::Unknown);
+            tell_all(calls, &BatchResult::Unknown);
             return 0;
         }
     };
@@ -340,15 +340,15 @@ fn tell_each(calls: Vec<Call>, outputs: &[u8]) -> usize {
     let applied = outputs.len();
     for call in calls {
         call.tell(match outputs.next() {
-            Some(output) => Joined::Applied(output.into()),
-            None => Joined::Alone,
+            Some(output) => BatchResult::Applied(output.into()),
+            None => BatchResult::Alone,
         });
     }
     applied
 }
 
-impl Call {
-    fn tell(self, joined: Joined) {
+impl QueuedCall {
+    fn tell(self, joined: BatchResult) {
         // Who called may have gone.
         drop(self.reply.send(joined));
     }
@@ -361,18 +361,18 @@ mod tests {
     use super::*;
     use crate::{id::PeerId, rt::Tasks};
 
-    fn shared(tasks: &Tasks) -> Arc<Shared> {
-        Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
+    fn shared(tasks: &Tasks) -> Arc<GroupInner> {
+        GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
     /// A call that has joined, of which there may be many.
-    fn join(shared: &Arc<Shared>, len: usize) -> Option<Wait> {
+    fn join(shared: &Arc<GroupInner>, len: usize) -> Option<BatchedCall> {
         let command = Bytes::from(vec![7; len]);
         shared.client().joining().join(shared, &command)
     }
 
     /// Enough calls are under way.
-    fn crowded(tasks: &Tasks) -> Arc<Shared> {
+    fn crowded(tasks: &Tasks) -> Arc<GroupInner> {
         let shared = shared(tasks);
         (0..CROWD).for_each(|_| shared.client().joining().enter());
         shared
@@ -386,7 +386,7 @@ mod tests {
         assert!(join(&shared, MAX_LEN).is_some());
         assert!(join(&shared, MAX_LEN + 1).is_none());
         let joined = (0..MAX_CALLS + 10).filter_map(|_| join(&shared, 1));
-        let joined: Vec<Wait> = joined.collect();
+        let joined: Vec<BatchedCall> = joined.collect();
         assert_eq!(joined.len(), MAX_CALLS - 1);
         shared.client().joining().leave();
         assert!(shared.client().joining().take_back(&joined[0]));
@@ -401,7 +401,7 @@ mod tests {
         for _ in 0..2 {
             let joined = (0..100).filter_map(|_| join(&shared, 1));
             let told = join_all(joined.collect::<Vec<_>>()).await;
-            assert_eq!(told, vec![Joined::Alone; 100]);
+            assert_eq!(told, vec![BatchResult::Alone; 100]);
             assert_eq!(tasks.len(), before + 1);
             rt::sleep(LINGER * 2).await;
             assert_eq!(tasks.len(), before);
@@ -413,7 +413,7 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
         let joining = shared.client().joining();
-        let waits: Vec<Wait> = (0..3).filter_map(|_| join(&shared, 1)).collect();
+        let waits: Vec<BatchedCall> = (0..3).filter_map(|_| join(&shared, 1)).collect();
         assert!(joining.take_back(&waits[1]) && !joining.take_back(&waits[1]));
         // Two are there, and three are wanted.
         assert!(joining.next(3).now_or_never().is_none());
@@ -437,11 +437,11 @@ mod tests {
     }
 
     /// What each of three calls is told that got the outputs of these lengths, and of one byte in place of each.
-    fn told(lens: &[usize]) -> Vec<Joined> {
+    fn told(lens: &[usize]) -> Vec<BatchResult> {
         let call = |number| {
             let (reply, told) = oneshot::channel();
             let command = Bytes::new();
-            let call = Call {
+            let call = QueuedCall {
                 number,
                 command,
                 reply,
@@ -462,11 +462,14 @@ mod tests {
 
     #[test]
     fn each_call_gets_its_own_output_or_goes_alone() {
-        let applied = |bytes: &[u8]| Joined::Applied(bytes.into());
+        let applied = |bytes: &[u8]| BatchResult::Applied(bytes.into());
         let each = [applied(&[2, 2]), applied(&[]), applied(&[3, 3, 3])];
         assert_eq!(told(&[2, 0, 3]), each);
-        assert_eq!(told(&[2]), [applied(&[2, 2]), Joined::Alone, Joined::Alone]);
-        assert_eq!(told(&[]), [const { Joined::Alone }; 3]);
+        assert_eq!(
+            told(&[2]),
+            [applied(&[2, 2]), BatchResult::Alone, BatchResult::Alone]
+        );
+        assert_eq!(told(&[]), [const { BatchResult::Alone }; 3]);
     }
 
     #[test]
@@ -499,7 +502,7 @@ mod tests {
         let waits: Vec<_> = (0..20).filter_map(|_| join(&shared, 1)).collect();
         tasks.cancel();
         tasks.wait().await;
-        assert_eq!(join_all(waits).await, vec![Joined::Alone; 20]);
+        assert_eq!(join_all(waits).await, vec![BatchResult::Alone; 20]);
         assert!(!lock(&shared.client().joining().queue).served);
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{remote::Remote, route::Route, session::Client};
+use super::{remote::Remote, route::LeaderRoute, session::ClientSession};
 use crate::{
     discovery::Discovery,
     groups::{
@@ -14,9 +14,9 @@ use crate::{
             event,
             status::{GroupStatus, Phase},
         },
-        leader::{proposer::Failed, reads::Reads},
-        machine::{Program, applied_index::Progress},
-        member::charter_requests::CharterOrders,
+        leader::{proposer::SubmitError, reads::Reads},
+        machine::{Program, applied_index::AppliedIndex},
+        member::charter_requests::CharterRequests,
         proto::founding::message::Awaited,
     },
     id::{GroupId, PeerId},
@@ -25,26 +25,26 @@ use crate::{
 
 /// What the handles of a group share with what drives it.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct GroupInner {
     id: GroupId,
     name: String,
     peer: PeerId,
     program: Program,
     awaited: Vec<Awaited>,
-    progress: Arc<Progress>,
-    client: Client,
+    progress: Arc<AppliedIndex>,
+    client: ClientSession,
     reads: Reads,
     tasks: Tasks,
-    route: watch::Sender<Result<Option<Route>, Ended>>,
+    route: watch::Sender<Result<Option<LeaderRoute>, CloseReason>>,
     status: watch::Sender<GroupStatus>,
-    asked: watch::Sender<Asked>,
+    asked: watch::Sender<RecoveryRequests>,
     /// Where the causes are found of what the group lacks.
     discovery: OnceLock<Discovery>,
     /// Whether calls fail at once while there is no quorum.
     fail_fast: OnceLock<bool>,
     /// When it was last logged what is waited for, and whether with the cause.
     reported: Mutex<Option<(Instant, bool)>>,
-    charter_orders: CharterOrders,
+    charter_orders: CharterRequests,
 }
 
 /// Longest wait for a descendant charter that an operator asked for: survivors that stop for one that does not
@@ -53,7 +53,7 @@ pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
 /// What operators ask of the driver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Asked {
+pub(crate) struct RecoveryRequests {
     /// Those who wait for a descendant charter and were not answered yet.
     pub(crate) waiting: u32,
     /// How often it was said what came of it, and what last.
@@ -62,13 +62,13 @@ pub(crate) struct Asked {
 
 /// Waits for a descendant charter while it lives.
 struct Asking<'a> {
-    asked: &'a watch::Sender<Asked>,
+    asked: &'a watch::Sender<RecoveryRequests>,
     /// How often others were answered before.
     seen: u64,
 }
 
 impl<'a> Asking<'a> {
-    fn new(asked: &'a watch::Sender<Asked>) -> Self {
+    fn new(asked: &'a watch::Sender<RecoveryRequests>) -> Self {
         let mut seen = 0;
         asked.send_modify(|asked| {
             asked.waiting = asked.waiting.saturating_add(1);
@@ -91,7 +91,7 @@ impl Drop for Asking<'_> {
 
 /// Why a group takes no more commands from this node, ever.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum CloseReason {
     /// This member may not take part.
     Refused(Refusal),
     /// The replica stopped for good.
@@ -102,7 +102,7 @@ pub(crate) enum Ended {
     Closed,
 }
 
-impl Ended {
+impl CloseReason {
     /// What commands are answered.
     pub(crate) fn error(&self) -> GroupError {
         match self {
@@ -114,7 +114,7 @@ impl Ended {
     }
 }
 
-impl Shared {
+impl GroupInner {
     /// A group that nothing drives.
     pub(crate) fn new(name: &str, peer: PeerId, awaited: Vec<Awaited>, tasks: &Tasks) -> Arc<Self> {
         Self::hosting(name, peer, Program::default(), awaited, tasks)
@@ -128,14 +128,14 @@ impl Shared {
         awaited: Vec<Awaited>,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let route = watch::Sender::new(Ok(None::<Route>));
+        let route = watch::Sender::new(Ok(None::<LeaderRoute>));
         let routes = route.subscribe();
         let round = move || {
             let route = routes.borrow().clone();
             async move {
                 match route {
                     Ok(Some(route)) => route.read_index().await,
-                    _ => Err(Failed::NotLeader { leader: None }),
+                    _ => Err(SubmitError::NotLeader { leader: None }),
                 }
             }
         };
@@ -146,7 +146,7 @@ impl Shared {
             program,
             awaited,
             progress: Arc::default(),
-            client: Client::default(),
+            client: ClientSession::default(),
             reads: Reads::start(round, tasks),
             tasks: tasks.clone(),
             route,
@@ -155,7 +155,7 @@ impl Shared {
             discovery: OnceLock::new(),
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
-            charter_orders: CharterOrders::default(),
+            charter_orders: CharterRequests::default(),
         })
     }
 
@@ -219,11 +219,11 @@ impl Shared {
         self.awaited.clone()
     }
 
-    pub(crate) fn progress(&self) -> &Arc<Progress> {
+    pub(crate) fn progress(&self) -> &Arc<AppliedIndex> {
         &self.progress
     }
 
-    pub(crate) fn client(&self) -> &Client {
+    pub(crate) fn client(&self) -> &ClientSession {
         &self.client
     }
 
@@ -237,7 +237,7 @@ impl Shared {
     }
 
     /// The way to the leader, as it changes.
-    pub(crate) fn routes(&self) -> watch::Receiver<Result<Option<Route>, Ended>> {
+    pub(crate) fn routes(&self) -> watch::Receiver<Result<Option<LeaderRoute>, CloseReason>> {
         self.route.subscribe()
     }
 
@@ -247,7 +247,7 @@ impl Shared {
     }
 
     /// Changes the way to the leader, unless the group has ended here.
-    pub(crate) fn set_route(&self, route: Option<Route>) {
+    pub(crate) fn set_route(&self, route: Option<LeaderRoute>) {
         self.route.send_if_modified(|current| {
             if current.is_err() {
                 return false;
@@ -267,23 +267,23 @@ impl Shared {
             };
             let same = match (&*known, remote) {
                 (None, None) => true,
-                (Some(Route::Remote(known)), Some(remote)) => Arc::ptr_eq(known, remote),
+                (Some(LeaderRoute::Remote(known)), Some(remote)) => Arc::ptr_eq(known, remote),
                 _ => false,
             };
             if !same {
-                *known = remote.cloned().map(Route::Remote);
+                *known = remote.cloned().map(LeaderRoute::Remote);
             }
             !same
         });
     }
 
     /// No more commands, for this reason; the first stays.
-    pub(crate) fn end(&self, ended: Ended) {
-        let superseded = ended == Ended::Superseded;
+    pub(crate) fn end(&self, ended: CloseReason) {
+        let superseded = ended == CloseReason::Superseded;
         self.route.send_if_modified(|current| {
             // What is superseded can still be closed or stopped.
             let first =
-                !matches!(current, Err(before) if superseded || *before != Ended::Superseded);
+                !matches!(current, Err(before) if superseded || *before != CloseReason::Superseded);
             if first {
                 *current = Err(ended);
             }
@@ -294,7 +294,7 @@ impl Shared {
     /// The charter that had ended goes on.
     pub(crate) fn resume(&self) {
         self.route.send_if_modified(|current| {
-            let ended = matches!(current, Err(Ended::Superseded));
+            let ended = matches!(current, Err(CloseReason::Superseded));
             if ended {
                 *current = Ok(None);
             }
@@ -305,11 +305,11 @@ impl Shared {
     /// This node may not take part, for this reason.
     pub(crate) fn refuse(&self, why: Refusal) {
         let text = why.to_string();
-        self.close(Ended::Refused(why), text);
+        self.close(CloseReason::Refused(why), text);
     }
 
     /// Ends the calls and the status in one step. A caller that sees one of the two ended finds the other ended too.
-    pub(crate) fn close(&self, ended: Ended, text: String) {
+    pub(crate) fn close(&self, ended: CloseReason, text: String) {
         self.status.send_modify(|status| {
             let before = status.clone();
             status.end(text);
@@ -341,19 +341,19 @@ impl Shared {
     }
 
     /// What operators order of the charter that runs here.
-    pub(crate) fn charter_orders(&self) -> &CharterOrders {
+    pub(crate) fn charter_orders(&self) -> &CharterRequests {
         &self.charter_orders
     }
 
     /// What operators ask for.
-    pub(crate) fn asked(&self) -> &watch::Sender<Asked> {
+    pub(crate) fn asked(&self) -> &watch::Sender<RecoveryRequests> {
         &self.asked
     }
 
     /// Asks the driver to found a descendant charter, and waits until there is one.
     pub(crate) async fn recover(&self) -> Result<(), RecoverError> {
         match &*self.route.borrow() {
-            Err(Ended::Superseded) => return Err(RecoverError::Superseded),
+            Err(CloseReason::Superseded) => return Err(RecoverError::Superseded),
             Err(_) => return Err(RecoverError::Closed),
             Ok(_) => {}
         }

@@ -18,12 +18,12 @@ use tokio::sync::{
 };
 use tracing::debug;
 
-use super::remote::{Answered, Standing};
+use super::remote::{Answered, GroupStatusUpdate};
 use crate::{
     groups::{
         leader::{
-            proposer::{Failed, Fate, Told},
-            reads::Found,
+            proposer::{ResultReceiver, SubmitError, SubmitResult},
+            reads::ReadIndexResult,
         },
         machine::Item,
     },
@@ -73,37 +73,37 @@ impl Request {
 pub(crate) enum Response {
     Submitted {
         id: u64,
-        result: Fate,
+        result: SubmitResult,
     },
     Read {
         id: u64,
-        result: Found,
+        result: ReadIndexResult,
     },
     Queried {
         id: u64,
         result: Answered,
     },
     /// How the group is doing; to clients, without being asked.
-    Standing(Standing),
+    Standing(GroupStatusUpdate),
 }
 
 /// The way to a member that answers. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Forwarding {
+pub(crate) struct LeaderClient {
     requests: mpsc::Sender<Request>,
-    waiting: Arc<Mutex<Waiting>>,
+    waiting: Arc<Mutex<PendingRequests>>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingRequests {
     next: u64,
     closed: bool,
-    submitted: BTreeMap<u64, oneshot::Sender<Fate>>,
-    reads: BTreeMap<u64, oneshot::Sender<Found>>,
+    submitted: BTreeMap<u64, oneshot::Sender<SubmitResult>>,
+    reads: BTreeMap<u64, oneshot::Sender<ReadIndexResult>>,
     queries: BTreeMap<u64, oneshot::Sender<Answered>>,
 }
 
-impl Waiting {
+impl PendingRequests {
     /// Whether more than one waits for what becomes of an item. Who knows that already does not.
     fn are_several(&self) -> bool {
         let waiting = self.submitted.values().rev();
@@ -111,15 +111,15 @@ impl Waiting {
     }
 }
 
-impl Forwarding {
+impl LeaderClient {
     /// Uses a stream to a member, until it breaks. What it says of the group without being asked goes to `standing`.
     pub(crate) fn start(
         halves: Halves,
-        standing: watch::Sender<Option<Standing>>,
+        standing: watch::Sender<Option<GroupStatusUpdate>>,
         tasks: &Tasks,
     ) -> Self {
         let (requests, queue) = mpsc::channel(BACKLOG);
-        let waiting = Arc::new(Mutex::new(Waiting::default()));
+        let waiting = Arc::new(Mutex::new(PendingRequests::default()));
         let forwarding = Self {
             requests,
             waiting: waiting.clone(),
@@ -148,13 +148,13 @@ impl Forwarding {
     }
 
     /// Asks the leader to apply an item.
-    pub(crate) async fn submit(&self, item: Item) -> Fate {
+    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
         let told = self.send(item).await?;
-        told.await.unwrap_or(Err(Failed::Unknown))
+        told.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// The same, once it waits to be sent. Dropped before that, it is not sent.
-    pub(crate) async fn send(&self, item: Item) -> Result<Told, Failed> {
+    pub(crate) async fn send(&self, item: Item) -> Result<ResultReceiver, SubmitError> {
         let asked = self.ask(
             |waiting| &mut waiting.submitted,
             |id| Request::Submit { id, item },
@@ -163,9 +163,9 @@ impl Forwarding {
     }
 
     /// Asks the leader how far the log has to be applied for a query that is asked now.
-    pub(crate) async fn read(&self) -> Found {
+    pub(crate) async fn read(&self) -> ReadIndexResult {
         let asked = self.ask(|waiting| &mut waiting.reads, |id| Request::Read { id });
-        asked.await?.await.unwrap_or(Err(Failed::Unknown))
+        asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// Asks a member to answer a query.
@@ -174,7 +174,7 @@ impl Forwarding {
             |waiting| &mut waiting.queries,
             |id| Request::Query { id, query },
         );
-        asked.await?.await.unwrap_or(Err(Failed::Unknown))
+        asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// Whether nobody waits for an answer.
@@ -186,11 +186,11 @@ impl Forwarding {
     /// Sends a request, whose answer is told among those of its kind.
     async fn ask<T>(
         &self,
-        kind: impl Fn(&mut Waiting) -> &mut Awaited<T>,
+        kind: impl Fn(&mut PendingRequests) -> &mut PendingReply<T>,
         request: impl FnOnce(u64) -> Request,
-    ) -> Result<oneshot::Receiver<Result<T, Failed>>, Failed> {
+    ) -> Result<oneshot::Receiver<Result<T, SubmitError>>, SubmitError> {
         let (reply, told) = oneshot::channel();
-        const UNSENT: Failed = Failed::NotLeader { leader: None };
+        const UNSENT: SubmitError = SubmitError::NotLeader { leader: None };
         // Room first: whoever gives the call up while it waits for that has not asked.
         let room = match self.requests.try_reserve() {
             Ok(room) => room,
@@ -216,10 +216,10 @@ impl Forwarding {
 }
 
 /// Those who wait for answers of a kind, by the numbers of their requests.
-type Awaited<T> = BTreeMap<u64, oneshot::Sender<Result<T, Failed>>>;
+type PendingReply<T> = BTreeMap<u64, oneshot::Sender<Result<T, SubmitError>>>;
 
 /// Tells who waits that no answer comes.
-struct Guard(Arc<Mutex<Waiting>>);
+struct Guard(Arc<Mutex<PendingRequests>>);
 
 impl Drop for Guard {
     fn drop(&mut self) {
@@ -234,7 +234,7 @@ impl Drop for Guard {
 async fn send(
     half: &mut SendHalf,
     queue: &mut mpsc::Receiver<Request>,
-    waiting: &Mutex<Waiting>,
+    waiting: &Mutex<PendingRequests>,
 ) -> Result<(), LinkError> {
     let mut bytes = Vec::new();
     while let Some(first) = queue.recv().await {
@@ -257,8 +257,8 @@ async fn send(
 
 async fn receive(
     mut rx: LinkReceiver<Response>,
-    waiting: &Mutex<Waiting>,
-    standing: &watch::Sender<Option<Standing>>,
+    waiting: &Mutex<PendingRequests>,
+    standing: &watch::Sender<Option<GroupStatusUpdate>>,
 ) -> Result<(), LinkError> {
     // Who asked may have gone.
     while let Some(response) = rx.recv().await? {
@@ -304,7 +304,7 @@ mod tests {
     #[tokio::test]
     async fn whoever_gives_up_waiting_for_room_has_not_asked() {
         let (requests, mut queue) = mpsc::channel(1);
-        let forwarding = Forwarding {
+        let forwarding = LeaderClient {
             requests,
             waiting: Arc::default(),
         };

@@ -11,17 +11,17 @@ use futures::FutureExt as _;
 use tracing::debug;
 
 use super::{
-    call_batcher::{Joined, Wait},
-    group_inner::Shared,
-    route::Route,
-    session::{Client, Place, known, pause, unless_shut, usable},
+    call_batcher::{BatchResult, BatchedCall},
+    group_inner::GroupInner,
+    route::LeaderRoute,
+    session::{ClientSession, SequenceSlot, known, or_unavailable, pause, usable},
 };
 use crate::{
     groups::{
         api::error::{GroupError, Refusal, Unavailable},
-        leader::proposer::{Failed, Fate, MAX_ITEM, UnderWay},
+        leader::proposer::{InFlight, MAX_ITEM, SubmitError, SubmitResult},
         machine::{Item, ItemReply},
-        proto::{blob::Blob, founding::charter::Epoch, log_id::LogId},
+        proto::{blob::Blob, founding::charter::CharterId, log_id::LogId},
     },
     id::PeerId,
 };
@@ -29,19 +29,19 @@ use crate::{
 /// Commands that are applied as one item, all together unless they are those of several calls. Dropping it gives them
 /// up: they may still be applied, once.
 #[derive(Debug)]
-pub(crate) struct Execution {
-    shared: Arc<Shared>,
+pub(crate) struct PendingCommand {
+    shared: Arc<GroupInner>,
     count: u32,
     commands: Bytes,
     /// Whether they are those of several calls, and stand for themselves.
     apart: bool,
     /// Whether there was room for it among what is under way.
-    let_in: bool,
+    acquire_permits: bool,
     /// Whether it waits for room with what sends it, or did when whoever waited gave up.
     queues: bool,
     stage: Stage,
     /// What tells them apart from all others of this node, once they were to be sent.
-    place: Option<Place>,
+    place: Option<SequenceSlot>,
     sends: u64,
     /// The command that a voter does not know, by what a later leader said, and the voter.
     unsupported: Option<Box<(u64, PeerId)>>,
@@ -51,19 +51,19 @@ pub(crate) struct Execution {
 #[derive(Debug)]
 enum Stage {
     /// They go with those of others.
-    Joined(Wait),
+    Joined(BatchedCall),
     /// They are to be sent, or sent again.
     Due,
     /// They were sent.
-    Sent(UnderWay),
+    Sent(InFlight),
     /// They were applied there, and returned this.
     Applied(LogId, Blob),
 }
 
-impl Execution {
+impl PendingCommand {
     /// Begins to apply `count` commands.
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
     ) -> Result<Self, GroupError> {
@@ -71,7 +71,7 @@ impl Execution {
     }
 
     fn begin(
-        shared: Arc<Shared>,
+        shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
         apart: bool,
@@ -92,7 +92,7 @@ impl Execution {
             count,
             commands,
             apart,
-            let_in: false,
+            acquire_permits: false,
             queues: false,
             stage: Stage::Due,
             place: None,
@@ -102,7 +102,7 @@ impl Execution {
     }
 
     /// Begins to apply one command, with those of others if there are many.
-    pub(crate) fn of_one(shared: Arc<Shared>, command: Bytes) -> Result<Self, GroupError> {
+    pub(crate) fn of_one(shared: Arc<GroupInner>, command: Bytes) -> Result<Self, GroupError> {
         let mut execution = Self::new(shared, 1, command)?;
         let (shared, command) = (&execution.shared, &execution.commands);
         if shared.is_led()
@@ -115,7 +115,7 @@ impl Execution {
 
     /// Begins to apply the commands of `count` calls, which are applied as [`Item::Calls`] are.
     pub(crate) fn of_calls(
-        shared: Arc<Shared>,
+        shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
     ) -> Result<Self, GroupError> {
@@ -136,7 +136,7 @@ impl Execution {
 
     /// Whether they were not sent as there was too much before them, when whoever waited gave up.
     pub(crate) fn waits_for_room(&self) -> bool {
-        !self.let_in || self.queues
+        !self.acquire_permits || self.queues
     }
 
     /// Waits for their outputs, which this replica has applied by then. Not to be asked again once it has told.
@@ -145,22 +145,23 @@ impl Execution {
             let joined = wait.await;
             self.stage = Stage::Due;
             match joined {
-                Joined::Applied(outputs) => return Ok(outputs),
-                Joined::Alone => {}
-                Joined::Unknown => return Err(GroupError::SessionExpired),
-                Joined::Ended => return Err(self.shared.gone()),
+                BatchResult::Applied(outputs) => return Ok(outputs),
+                BatchResult::Alone => {}
+                BatchResult::Unknown => return Err(GroupError::SessionExpired),
+                BatchResult::Ended => return Err(self.shared.gone()),
             }
         }
-        if !self.let_in {
+        if !self.acquire_permits {
             let client = self.shared.client();
-            let mut let_in = pin!(client.let_in(&self.shared, self.commands.len()));
-            match let_in.as_mut().now_or_never() {
-                Some(let_in) => let_in?,
+            let mut acquire_permits =
+                pin!(client.acquire_permits(&self.shared, self.commands.len()));
+            match acquire_permits.as_mut().now_or_never() {
+                Some(acquire_permits) => acquire_permits?,
                 // Each of the calls waits for itself.
                 None if self.apart => return Err(GroupError::Busy),
-                None => let_in.await?,
+                None => acquire_permits.await?,
             }
-            self.let_in = true;
+            self.acquire_permits = true;
         }
         let mut routes = self.shared.routes();
         loop {
@@ -184,7 +185,7 @@ impl Execution {
                         }
                         None => {
                             let route = usable(&self.shared, &mut routes);
-                            unless_shut(&self.shared, route).boxed().await??
+                            or_unavailable(&self.shared, route).boxed().await??
                         }
                     };
                     self.send(&route).await?
@@ -197,9 +198,9 @@ impl Execution {
     }
 
     /// Sends them once. `false` says that they have to be sent again.
-    async fn send(&mut self, route: &Route) -> Result<bool, GroupError> {
-        if !self.is_placed(route.epoch())? {
-            self.place = Client::place(&self.shared, route).await?;
+    async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
+        if !self.is_placed(route.charter_id())? {
+            self.place = ClientSession::place(&self.shared, route).await?;
         }
         let Some(item) = self.item() else {
             return Ok(false);
@@ -224,9 +225,9 @@ impl Execution {
     }
 
     /// Whether its place is one in a session of this charter.
-    fn is_placed(&self, epoch: Epoch) -> Result<bool, GroupError> {
+    fn is_placed(&self, charter_id: CharterId) -> Result<bool, GroupError> {
         match &self.place {
-            Some(place) if place.epoch() == epoch => Ok(true),
+            Some(place) if place.charter_id() == charter_id => Ok(true),
             // What was sent under one charter means nothing under another.
             Some(_) if self.sends > 0 => Err(GroupError::SessionExpired),
             _ => Ok(false),
@@ -255,7 +256,7 @@ impl Execution {
     }
 
     /// What became of what was sent. `false` says that something has to be sent again.
-    fn judge(&mut self, fate: Fate) -> Result<bool, GroupError> {
+    fn judge(&mut self, fate: SubmitResult) -> Result<bool, GroupError> {
         let first = self.sends == 1;
         self.stage = Stage::Due;
         match fate {
@@ -285,16 +286,18 @@ impl Execution {
                 }
                 reply => debug!(?reply, "a command has to be sent again"),
             },
-            Err(Failed::Malformed) if first => return Err(GroupError::Refused(Refusal::Machine)),
-            Err(Failed::Unsupported { command, peer }) if first => {
+            Err(SubmitError::Malformed) if first => {
+                return Err(GroupError::Refused(Refusal::Machine));
+            }
+            Err(SubmitError::Unsupported { command, peer }) if first => {
                 return Err(self.shared.unsupported(command, peer));
             }
             // It was sent before, and may have been applied then: the log decides.
-            Err(Failed::Unsupported { command, peer }) => {
+            Err(SubmitError::Unsupported { command, peer }) => {
                 debug!("a command is withdrawn");
                 self.unsupported = Some(Box::new((command, peer)));
             }
-            Err(failed @ (Failed::NotLeader { .. } | Failed::Busy)) if first => {
+            Err(failed @ (SubmitError::NotLeader { .. } | SubmitError::Busy)) if first => {
                 debug!(?failed, "a command is sent again");
                 // It was not applied, and never will be.
                 self.sends = 0;
@@ -305,13 +308,13 @@ impl Execution {
     }
 }
 
-impl Drop for Execution {
+impl Drop for PendingCommand {
     fn drop(&mut self) {
         if !self.apart {
             self.shared.client().joining().leave();
         }
-        if self.let_in {
-            self.shared.client().let_out(self.commands.len());
+        if self.acquire_permits {
+            self.shared.client().release_permits(self.commands.len());
         }
     }
 }
@@ -320,31 +323,34 @@ impl Drop for Execution {
 mod tests {
     use super::*;
     use crate::{
-        groups::{client::group_inner::Ended, leader::proposer::Told, proto::session::SessionId},
+        groups::{
+            client::group_inner::CloseReason, leader::proposer::ResultReceiver,
+            proto::session::SessionId,
+        },
         rt::Tasks,
     };
 
-    fn shared(tasks: &Tasks) -> Arc<Shared> {
-        Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
+    fn shared(tasks: &Tasks) -> Arc<GroupInner> {
+        GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
-    fn execution(shared: &Arc<Shared>) -> Execution {
-        Execution::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
+    fn execution(shared: &Arc<GroupInner>) -> PendingCommand {
+        PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
     /// One that has a place in a session.
-    fn placed(tasks: &Tasks) -> Execution {
+    fn placed(tasks: &Tasks) -> PendingCommand {
         let shared = shared(tasks);
         let place = shared
             .client()
-            .opened(&shared, Epoch::from_bytes([1; 16]), SessionId(1));
+            .opened(&shared, CharterId::from_bytes([1; 16]), SessionId(1));
         let mut execution = execution(&shared);
         execution.place = place;
         execution
     }
 
     /// It was sent, and this is what became of it.
-    fn sent(execution: &mut Execution, fate: Fate) -> Result<bool, GroupError> {
+    fn sent(execution: &mut PendingCommand, fate: SubmitResult) -> Result<bool, GroupError> {
         execution.sends += 1;
         execution.judge(fate)
     }
@@ -353,7 +359,7 @@ mod tests {
     async fn what_is_superseded_takes_no_commands() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = shared(&tasks);
-        shared.end(Ended::Superseded);
+        shared.end(CloseReason::Superseded);
         let executed = execution(&shared).outcome().now_or_never();
         assert!(
             matches!(executed, Some(Err(GroupError::Superseded))),
@@ -364,7 +370,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_not_supported_any_more_is_withdrawn_if_it_was_sent_before() {
         let tasks = Tasks::new(tracing::Span::none());
-        let unsupported = || Failed::Unsupported {
+        let unsupported = || SubmitError::Unsupported {
             command: 7,
             peer: PeerId::from_bytes([2; 32]),
         };
@@ -376,7 +382,7 @@ mod tests {
         let lost = || {
             let mut execution = placed(&tasks);
             let request = execution.place.as_ref().unwrap().request();
-            for failed in [Failed::Unknown, unsupported(), Failed::Unknown] {
+            for failed in [SubmitError::Unknown, unsupported(), SubmitError::Unknown] {
                 assert!(!sent(&mut execution, Err(failed)).unwrap());
             }
             assert_eq!(execution.item(), Some(Item::Withdraw { request }));
@@ -401,7 +407,7 @@ mod tests {
         let mut execution = placed(&tasks);
         let request = execution.place.as_ref().unwrap().request();
         let (tell, told) = tokio::sync::oneshot::channel();
-        let told: Told = told;
+        let told: ResultReceiver = told;
         (execution.sends, execution.stage) = (1, Stage::Sent(told.into()));
         let outputs = Blob::from(&b"!"[..]);
         let at = LogId { term: 1, index: 9 };
@@ -419,7 +425,7 @@ mod tests {
 
         // What was lost goes again as what it was, whoever waits.
         let mut lost = placed(&tasks);
-        let (tell, told) = tokio::sync::oneshot::channel::<Fate>();
+        let (tell, told) = tokio::sync::oneshot::channel::<SubmitResult>();
         (lost.sends, lost.stage) = (1, Stage::Sent(told.into()));
         drop(tell);
         assert!(lost.outcome().now_or_never().is_none());
@@ -435,14 +441,17 @@ mod tests {
     #[tokio::test]
     async fn what_was_sent_under_one_charter_is_not_sent_under_another() {
         let tasks = Tasks::new(tracing::Span::none());
-        let (one, other) = (Epoch::from_bytes([1; 16]), Epoch::from_bytes([2; 16]));
+        let (one, other) = (
+            CharterId::from_bytes([1; 16]),
+            CharterId::from_bytes([2; 16]),
+        );
         let mut execution = placed(&tasks);
         assert!(execution.is_placed(one).unwrap());
         assert!(!execution.is_placed(other).unwrap());
-        let not_applied = Failed::NotLeader { leader: None };
+        let not_applied = SubmitError::NotLeader { leader: None };
         assert!(!sent(&mut execution, Err(not_applied)).unwrap());
         assert!(!execution.is_placed(other).unwrap());
-        assert!(!sent(&mut execution, Err(Failed::Unknown)).unwrap());
+        assert!(!sent(&mut execution, Err(SubmitError::Unknown)).unwrap());
         assert!(execution.is_placed(one).unwrap());
         let refused = execution.is_placed(other);
         assert!(
@@ -460,9 +469,9 @@ mod tests {
             let mut all = Vec::new();
             loop {
                 let commands = Bytes::from(vec![0; len]);
-                let mut execution = Execution::new(shared.clone(), 1, commands).unwrap();
+                let mut execution = PendingCommand::new(shared.clone(), 1, commands).unwrap();
                 assert!(execution.outcome().now_or_never().is_none());
-                if !execution.let_in {
+                if !execution.acquire_permits {
                     return all.len();
                 }
                 all.push(execution);

@@ -7,22 +7,22 @@ use futures::FutureExt as _;
 use tokio::sync::Mutex;
 
 use super::{
-    leader_client::Forwarding,
+    leader_client::LeaderClient,
     remote::{Answered, Remote},
 };
 use crate::{
     groups::{
         leader::{
-            proposer::{Failed, Fate, UnderWay},
-            reads::Found,
+            proposer::{InFlight, SubmitError, SubmitResult},
+            reads::ReadIndexResult,
         },
-        machine::{Item, local_results::Expected},
+        machine::{Item, local_results::ResultFuture},
         member::{
-            local_member::Front,
+            local_member::LocalMember,
             peers::{GroupHeader, Header, Kind},
             replica::Replica,
         },
-        proto::{founding::charter::Epoch, session::Request},
+        proto::{founding::charter::CharterId, session::Request},
     },
     id::MemberId,
     rt::{self, Tasks, watch},
@@ -36,43 +36,48 @@ const MAX_HEADER: usize = 1024;
 
 /// The way to the leader. Clones share it.
 #[derive(Clone)]
-pub(crate) enum Route {
+pub(crate) enum LeaderRoute {
     /// This member leads.
     Here(Arc<Replica>),
     /// Another one does.
-    There(Arc<There>),
+    There(Arc<PeerRoute>),
     /// This node is no member: one that is passes on what it is sent.
     Remote(Arc<Remote>),
 }
 
 /// A way on which items are handed over.
 #[derive(Debug)]
-pub(crate) enum Opened<'r> {
+pub(crate) enum OpenRoute<'r> {
     /// To the proposer here.
     Here(&'r Replica),
     /// To that of another member.
-    There(&'r There, Forwarding),
+    There(&'r PeerRoute, LeaderClient),
     /// To a member that passes them on.
     Remote(&'r Arc<Remote>),
 }
 
 /// The way to a leader that is another member.
 #[derive(Debug)]
-pub(crate) struct There {
-    front: Arc<Front>,
-    epoch: Epoch,
+pub(crate) struct PeerRoute {
+    local_member: Arc<LocalMember>,
+    charter_id: CharterId,
     leader: MemberId,
     /// Cancelled once another way replaces this one.
     tasks: Tasks,
-    open: Mutex<Option<Forwarding>>,
+    open: Mutex<Option<LeaderClient>>,
 }
 
-impl Route {
+impl LeaderRoute {
     /// The way to another member.
-    pub(crate) fn there(front: Arc<Front>, epoch: Epoch, leader: MemberId, tasks: &Tasks) -> Self {
-        Self::There(Arc::new(There {
-            front,
-            epoch,
+    pub(crate) fn there(
+        local_member: Arc<LocalMember>,
+        charter_id: CharterId,
+        leader: MemberId,
+        tasks: &Tasks,
+    ) -> Self {
+        Self::There(Arc::new(PeerRoute {
+            local_member,
+            charter_id,
             leader,
             tasks: tasks.child(),
             open: Mutex::new(None),
@@ -88,11 +93,11 @@ impl Route {
     }
 
     /// The charter's epoch.
-    pub(crate) fn epoch(&self) -> Epoch {
+    pub(crate) fn charter_id(&self) -> CharterId {
         match self {
-            Self::Here(replica) => replica.epoch(),
-            Self::There(there) => there.epoch,
-            Self::Remote(remote) => remote.epoch(),
+            Self::Here(replica) => replica.charter_id(),
+            Self::There(there) => there.charter_id,
+            Self::Remote(remote) => remote.charter_id(),
         }
     }
 
@@ -106,16 +111,16 @@ impl Route {
     }
 
     /// Asks the leader to apply an item.
-    pub(crate) async fn submit(&self, item: Item) -> Fate {
+    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
         self.opened().await?.send(item).await?.await
     }
 
     /// The way, once items can be handed over on it.
-    pub(crate) async fn opened(&self) -> Result<Opened<'_>, Failed> {
+    pub(crate) async fn opened(&self) -> Result<OpenRoute<'_>, SubmitError> {
         Ok(match self {
-            Self::Here(replica) => Opened::Here(replica),
-            Self::There(there) => Opened::There(there, there.forwarding().await?),
-            Self::Remote(remote) => Opened::Remote(remote),
+            Self::Here(replica) => OpenRoute::Here(replica),
+            Self::There(there) => OpenRoute::There(there, there.forwarding().await?),
+            Self::Remote(remote) => OpenRoute::Remote(remote),
         })
     }
 
@@ -124,48 +129,48 @@ impl Route {
         match self {
             Self::Remote(remote) => remote.query(query).await,
             // A member has a state of its own.
-            Self::Here(_) | Self::There(_) => Err(Failed::Malformed),
+            Self::Here(_) | Self::There(_) => Err(SubmitError::Malformed),
         }
     }
 
     /// Asks the leader how far the log has to be applied for a query that is asked now.
-    pub(crate) async fn read_index(&self) -> Found {
+    pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match self {
             Self::Here(replica) => replica.read_index().await,
             Self::There(there) => there.forwarding().await?.read().await,
             // A client has no state that it could read.
-            Self::Remote(_) => Err(Failed::Malformed),
+            Self::Remote(_) => Err(SubmitError::Malformed),
         }
     }
 }
 
-impl Opened<'_> {
+impl OpenRoute<'_> {
     /// Asks the leader to apply an item, once there is room for it. Dropped before that, it was not handed over.
-    pub(crate) async fn send(&self, item: Item) -> Result<UnderWay, Failed> {
+    pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
         match self {
             Self::Here(replica) => replica.send(item).await,
             Self::There(there, forwarding) => {
                 let expected = item.request().map(|request| there.expect(request));
                 let told = forwarding.send(item).await?;
                 Ok(match expected {
-                    Some(expected) => UnderWay::Forwarded(told, expected),
-                    None => UnderWay::Proposed(told),
+                    Some(expected) => InFlight::Forwarded(told, expected),
+                    None => InFlight::Proposed(told),
                 })
             }
-            Self::Remote(remote) => Ok(UnderWay::Passed(remote.submit(item))),
+            Self::Remote(remote) => Ok(InFlight::Passed(remote.submit(item))),
         }
     }
 }
 
-impl There {
+impl PeerRoute {
     /// What the replica here will answer.
-    fn expect(&self, request: &Request) -> Expected {
-        let progress = self.front.shared().progress();
-        progress.outcomes().expect(self.epoch, request)
+    fn expect(&self, request: &Request) -> ResultFuture {
+        let progress = self.local_member.shared().progress();
+        progress.outcomes().expect(self.charter_id, request)
     }
 
     /// The stream to the leader, opened if there is none in order.
-    async fn forwarding(&self) -> Result<Forwarding, Failed> {
+    async fn forwarding(&self) -> Result<LeaderClient, SubmitError> {
         if let Ok(open) = self.open.try_lock()
             && let Some(forwarding) = open.as_ref().filter(|open| !open.is_closed())
         {
@@ -174,12 +179,12 @@ impl There {
         self.reopened().boxed().await
     }
 
-    async fn reopened(&self) -> Result<Forwarding, Failed> {
+    async fn reopened(&self) -> Result<LeaderClient, SubmitError> {
         let mut open = self.open.lock().await;
         if let Some(forwarding) = open.as_ref().filter(|open| !open.is_closed()) {
             return Ok(forwarding.clone());
         }
-        let unreachable = Failed::NotLeader { leader: None };
+        let unreachable = SubmitError::NotLeader { leader: None };
         if self.tasks.is_cancelled() {
             return Err(unreachable);
         }
@@ -191,36 +196,36 @@ impl There {
         Ok(forwarding)
     }
 
-    async fn open(&self) -> Result<Forwarding, LinkError> {
+    async fn open(&self) -> Result<LeaderClient, LinkError> {
         let header = GroupHeader {
-            group: self.front.group(),
-            epoch: self.epoch,
-            from: self.front.me(),
+            group: self.local_member.group(),
+            charter_id: self.charter_id,
+            from: self.local_member.me(),
             to: self.leader,
             kind: Kind::Forward,
         };
-        let halves = self.front.open(header).await?;
+        let halves = self.local_member.open(header).await?;
         // Leaders tell members how the group is doing in other ways.
         let (told, _) = watch::channel(None);
-        Ok(Forwarding::start(halves, told, &self.tasks))
+        Ok(LeaderClient::start(halves, told, &self.tasks))
     }
 }
 
-impl Front {
+impl LocalMember {
     /// Opens a stream of the group to a bonded member.
     pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
-        let bond = self.bond(&header.to).ok_or(LinkError::Truncated)?;
-        let connection = &bond.line.connection;
+        let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
+        let connection = &peer_session.line.connection;
         let mut link = Link::<Header, ()>::open(connection, MAX_HEADER).await?;
         link.tx.send(&Header::Group(header)).await?;
         Ok(link.into_halves())
     }
 }
 
-impl fmt::Debug for Route {
+impl fmt::Debug for LeaderRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Route")
-            .field("epoch", &self.epoch())
+        f.debug_struct("LeaderRoute")
+            .field("epoch", &self.charter_id())
             .field("leader", &self.leader())
             .finish_non_exhaustive()
     }

@@ -17,10 +17,10 @@ use tokio::sync::{Mutex as Turn, Semaphore, SemaphorePermit, oneshot};
 use tracing::debug;
 
 use super::{
-    call_batcher::Joining,
-    group_inner::{Ended, Shared},
+    call_batcher::CallBatcher,
+    group_inner::{CloseReason, GroupInner},
     remote::{Answer, Unanswered},
-    route::Route,
+    route::LeaderRoute,
 };
 use crate::{
     groups::{
@@ -28,7 +28,7 @@ use crate::{
         leader::proposer::MAX_ITEM,
         machine::{Item, ItemReply},
         proto::{
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             session::{Request, SessionId, WINDOW},
         },
     },
@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Commands of this node that are under way at once, those that go together being one; more wait to be sent.
-const MAX_UNDER_WAY: usize = 2048;
+const MAX_IN_FLIGHT: usize = 2048;
 /// Kibibytes of commands of this node that are under way at once; more wait to be sent: 64 MiB.
 const MAX_KIB: u32 = 64 * 1024;
 /// How long to wait before a command is sent again to the same leader.
@@ -47,47 +47,47 @@ const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// What the handles of a group share of their session.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct ClientSession {
     session: Mutex<Session>,
     /// Held by whoever opens a session.
     opening: Arc<Turn<()>>,
     under_way: Semaphore,
     kib: Semaphore,
-    joining: Joining,
+    joining: CallBatcher,
 }
 
 #[derive(Debug, Default)]
 struct Session {
     /// The session, and the charter under which it was opened.
-    id: Option<(Epoch, SessionId)>,
+    id: Option<(CharterId, SessionId)>,
     next: u64,
     /// Sequences whose answers are waited for.
     unanswered: BTreeSet<u64>,
 }
 
-impl Default for Client {
+impl Default for ClientSession {
     fn default() -> Self {
         Self {
             session: Mutex::default(),
             opening: Arc::default(),
-            under_way: Semaphore::new(MAX_UNDER_WAY),
+            under_way: Semaphore::new(MAX_IN_FLIGHT),
             kib: Semaphore::new(MAX_KIB as usize),
-            joining: Joining::default(),
+            joining: CallBatcher::default(),
         }
     }
 }
 
 /// A place in the session; given back when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
-    shared: Arc<Shared>,
-    session: (Epoch, SessionId),
+pub(crate) struct SequenceSlot {
+    shared: Arc<GroupInner>,
+    session: (CharterId, SessionId),
     sequence: u64,
 }
 
-impl Place {
+impl SequenceSlot {
     /// The charter under which the session was opened.
-    pub(crate) fn epoch(&self) -> Epoch {
+    pub(crate) fn charter_id(&self) -> CharterId {
         self.session.0
     }
 
@@ -109,7 +109,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for SequenceSlot {
     fn drop(&mut self) {
         let mut session = lock(&self.shared.client().session);
         if session.id == Some(self.session) {
@@ -118,10 +118,14 @@ impl Drop for Place {
     }
 }
 
-impl Client {
+impl ClientSession {
     /// Waits until there is room for so many bytes of commands, unless the log here cannot be opened, or this client is
     /// refused.
-    pub(crate) async fn let_in(&self, shared: &Shared, bytes: usize) -> Result<(), GroupError> {
+    pub(crate) async fn acquire_permits(
+        &self,
+        shared: &GroupInner,
+        bytes: usize,
+    ) -> Result<(), GroupError> {
         let place = acquire(shared, &self.under_way, 1).await?;
         let room = acquire(shared, &self.kib, kib(bytes)).await?;
         place.forget();
@@ -130,39 +134,39 @@ impl Client {
     }
 
     /// They are under way no longer.
-    pub(crate) fn let_out(&self, bytes: usize) {
+    pub(crate) fn release_permits(&self, bytes: usize) {
         self.under_way.add_permits(1);
         self.kib.add_permits(kib(bytes) as usize);
     }
 
     /// The calls of this node that may join each other.
-    pub(crate) fn joining(&self) -> &Joining {
+    pub(crate) fn joining(&self) -> &CallBatcher {
         &self.joining
     }
 
     /// Waits until this replica may answer a query that is asked now.
-    pub(crate) async fn read(shared: &Arc<Shared>) -> Result<(), GroupError> {
+    pub(crate) async fn read(shared: &Arc<GroupInner>) -> Result<(), GroupError> {
         Self::catch_up(shared).await.map(drop)
     }
 
     /// Waits until all is applied here that is committed now; returns how many entries that are, or a few more.
-    pub(crate) async fn catch_up(shared: &Arc<Shared>) -> Result<u64, GroupError> {
+    pub(crate) async fn catch_up(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
         caught_up(shared, || Self::committed(shared)).await
     }
 
     /// The last entry that is committed now, which this replica may not have applied yet. `None` if there is nothing to
     /// wait for.
-    async fn committed(shared: &Arc<Shared>) -> Result<Option<u64>, GroupError> {
+    async fn committed(shared: &Arc<GroupInner>) -> Result<Option<u64>, GroupError> {
         let mut routes = shared.routes();
         loop {
-            let route = match unless_shut(shared, usable(shared, &mut routes)).await? {
+            let route = match or_unavailable(shared, usable(shared, &mut routes)).await? {
                 // Nothing was applied behind the verdict, which this replica has applied.
                 Err(GroupError::Superseded) => return Ok(None),
                 route => route?,
             };
             let found = match &route {
-                Route::Here(replica) => replica.read_index().await,
-                Route::There(_) | Route::Remote(_) => shared.reads().index().await,
+                LeaderRoute::Here(replica) => replica.read_index().await,
+                LeaderRoute::There(_) | LeaderRoute::Remote(_) => shared.reads().index().await,
             };
             match found {
                 Ok(index) => return Ok(index),
@@ -176,7 +180,7 @@ impl Client {
 
     /// Has a member answer a query, for a client without a replica.
     pub(crate) async fn query(
-        shared: &Arc<Shared>,
+        shared: &Arc<GroupInner>,
         query: &Bytes,
     ) -> Result<Result<Answer, Unanswered>, GroupError> {
         if query.len() > MAX_ITEM {
@@ -188,7 +192,7 @@ impl Client {
         }
         let mut routes = shared.routes();
         loop {
-            let route = unless_shut(shared, usable(shared, &mut routes)).await??;
+            let route = or_unavailable(shared, usable(shared, &mut routes)).await??;
             match route.query(query.clone()).await {
                 Ok(answered) => return Ok(answered),
                 Err(failed) => {
@@ -200,12 +204,12 @@ impl Client {
     }
 
     /// The session, and the charter under which it was opened, if there is one.
-    pub(crate) fn session(&self) -> Option<(Epoch, SessionId)> {
+    pub(crate) fn session(&self) -> Option<(CharterId, SessionId)> {
         lock(&self.session).id
     }
 
     /// Forgets a session that the group does not know.
-    fn forget(&self, known: (Epoch, SessionId)) {
+    fn forget(&self, known: (CharterId, SessionId)) {
         let mut session = lock(&self.session);
         if session.id == Some(known) {
             *session = Session::default();
@@ -214,19 +218,22 @@ impl Client {
 
     /// A place in the session, which is opened if there is none. `None` if the leader did not open one.
     pub(crate) async fn place(
-        shared: &Arc<Shared>,
-        route: &Route,
-    ) -> Result<Option<Place>, GroupError> {
-        match shared.client().allocate(shared, route.epoch()) {
+        shared: &Arc<GroupInner>,
+        route: &LeaderRoute,
+    ) -> Result<Option<SequenceSlot>, GroupError> {
+        match shared.client().allocate(shared, route.charter_id()) {
             Some(place) => Ok(Some(place)),
             None => Self::open(shared, route).boxed().await,
         }
     }
 
     /// Opens a session, unless somebody else does just now; a place in it.
-    async fn open(shared: &Arc<Shared>, route: &Route) -> Result<Option<Place>, GroupError> {
+    async fn open(
+        shared: &Arc<GroupInner>,
+        route: &LeaderRoute,
+    ) -> Result<Option<SequenceSlot>, GroupError> {
         let turn = shared.client().opening.clone().lock_owned().await;
-        if let Some(place) = shared.client().allocate(shared, route.epoch()) {
+        if let Some(place) = shared.client().allocate(shared, route.charter_id()) {
             return Ok(Some(place));
         }
         // Whoever gave the call up would leave a session behind that nobody knows.
@@ -240,7 +247,7 @@ impl Client {
             let opened = way.submit(open).await;
             if let Ok((_, ItemReply::Opened(id))) = opened {
                 *lock(&opening.client().session) = Session {
-                    id: Some((way.epoch(), id)),
+                    id: Some((way.charter_id(), id)),
                     ..Session::default()
                 };
             }
@@ -248,7 +255,7 @@ impl Client {
         });
         match opened.await {
             Ok(Ok((_, ItemReply::Opened(_)))) => {
-                Ok(shared.client().allocate(shared, route.epoch()))
+                Ok(shared.client().allocate(shared, route.charter_id()))
             }
             Ok(Ok((_, ItemReply::TooManySessions))) => Err(GroupError::Busy),
             Ok(Ok((_, ItemReply::Superseded))) => Err(GroupError::Superseded),
@@ -262,17 +269,17 @@ impl Client {
     #[cfg(test)]
     pub(crate) fn opened(
         &self,
-        shared: &Arc<Shared>,
-        epoch: Epoch,
+        shared: &Arc<GroupInner>,
+        charter_id: CharterId,
         id: SessionId,
-    ) -> Option<Place> {
-        lock(&self.session).id = Some((epoch, id));
-        self.allocate(shared, epoch)
+    ) -> Option<SequenceSlot> {
+        lock(&self.session).id = Some((charter_id, id));
+        self.allocate(shared, charter_id)
     }
 
-    fn allocate(&self, shared: &Arc<Shared>, epoch: Epoch) -> Option<Place> {
+    fn allocate(&self, shared: &Arc<GroupInner>, charter_id: CharterId) -> Option<SequenceSlot> {
         let mut session = lock(&self.session);
-        let (known, id) = session.id.filter(|(known, _)| *known == epoch)?;
+        let (known, id) = session.id.filter(|(known, _)| *known == charter_id)?;
         let sequence = session.next;
         // The window of the group is wider than what this node has under way, but for gaps.
         let lowest = session.unanswered.first().copied().unwrap_or(sequence);
@@ -281,7 +288,7 @@ impl Client {
         }
         session.next += 1;
         session.unanswered.insert(sequence);
-        Some(Place {
+        Some(SequenceSlot {
             shared: shared.clone(),
             session: (known, id),
             sequence,
@@ -293,7 +300,7 @@ impl Client {
 ///
 /// A leader counts the first entry of its term before that is committed. If both are lost, the log of the next may be
 /// shorter, and stay so. So it is asked again, and the smallest answer counts: each covers what was committed at first.
-async fn caught_up<F>(shared: &Shared, ask: impl Fn() -> F) -> Result<u64, GroupError>
+async fn caught_up<F>(shared: &GroupInner, ask: impl Fn() -> F) -> Result<u64, GroupError>
 where
     F: Future<Output = Result<Option<u64>, GroupError>>,
 {
@@ -304,7 +311,7 @@ where
         let Some(last) = least.checked_sub(1) else {
             return Ok(0);
         };
-        let reached = unless_shut(shared, shared.progress().reach(last));
+        let reached = or_unavailable(shared, shared.progress().reach(last));
         if let Ok(reached) = rt::timeout(ASK_AGAIN, reached).await {
             return reached.map(|()| least);
         }
@@ -313,14 +320,14 @@ where
 
 /// Waits for room, unless the log here cannot be opened, or this client is refused.
 async fn acquire<'a>(
-    shared: &Shared,
+    shared: &GroupInner,
     room: &'a Semaphore,
     count: u32,
 ) -> Result<SemaphorePermit<'a>, GroupError> {
     if let Ok(permit) = room.try_acquire_many(count) {
         return Ok(permit);
     }
-    let acquired = unless_shut(shared, room.acquire_many(count));
+    let acquired = or_unavailable(shared, room.acquire_many(count));
     acquired.boxed().await?.map_err(|_| GroupError::Closed)
 }
 
@@ -331,7 +338,9 @@ fn kib(bytes: usize) -> u32 {
 }
 
 /// The way to the leader, if there is one now.
-pub(crate) fn known(routes: &mut watch::Receiver<Result<Option<Route>, Ended>>) -> Option<Route> {
+pub(crate) fn known(
+    routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
+) -> Option<LeaderRoute> {
     match &*routes.borrow_and_update() {
         Ok(Some(route)) => Some(route.clone()),
         Ok(None) | Err(_) => None,
@@ -340,9 +349,9 @@ pub(crate) fn known(routes: &mut watch::Receiver<Result<Option<Route>, Ended>>) 
 
 /// The way to the leader, once there is one.
 pub(crate) async fn usable(
-    shared: &Shared,
-    routes: &mut watch::Receiver<Result<Option<Route>, Ended>>,
-) -> Result<Route, GroupError> {
+    shared: &GroupInner,
+    routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
+) -> Result<LeaderRoute, GroupError> {
     let known = routes.wait_for(|route| !matches!(route, Ok(None))).await;
     match known.as_deref() {
         Ok(Ok(Some(route))) => Ok(route.clone()),
@@ -353,8 +362,8 @@ pub(crate) async fn usable(
 
 /// Waits for something, unless the log here cannot be opened, this client is refused, or there is no quorum and calls
 /// are to fail fast. What is there already costs nothing.
-pub(crate) async fn unless_shut<T>(
-    shared: &Shared,
+pub(crate) async fn or_unavailable<T>(
+    shared: &GroupInner,
     awaited: impl Future<Output = T>,
 ) -> Result<T, GroupError> {
     let shut = async {
@@ -376,7 +385,7 @@ pub(crate) async fn unless_shut<T>(
 }
 
 /// Waits for another way, or a moment.
-pub(crate) async fn pause(routes: &mut watch::Receiver<Result<Option<Route>, Ended>>) {
+pub(crate) async fn pause(routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>) {
     // Either is a reason to try again.
     drop(rt::timeout(rt::jitter(RETRY), routes.changed()).await);
 }
@@ -389,7 +398,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn replica_does_not_wait_for_an_entry_that_was_lost() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // What the leaders answer, one after the other, and how far the log is applied by then.
         for (answers, applied, expected) in [
             ([(9, 4), (4, 4), (4, 4)], 4, 5),
@@ -410,13 +419,13 @@ mod tests {
     #[tokio::test]
     async fn what_is_superseded_can_be_read() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
-        shared.end(Ended::Superseded);
-        let read = Client::read(&shared).now_or_never();
+        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        shared.end(CloseReason::Superseded);
+        let read = ClientSession::read(&shared).now_or_never();
         assert!(matches!(read, Some(Ok(()))), "{read:?}");
         // Nothing drives it any more that would keep the state.
-        shared.end(Ended::Closed);
-        let read = Client::read(&shared).now_or_never();
+        shared.end(CloseReason::Closed);
+        let read = ClientSession::read(&shared).now_or_never();
         assert!(matches!(read, Some(Err(GroupError::Closed))), "{read:?}");
     }
 }

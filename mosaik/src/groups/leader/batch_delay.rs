@@ -26,10 +26,10 @@ const MAX_PENALTY: u32 = 1024;
 
 /// Whether those who were answered are waited for.
 #[derive(Debug, Default)]
-pub(crate) struct Batching {
+pub(crate) struct BatchDelay {
     wait: Option<Wait>,
     /// The entry under way, if it was waited for.
-    tried: Option<Tried>,
+    tried: Option<DelayedBatch>,
     /// Waits that were left out last, as they were for nothing.
     penalty: u32,
     /// Waits that are still to be left out.
@@ -46,13 +46,13 @@ struct Wait {
 
 /// An entry that was waited for.
 #[derive(Clone, Copy, Debug)]
-struct Tried {
+struct DelayedBatch {
     items: usize,
     waited: Duration,
     proposed: Instant,
 }
 
-impl Batching {
+impl BatchDelay {
     /// An entry of `items` was answered, none if it was lost; nothing else is under way, and `there` have come meanwhile.
     pub(crate) fn answered(&mut self, items: usize, there: usize, now: Instant) {
         let tried = self.tried.take().filter(|_| items > 0);
@@ -109,7 +109,7 @@ impl Batching {
         if self.tried.take().is_some_and(|tried| tried.missed(items)) {
             self.punish();
         }
-        self.tried = self.wait.take().map(|wait| Tried {
+        self.tried = self.wait.take().map(|wait| DelayedBatch {
             items,
             waited: now.duration_since(wait.since),
             proposed: now,
@@ -122,7 +122,7 @@ impl Batching {
     }
 }
 
-impl Tried {
+impl DelayedBatch {
     /// Whether so many came while it was under way that it was not all those who come who were in it.
     fn missed(&self, others: usize) -> bool {
         others > self.items / 4
@@ -223,7 +223,7 @@ mod tests {
     }
 
     /// Proposes so many entries.
-    fn run(batching: &mut Batching, load: Load, entries: usize) -> Seen {
+    fn run(batching: &mut BatchDelay, load: Load, entries: usize) -> Seen {
         let (mut coming, mut seen, start) = (Coming::new(load), Seen::default(), rt::now());
         let instant = |micros| start + Duration::from_micros(micros);
         while seen.entries.len() < entries {
@@ -249,16 +249,16 @@ mod tests {
     }
 
     /// Never waits.
-    fn hasty() -> Batching {
-        Batching {
+    fn hasty() -> BatchDelay {
+        BatchDelay {
             left_out: u32::MAX,
-            ..Batching::default()
+            ..BatchDelay::default()
         }
     }
 
     #[test]
     fn two_halves_that_take_turns_become_one() {
-        let mut batching = Batching::default();
+        let mut batching = BatchDelay::default();
         for late in [5, 100, 300, 500, 700] {
             let load = Load {
                 round: 400,
@@ -286,7 +286,7 @@ mod tests {
                     ..Load::default()
                 };
                 let unwaited = run(&mut hasty(), load, 3_000).rate();
-                let seen = run(&mut Batching::default(), load, 3_000).rate();
+                let seen = run(&mut BatchDelay::default(), load, 3_000).rate();
                 assert!(seen > 0.8 * unwaited, "{load:?}: {seen} of {unwaited}");
             }
         }
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn few_are_never_waited_for() {
-        let mut batching = Batching::default();
+        let mut batching = BatchDelay::default();
         for many in 1..CROWD {
             let load = Load {
                 round: 400,
@@ -318,7 +318,7 @@ mod tests {
                         burst,
                         ..Load::default()
                     };
-                    let seen = run(&mut Batching::default(), load, 4_000);
+                    let seen = run(&mut BatchDelay::default(), load, 4_000);
                     assert!(seen.waited <= 40, "{load:?}: {}", seen.waited);
                 }
             }
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn those_who_do_not_come_back_are_seldom_waited_for() {
-        let (mut batching, now, mut waited) = (Batching::default(), rt::now(), 0);
+        let (mut batching, now, mut waited) = (BatchDelay::default(), rt::now(), 0);
         for _ in 0..10_000 {
             batching.answered(64, 1, now);
             if batching.until().is_some() {
@@ -351,7 +351,7 @@ mod tests {
     fn an_entry_that_others_go_beside_was_not_all_and_one_that_was_lost_says_nothing() {
         let now = rt::now();
         let tried = || {
-            let mut batching = Batching::default();
+            let mut batching = BatchDelay::default();
             batching.answered(64, 0, now);
             batching.proposed(60, now);
             batching
@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn a_wait_in_which_nobody_was_there_cost_nobody_anything() {
-        let mut batching = Batching::default();
+        let mut batching = BatchDelay::default();
         for _ in 0..10 {
             batching.answered(64, 0, rt::now());
             assert_eq!(batching.target(), 56);

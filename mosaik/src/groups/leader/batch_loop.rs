@@ -1,29 +1,29 @@
 //! What comes while something is under way is gathered, and goes together.
 //!
 //! It is gathered for as long as what is under way takes, or [`PATIENCE`] where that is long, and those who are answered
-//! together are waited for where that pays ([`Batching`]); what comes alone waits for nothing. After J. Nagle, *Congestion
+//! together are waited for where that pays ([`BatchDelay`]); what comes alone waits for nothing. After J. Nagle, *Congestion
 //! Control in IP/TCP Internetworks* (RFC 896).
 
 use std::{future::Future, time::Duration};
 
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 
-use super::batch_delay::Batching;
+use super::batch_delay::BatchDelay;
 use crate::rt;
 
 /// How long what comes in is gathered at most while fewer batches are under way.
 const PATIENCE: Duration = Duration::from_millis(1);
 
 /// Waits for what becomes of a batch: how many of it were applied.
-pub(crate) type Outcome = BoxFuture<'static, usize>;
+pub(crate) type BatchFuture = BoxFuture<'static, usize>;
 
 /// What is gathered, and where it goes.
-pub(crate) trait Gather {
+pub(crate) trait BatchSource {
     /// One of those that are gathered.
     type Each: Send;
 
     /// Batches that are under way at once; what comes then is gathered, however long they take.
-    const MAX_UNDER_WAY: usize;
+    const MAX_IN_FLIGHT: usize;
 
     /// How many are there.
     fn len(&mut self) -> usize;
@@ -38,16 +38,16 @@ pub(crate) trait Gather {
     fn next(&mut self, target: usize) -> impl Future<Output = Option<Vec<Self::Each>>> + Send;
 
     /// Sends a batch.
-    fn send(&mut self, batch: Vec<Self::Each>) -> impl Future<Output = Outcome> + Send;
+    fn send(&mut self, batch: Vec<Self::Each>) -> impl Future<Output = BatchFuture> + Send;
 }
 
 /// Sends whatever comes, until nothing does any more and all is answered.
-pub(crate) async fn gather<G: Gather>(mut gathered: G) {
+pub(crate) async fn gather<G: BatchSource>(mut gathered: G) {
     let mut under_way = FuturesUnordered::new();
-    let mut batching = Batching::default();
+    let mut batching = BatchDelay::default();
     let mut patient_until = rt::now();
     loop {
-        let room = under_way.len() < G::MAX_UNDER_WAY;
+        let room = under_way.len() < G::MAX_IN_FLIGHT;
         let open = under_way.is_empty() || rt::now() >= patient_until;
         let until = if open {
             batching.until()

@@ -24,14 +24,14 @@ use tokio::sync::{
 use tracing::debug;
 
 use super::{
-    batch_loop::{Gather, Outcome, gather},
+    batch_loop::{BatchFuture, BatchSource, gather},
     clock::Clock,
-    request_server::{Ticket, Work},
-    supported_commands::{Admitted, Gate},
+    request_server::{Responder, Work},
+    supported_commands::{Admitted, SupportedCommands},
 };
 use crate::{
     groups::{
-        machine::{ENTRY_FORMAT, Entry, Item, ItemReply, local_results::Expected},
+        machine::{ENTRY_FORMAT, Entry, Item, ItemReply, local_results::ResultFuture},
         proto::log_id::LogId,
         raft::{Applied, Node, Proposal, ProposeError, Role},
     },
@@ -51,7 +51,7 @@ pub(crate) const MAX_ITEM: usize = wire::MAX_FRAME - 64 * 1024;
 
 /// Why an item was not applied, as far as is known.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Failed {
+pub(crate) enum SubmitError {
     /// This member does not lead: not applied.
     NotLeader {
         /// Who does.
@@ -75,25 +75,25 @@ pub(crate) enum Failed {
 }
 
 /// What became of an item: where it stands in the log and what it got, or why it does not.
-pub(crate) type Fate = Result<(LogId, ItemReply), Failed>;
+pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;
 
 /// Where an item's fate is told.
-pub(crate) type Told = oneshot::Receiver<Fate>;
+pub(crate) type ResultReceiver = oneshot::Receiver<SubmitResult>;
 
 /// An item that is handed over, or may be from now on, until its fate is told.
-pub(crate) enum UnderWay {
+pub(crate) enum InFlight {
     /// To a proposer, here or on another member.
-    Proposed(Told),
+    Proposed(ResultReceiver),
     /// To another member, and the replica here may tell sooner.
-    Forwarded(Told, Expected),
+    Forwarded(ResultReceiver, ResultFuture),
     /// To a member that passes it on.
-    Passed(BoxFuture<'static, Fate>),
+    Passed(BoxFuture<'static, SubmitResult>),
 }
 
-impl Future for UnderWay {
-    type Output = Fate;
+impl Future for InFlight {
+    type Output = SubmitResult;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Fate> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<SubmitResult> {
         let told = match &mut *self {
             Self::Proposed(told) => told,
             Self::Forwarded(told, expected) => {
@@ -105,34 +105,34 @@ impl Future for UnderWay {
             Self::Passed(fate) => return fate.poll_unpin(cx),
         };
         let told = ready!(told.poll_unpin(cx));
-        Poll::Ready(told.unwrap_or(Err(Failed::Unknown)))
+        Poll::Ready(told.unwrap_or(Err(SubmitError::Unknown)))
     }
 }
 
-impl From<Told> for UnderWay {
-    fn from(told: Told) -> Self {
+impl From<ResultReceiver> for InFlight {
+    fn from(told: ResultReceiver) -> Self {
         Self::Proposed(told)
     }
 }
 
-impl fmt::Debug for UnderWay {
+impl fmt::Debug for InFlight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UnderWay").finish_non_exhaustive()
+        f.debug_struct("InFlight").finish_non_exhaustive()
     }
 }
 
 /// Who is told an item's fate.
 #[derive(Debug)]
-pub(crate) enum Asker {
+pub(crate) enum ReplyTo {
     /// Whoever waits for it here.
-    Here(oneshot::Sender<Fate>),
+    Here(oneshot::Sender<SubmitResult>),
     /// Whoever asked for it on a stream.
-    Stream(Ticket<(LogId, ItemReply)>),
+    Stream(Responder<(LogId, ItemReply)>),
 }
 
-impl Asker {
+impl ReplyTo {
     /// Tells it.
-    pub(crate) fn tell(self, fate: Fate) {
+    pub(crate) fn tell(self, fate: SubmitResult) {
         match self {
             // Who asked may have gone.
             Self::Here(reply) => drop(reply.send(fate)),
@@ -144,7 +144,7 @@ impl Asker {
 #[derive(Debug)]
 struct Submission {
     admitted: Admitted,
-    asker: Asker,
+    reply_to: ReplyTo,
 }
 
 impl Submission {
@@ -173,12 +173,12 @@ impl Proposer {
         node: Node,
         applied: Applied,
         clock: Clock,
-        gate: Arc<Gate>,
+        gate: Arc<SupportedCommands>,
         tasks: &Tasks,
     ) -> Self {
         let (queue, submissions) = mpsc::channel(BACKLOG);
-        let proposing = Proposing {
-            incoming: Incoming::new(submissions),
+        let proposing = ProposerTask {
+            incoming: SubmissionQueue::new(submissions),
             node,
             applied,
             clock,
@@ -191,23 +191,23 @@ impl Proposer {
     }
 
     /// Hands an item over, waiting for room.
-    pub(crate) async fn submit(&self, admitted: Admitted) -> Told {
-        ask(|asker| self.hand_over(admitted, asker)).await
+    pub(crate) async fn submit(&self, admitted: Admitted) -> ResultReceiver {
+        ask(|reply_to| self.hand_over(admitted, reply_to)).await
     }
 
     /// Hands an item over; where there is no room, once what is returned has waited for some.
-    pub(crate) fn hand_over(&self, admitted: Admitted, asker: Asker) -> Work {
-        match self.queue.try_send(Submission { admitted, asker }) {
+    pub(crate) fn hand_over(&self, admitted: Admitted, reply_to: ReplyTo) -> Work {
+        match self.queue.try_send(Submission { admitted, reply_to }) {
             Ok(()) => None,
             Err(TrySendError::Closed(submission)) => {
-                submission.asker.tell(Err(Failed::Stopped));
+                submission.reply_to.tell(Err(SubmitError::Stopped));
                 None
             }
             Err(TrySendError::Full(submission)) => {
                 let queue = self.queue.clone();
                 let waits = async move {
                     if let Err(SendError(submission)) = queue.send(submission).await {
-                        submission.asker.tell(Err(Failed::Stopped));
+                        submission.reply_to.tell(Err(SubmitError::Stopped));
                     }
                 };
                 Some(waits.boxed())
@@ -217,16 +217,16 @@ impl Proposer {
 }
 
 /// Has an item handed over by whoever waits for its fate here.
-pub(crate) async fn ask(hand_over: impl FnOnce(Asker) -> Work) -> Told {
+pub(crate) async fn ask(hand_over: impl FnOnce(ReplyTo) -> Work) -> ResultReceiver {
     let (reply, told) = oneshot::channel();
-    if let Some(waits) = hand_over(Asker::Here(reply)) {
+    if let Some(waits) = hand_over(ReplyTo::Here(reply)) {
         waits.await;
     }
     told
 }
 
 /// What is to be proposed.
-struct Incoming {
+struct SubmissionQueue {
     submissions: mpsc::Receiver<Submission>,
     /// What was taken from there for the next batch, in its order.
     held: Vec<Submission>,
@@ -240,7 +240,7 @@ struct Incoming {
     crowded: bool,
 }
 
-impl Incoming {
+impl SubmissionQueue {
     fn new(submissions: mpsc::Receiver<Submission>) -> Self {
         Self {
             submissions,
@@ -305,22 +305,22 @@ impl Incoming {
     }
 }
 
-struct Proposing {
-    incoming: Incoming,
+struct ProposerTask {
+    incoming: SubmissionQueue,
     node: Node,
     applied: Applied,
     clock: Clock,
-    gate: Arc<Gate>,
+    gate: Arc<SupportedCommands>,
     /// The term and the moment of the last entry, which the time of the next counts from.
     stamped: Option<(u64, Instant)>,
     /// Up to where the digest was stamped.
     checked: Option<u64>,
 }
 
-impl Gather for Proposing {
+impl BatchSource for ProposerTask {
     type Each = Submission;
 
-    const MAX_UNDER_WAY: usize = 64;
+    const MAX_IN_FLIGHT: usize = 64;
 
     fn len(&mut self) -> usize {
         self.incoming.calls()
@@ -335,9 +335,9 @@ impl Gather for Proposing {
     }
 
     /// Proposes an entry. Its outcome is told to whoever is to hear of it.
-    async fn send(&mut self, batch: Vec<Submission>) -> Outcome {
+    async fn send(&mut self, batch: Vec<Submission>) -> BatchFuture {
         let calls = Self::count(&batch);
-        let (items, askers) =
+        let (items, reply_targets) =
             still_admitted(&self.gate, batch, |failed| refused(&self.node, failed));
         if items.is_empty() {
             return Box::pin(std::future::ready(0));
@@ -350,14 +350,14 @@ impl Gather for Proposing {
             },
             Err(error) => {
                 debug!(%error, "an entry cannot be encoded");
-                tell_all(askers, &Failed::Malformed);
+                tell_all(reply_targets, &SubmitError::Malformed);
                 return Box::pin(std::future::ready(0));
             }
         };
         let proposed = match self.node.propose(proposal).await {
             Ok(proposed) => proposed,
             Err(error) => {
-                tell_all(askers, &failed(error));
+                tell_all(reply_targets, &failed(error));
                 return Box::pin(std::future::ready(0));
             }
         };
@@ -372,11 +372,11 @@ impl Gather for Proposing {
             match outcome {
                 Ok((at, reply)) => {
                     let moves_on = reply.moves_on;
-                    for (reply, asker) in reply.items.into_iter().zip(askers) {
-                        asker.tell(match reply {
+                    for (reply, reply_to) in reply.items.into_iter().zip(reply_targets) {
+                        reply_to.tell(match reply {
                             // It was not applied, and has to be sent to the leader of the charter that lives on.
                             ItemReply::Superseded if moves_on => {
-                                Err(Failed::NotLeader { leader: None })
+                                Err(SubmitError::NotLeader { leader: None })
                             }
                             reply => Ok((at, reply)),
                         });
@@ -384,7 +384,7 @@ impl Gather for Proposing {
                     calls
                 }
                 Err(error) => {
-                    tell_all(askers, &failed(error));
+                    tell_all(reply_targets, &failed(error));
                     0
                 }
             }
@@ -392,7 +392,7 @@ impl Gather for Proposing {
     }
 }
 
-impl Proposing {
+impl ProposerTask {
     fn stamp(&mut self, items: Vec<Item>) -> Entry {
         let (term, now) = (self.node.term(), rt::now());
         let since = match self.stamped {
@@ -422,50 +422,50 @@ fn whole_millis(duration: Duration) -> u64 {
 
 /// What the gate still lets through, and who is to hear of it; the others are told.
 fn still_admitted(
-    gate: &Gate,
+    gate: &SupportedCommands,
     batch: Vec<Submission>,
-    refused: impl Fn(Failed) -> Failed,
-) -> (Vec<Item>, Vec<Asker>) {
+    refused: impl Fn(SubmitError) -> SubmitError,
+) -> (Vec<Item>, Vec<ReplyTo>) {
     let mut still = (
         Vec::with_capacity(batch.len()),
         Vec::with_capacity(batch.len()),
     );
-    for Submission { admitted, asker } in batch {
+    for Submission { admitted, reply_to } in batch {
         match gate.check_again(&admitted) {
             Ok(()) => {
                 still.0.push(admitted.item);
-                still.1.push(asker);
+                still.1.push(reply_to);
             }
-            Err(failed) => asker.tell(Err(refused(failed))),
+            Err(failed) => reply_to.tell(Err(refused(failed))),
         }
     }
     still
 }
 
 /// Why an item was not let through: only a leader can tell that a voter does not know a command.
-pub(crate) fn refused(node: &Node, failed: Failed) -> Failed {
+pub(crate) fn refused(node: &Node, failed: SubmitError) -> SubmitError {
     let status = node.status();
     let status = status.borrow();
     match failed {
-        Failed::Unsupported { .. } if status.role != Role::Leader => Failed::NotLeader {
+        SubmitError::Unsupported { .. } if status.role != Role::Leader => SubmitError::NotLeader {
             leader: status.leader,
         },
         failed => failed,
     }
 }
 
-fn tell_all(askers: Vec<Asker>, failed: &Failed) {
-    for asker in askers {
-        asker.tell(Err(failed.clone()));
+fn tell_all(reply_targets: Vec<ReplyTo>, failed: &SubmitError) {
+    for reply_to in reply_targets {
+        reply_to.tell(Err(failed.clone()));
     }
 }
 
-fn failed(error: ProposeError) -> Failed {
+fn failed(error: ProposeError) -> SubmitError {
     match error {
-        ProposeError::NotLeader { leader } => Failed::NotLeader { leader },
-        ProposeError::Unknown => Failed::Unknown,
-        ProposeError::Stopped => Failed::Stopped,
-        ProposeError::TooLarge { .. } => Failed::Malformed,
+        ProposeError::NotLeader { leader } => SubmitError::NotLeader { leader },
+        ProposeError::Unknown => SubmitError::Unknown,
+        ProposeError::Stopped => SubmitError::Stopped,
+        ProposeError::TooLarge { .. } => SubmitError::Malformed,
     }
 }
 
@@ -476,19 +476,19 @@ mod tests {
     use super::*;
     use crate::groups::{
         machine::{
-            Hosted, number,
+            ErasedMachine, number,
             tests::versions::{Sum, calls},
         },
         proto::{
             session::{Request, SessionId},
-            versions::{Gaps, Heard},
+            versions::{Gaps, MemberVersions},
         },
     };
 
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 
-    fn gate() -> Gate {
-        Gate::new(PEER, Arc::new(Hosted::<Sum<2>>::new()))
+    fn gate() -> SupportedCommands {
+        SupportedCommands::new(PEER, Arc::new(ErasedMachine::<Sum<2>>::new()))
     }
 
     /// Somebody else votes who does not know any of these.
@@ -498,7 +498,7 @@ mod tests {
             boot: 1,
         };
         let numbers: Vec<u64> = commands.iter().map(|name| number(name)).collect();
-        Gaps::find(&numbers, [&voter], &Heard::default(), |_| false)
+        Gaps::find(&numbers, [&voter], &MemberVersions::default(), |_| false)
     }
 
     /// A batch of one command, of `len` bytes.
@@ -516,7 +516,7 @@ mod tests {
                     commands: Bytes::from(vec![0; len]),
                 })
                 .unwrap(),
-            asker: Asker::Here(oneshot::channel().0),
+            reply_to: ReplyTo::Here(oneshot::channel().0),
         }
     }
 
@@ -531,7 +531,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_there_is_gathered_in_order_and_within_bounds() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
-        let mut incoming = Incoming::new(submissions);
+        let mut incoming = SubmissionQueue::new(submissions);
         let many = MAX_ITEMS as u64;
         for sequence in 0..=many {
             queue.try_send(submission(sequence, 8)).unwrap();
@@ -568,14 +568,14 @@ mod tests {
         // Nothing is proposed any more.
         drop(submissions);
         let last = handed_over(3).now_or_never().unwrap();
-        assert_eq!(last.await.unwrap(), Err(Failed::Stopped));
+        assert_eq!(last.await.unwrap(), Err(SubmitError::Stopped));
         assert!((&mut third).now_or_never().unwrap().is_err());
     }
 
     #[tokio::test]
     async fn those_who_come_together_are_waited_for_and_none_is_lost() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
-        let mut incoming = Incoming::new(submissions);
+        let mut incoming = SubmissionQueue::new(submissions);
         queue.try_send(submission(0, 8)).unwrap();
         queue.try_send(submission(1, 8)).unwrap();
         assert_eq!(incoming.next(1).await.unwrap().len(), 2);
@@ -596,7 +596,7 @@ mod tests {
     #[tokio::test]
     async fn as_many_as_are_wanted_are_waited_for_and_no_more_than_an_entry_holds() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
-        let mut incoming = Incoming::new(submissions);
+        let mut incoming = SubmissionQueue::new(submissions);
         for sequence in 0..3 {
             queue.try_send(submission(sequence, 8)).unwrap();
             assert!(incoming.next(4).now_or_never().is_none());
@@ -625,7 +625,7 @@ mod tests {
     #[tokio::test]
     async fn those_that_go_together_count_for_as_many() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
-        let mut incoming = Incoming::new(submissions);
+        let mut incoming = SubmissionQueue::new(submissions);
         queue.try_send(submission(0, 8)).unwrap();
         assert!(incoming.next(41).now_or_never().is_none());
         let mut joined = submission(1, 8);
@@ -643,7 +643,7 @@ mod tests {
         queue.try_send(joined).unwrap();
         assert_eq!(incoming.calls(), 41);
         let batch = incoming.next(41).now_or_never().flatten().unwrap();
-        assert_eq!((batch.len(), Proposing::count(&batch)), (2, 41));
+        assert_eq!((batch.len(), ProposerTask::count(&batch)), (2, 41));
         assert_eq!(incoming.calls(), 0);
     }
 
@@ -657,7 +657,7 @@ mod tests {
             let admitted = gate.admit(item).unwrap();
             batch.push(Submission {
                 admitted,
-                asker: Asker::Here(reply),
+                reply_to: ReplyTo::Here(reply),
             });
             told.push(fate);
         };
@@ -670,7 +670,7 @@ mod tests {
         assert_eq!(items, [calls(0, &[("add", 1)]), Item::Open { peer: PEER }]);
         assert_eq!(replies.len(), 2);
         let refused = told[1].try_recv().unwrap();
-        let Err(Failed::Unsupported { command, .. }) = refused else {
+        let Err(SubmitError::Unsupported { command, .. }) = refused else {
             panic!("{refused:?}");
         };
         assert_eq!(command, number("take"));

@@ -11,14 +11,14 @@ use std::{
 
 use tokio::sync::{Notify, oneshot};
 
-use super::proposer::Failed;
+use super::proposer::SubmitError;
 use crate::rt::{Tasks, lock};
 
 /// Queries that may wait for a round.
 const MAX_WAITING: usize = 65_536;
 
 /// What a round found: how far the log has to be applied, or why that is not known.
-pub(crate) type Found = Result<Option<u64>, Failed>;
+pub(crate) type ReadIndexResult = Result<Option<u64>, SubmitError>;
 
 /// Gathers queries into rounds. Clones share it.
 #[derive(Clone, Debug)]
@@ -28,13 +28,13 @@ pub(crate) struct Reads {
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: Mutex<Vec<oneshot::Sender<Found>>>,
+    waiting: Mutex<Vec<oneshot::Sender<ReadIndexResult>>>,
     asked: Notify,
 }
 
 impl Reads {
     /// Starts asking by `round`, one round at a time.
-    pub(crate) fn start<F: Future<Output = Found> + Send + 'static>(
+    pub(crate) fn start<F: Future<Output = ReadIndexResult> + Send + 'static>(
         round: impl Fn() -> F + Send + 'static,
         tasks: &Tasks,
     ) -> Self {
@@ -60,17 +60,17 @@ impl Reads {
     }
 
     /// The index up to which the log has to be applied for a query that is asked now.
-    pub(crate) async fn index(&self) -> Found {
+    pub(crate) async fn index(&self) -> ReadIndexResult {
         let (found, told) = oneshot::channel();
         {
             let mut waiting = lock(&self.inner.waiting);
             if waiting.len() >= MAX_WAITING {
-                return Err(Failed::Busy);
+                return Err(SubmitError::Busy);
             }
             waiting.push(found);
         }
         self.inner.asked.notify_one();
-        told.await.unwrap_or(Err(Failed::Stopped))
+        told.await.unwrap_or(Err(SubmitError::Stopped))
     }
 }
 
@@ -130,6 +130,6 @@ mod tests {
         tokio::task::yield_now().await;
         tasks.cancel();
         tasks.wait().await;
-        assert_eq!(asked.await, Err(Failed::Stopped));
+        assert_eq!(asked.await, Err(SubmitError::Stopped));
     }
 }

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::proposer::Failed;
+use super::proposer::SubmitError;
 use crate::{
     groups::{
         client::{
             leader_client::{Request, Response, WRITE, emptied},
-            remote::{Answer, Standing, Unanswered},
+            remote::{Answer, GroupStatusUpdate, Unanswered},
         },
         machine::{Item, ItemReply},
         member::client_server::Standings,
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Requests of one stream that are under way at once.
-const MAX_UNDER_WAY: usize = 8192;
+const MAX_IN_FLIGHT: usize = 8192;
 /// Bytes of the requests of one stream that are under way at once, about: 16 MiB, and one request more.
 const MAX_HELD: usize = 16 * 1024 * 1024;
 
@@ -37,16 +37,16 @@ const HELD_BACK: Duration = Duration::from_millis(5);
 pub(crate) type Work = Option<BoxFuture<'static, ()>>;
 
 /// What answers the requests of a stream.
-pub(crate) trait Serve: Send + Sync + 'static {
+pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// Whether those who ask have replicas, which [tell](crate::groups::machine::local_results) what became of an item that is applied.
-    const KNOW: bool;
+    const CLIENT_HAS_REPLICA: bool;
 
     /// Has an item applied.
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Ticket<(LogId, ItemReply)>) -> Work;
+    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work;
 
     /// Tells how far the log has to be applied for a query that is asked now. Refused by what holds nothing to apply.
-    fn answer_read(self: &Arc<Self>, ticket: Ticket<Option<u64>>) -> Work {
-        ticket.tell(Err(Failed::Malformed));
+    fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
+        ticket.tell(Err(SubmitError::Malformed));
         None
     }
 
@@ -54,10 +54,10 @@ pub(crate) trait Serve: Send + Sync + 'static {
     fn answer_query(
         self: &Arc<Self>,
         query: Bytes,
-        ticket: Ticket<Result<Answer, Unanswered>>,
+        ticket: Responder<Result<Answer, Unanswered>>,
     ) -> Work {
         drop(query);
-        ticket.tell(Err(Failed::Malformed));
+        ticket.tell(Err(SubmitError::Malformed));
         None
     }
 }
@@ -65,30 +65,30 @@ pub(crate) trait Serve: Send + Sync + 'static {
 /// What is answered.
 pub(crate) trait Reply: Sized {
     /// The answer to the request of this number.
-    fn response(id: u64, result: Result<Self, Failed>) -> Response;
+    fn response(id: u64, result: Result<Self, SubmitError>) -> Response;
 }
 
 impl Reply for (LogId, ItemReply) {
-    fn response(id: u64, result: Result<Self, Failed>) -> Response {
+    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
         Response::Submitted { id, result }
     }
 }
 
 impl Reply for Option<u64> {
-    fn response(id: u64, result: Result<Self, Failed>) -> Response {
+    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
         Response::Read { id, result }
     }
 }
 
 impl Reply for Result<Answer, Unanswered> {
-    fn response(id: u64, result: Result<Self, Failed>) -> Response {
+    fn response(id: u64, result: Result<Self, SubmitError>) -> Response {
         Response::Queried { id, result }
     }
 }
 
 /// Where a request is answered, once. Dropped before, it says that nobody knows what became of the request.
 #[derive(Debug)]
-pub(crate) struct Ticket<T: Reply> {
+pub(crate) struct Responder<T: Reply> {
     id: u64,
     size: usize,
     answers: Option<mpsc::Sender<Answered>>,
@@ -98,13 +98,13 @@ pub(crate) struct Ticket<T: Reply> {
 /// An answer, and the bytes of its request.
 type Answered = (Response, usize);
 
-impl<T: Reply> Ticket<T> {
+impl<T: Reply> Responder<T> {
     /// Tells the answer.
-    pub(crate) fn tell(mut self, result: Result<T, Failed>) {
+    pub(crate) fn tell(mut self, result: Result<T, SubmitError>) {
         self.put(result);
     }
 
-    fn put(&mut self, result: Result<T, Failed>) {
+    fn put(&mut self, result: Result<T, SubmitError>) {
         if let Some(answers) = self.answers.take() {
             let told = answers.try_send((T::response(self.id, result), self.size));
             // Whoever asked may have gone; there is room for all that are under way.
@@ -113,9 +113,9 @@ impl<T: Reply> Ticket<T> {
     }
 }
 
-impl<T: Reply> Drop for Ticket<T> {
+impl<T: Reply> Drop for Responder<T> {
     fn drop(&mut self) {
-        self.put(Err(Failed::Unknown));
+        self.put(Err(SubmitError::Unknown));
     }
 }
 
@@ -133,7 +133,7 @@ struct Requests {
 
 impl Requests {
     fn new() -> Self {
-        let (tell, answers) = mpsc::channel(MAX_UNDER_WAY);
+        let (tell, answers) = mpsc::channel(MAX_IN_FLIGHT);
         Self {
             count: 0,
             held: 0,
@@ -145,11 +145,11 @@ impl Requests {
 
     /// Whether another may come.
     fn has_room(&self) -> bool {
-        self.count < MAX_UNDER_WAY && self.held < MAX_HELD
+        self.count < MAX_IN_FLIGHT && self.held < MAX_HELD
     }
 
     /// Has a request answered, for which there is room.
-    fn begin(&mut self, service: &Arc<impl Serve>, request: Request) {
+    fn begin(&mut self, service: &Arc<impl RequestHandler>, request: Request) {
         debug_assert!(self.has_room());
         let size = request.size();
         self.count += 1;
@@ -162,8 +162,8 @@ impl Requests {
         self.work.extend(work);
     }
 
-    fn ticket<T: Reply>(&self, id: u64, size: usize) -> Ticket<T> {
-        Ticket {
+    fn ticket<T: Reply>(&self, id: u64, size: usize) -> Responder<T> {
+        Responder {
             id,
             size,
             answers: Some(self.tell.clone()),
@@ -197,7 +197,7 @@ impl Requests {
 }
 
 /// Answers the requests of a stream, and says how the group is doing whenever that changes.
-pub(crate) async fn serve<S: Serve>(
+pub(crate) async fn serve<S: RequestHandler>(
     service: &Arc<S>,
     halves: Halves,
     mut standings: Option<Standings>,
@@ -216,7 +216,7 @@ pub(crate) async fn serve<S: Serve>(
                 }
                 let mut next = Some(response);
                 while let Some(response) = next {
-                    answers.add(&response, S::KNOW)?;
+                    answers.add(&response, S::CLIENT_HAS_REPLICA)?;
                     let more = !answers.are_many();
                     next = more.then(|| under_way.next_answered()).flatten();
                 }
@@ -271,7 +271,7 @@ fn is_known(response: &Response) -> bool {
 }
 
 /// How the group is doing, once that has changed.
-async fn changed(standings: &mut Option<Standings>) -> Standing {
+async fn changed(standings: &mut Option<Standings>) -> GroupStatusUpdate {
     let next = match standings {
         Some(standings) => standings.next().await,
         None => None,
@@ -297,18 +297,18 @@ mod tests {
     /// Keeps the tickets of items, and says to a read how many there are.
     #[derive(Debug, Default)]
     struct Kept {
-        tickets: Mutex<Vec<Ticket<(LogId, ItemReply)>>>,
+        tickets: Mutex<Vec<Responder<(LogId, ItemReply)>>>,
     }
 
-    impl Serve for Kept {
-        const KNOW: bool = true;
+    impl RequestHandler for Kept {
+        const CLIENT_HAS_REPLICA: bool = true;
 
-        fn answer_submit(self: &Arc<Self>, _: Item, ticket: Ticket<(LogId, ItemReply)>) -> Work {
+        fn answer_submit(self: &Arc<Self>, _: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
             lock(&self.tickets).push(ticket);
             None
         }
 
-        fn answer_read(self: &Arc<Self>, ticket: Ticket<Option<u64>>) -> Work {
+        fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
             let kept = self.clone();
             let work = async move {
                 tokio::task::yield_now().await;
@@ -371,10 +371,10 @@ mod tests {
             [
                 (0, applied.clone()),
                 (1, applied.clone()),
-                (2, Err(Failed::Unknown)),
+                (2, Err(SubmitError::Unknown)),
                 (3, applied),
                 (4, Ok(Some(0))),
-                (5, Err(Failed::Malformed)),
+                (5, Err(SubmitError::Malformed)),
             ]
         );
         assert_eq!((under_way.count, under_way.held), (0, 0));
@@ -396,7 +396,7 @@ mod tests {
         assert!(!urgent(&applied, true) && urgent(&applied, false));
         for response in [
             submitted(Ok((at, ItemReply::Ahead))),
-            submitted(Err(Failed::Busy)),
+            submitted(Err(SubmitError::Busy)),
             Response::Read {
                 id: 1,
                 result: Ok(Some(9)),
@@ -422,13 +422,13 @@ mod tests {
         while under_way.has_room() {
             under_way.begin(&service, submit(under_way.count as u64, 1));
         }
-        assert_eq!(under_way.count, MAX_UNDER_WAY);
+        assert_eq!(under_way.count, MAX_IN_FLIGHT);
         drop(lock(&service.tickets).pop());
         assert!(!under_way.has_room());
         assert!(under_way.next_answered().is_some() && under_way.has_room());
         under_way.begin(&service, submit(0, MAX_HELD));
         lock(&service.tickets).drain(..100).for_each(drop);
-        while under_way.count > MAX_UNDER_WAY - 100 {
+        while under_way.count > MAX_IN_FLIGHT - 100 {
             assert!(under_way.next_answered().is_some());
         }
         assert!(!under_way.has_room());
@@ -449,6 +449,6 @@ mod tests {
         );
         drop(under_way);
         let ticket = lock(&service.tickets).pop().unwrap();
-        ticket.tell(Err(Failed::Stopped));
+        ticket.tell(Err(SubmitError::Stopped));
     }
 }

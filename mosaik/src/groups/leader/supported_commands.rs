@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use super::proposer::Failed;
+use super::proposer::SubmitError;
 use crate::{
     groups::{
         machine::{CheckError, Item, Machine},
@@ -25,7 +25,7 @@ use crate::{
 /// nobody's state: a replica never skips a command that it does not know, it stops with an error that says so, and
 /// goes on once it is updated.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct SupportedCommands {
     me: PeerId,
     /// Reads commands.
     machine: Arc<dyn Machine>,
@@ -42,7 +42,7 @@ pub(crate) struct Admitted {
     change: u64,
 }
 
-impl Gate {
+impl SupportedCommands {
     /// Lets all commands through that `machine`, the program of `me`, knows.
     pub(crate) fn new(me: PeerId, machine: Arc<dyn Machine>) -> Self {
         Self {
@@ -67,7 +67,7 @@ impl Gate {
     }
 
     /// Lets an item through if this member and all voters know its commands.
-    pub(crate) fn admit(&self, item: Item) -> Result<Admitted, Failed> {
+    pub(crate) fn admit(&self, item: Item) -> Result<Admitted, SubmitError> {
         // Before it is looked at.
         let change = self.change();
         self.check(&item)?;
@@ -75,7 +75,7 @@ impl Gate {
     }
 
     /// The same, of an item whose commands this member knows: there is nothing to look at where all voters do.
-    pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, Failed> {
+    pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
         if self.narrow.load(Ordering::Acquire) {
             self.check(&item)?;
@@ -84,7 +84,7 @@ impl Gate {
     }
 
     /// Whether what was let through once may be proposed now.
-    pub(crate) fn check_again(&self, admitted: &Admitted) -> Result<(), Failed> {
+    pub(crate) fn check_again(&self, admitted: &Admitted) -> Result<(), SubmitError> {
         match admitted.change == self.change() {
             true => Ok(()),
             false => self.check(&admitted.item),
@@ -95,7 +95,7 @@ impl Gate {
         self.changes.load(Ordering::Acquire)
     }
 
-    fn check(&self, item: &Item) -> Result<(), Failed> {
+    fn check(&self, item: &Item) -> Result<(), SubmitError> {
         let (Item::Commands {
             count, commands, ..
         }
@@ -114,13 +114,13 @@ impl Gate {
         let unknown = match checked {
             Ok(()) => None,
             Err(CheckError::Unknown(why)) => {
-                let number = why.unknown_number().ok_or(Failed::Malformed)?;
+                let number = why.unknown_number().ok_or(SubmitError::Malformed)?;
                 Some((number, self.me))
             }
-            Err(_) => return Err(Failed::Malformed),
+            Err(_) => return Err(SubmitError::Malformed),
         };
         match lacking.or(unknown) {
-            Some((command, peer)) => Err(Failed::Unsupported { command, peer }),
+            Some((command, peer)) => Err(SubmitError::Unsupported { command, peer }),
             None => Ok(()),
         }
     }

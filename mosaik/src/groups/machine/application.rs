@@ -76,7 +76,7 @@ pub trait Application: Default + Send + Sync + 'static {
 
     /// It was imported, in the entry at `index`, into a group that lives by this charter.
     #[doc(hidden)]
-    fn imported(&mut self, _epoch: [u8; 16], _index: u64) {}
+    fn imported(&mut self, _charter_id: [u8; 16], _index: u64) {}
 
     /// Whether there is anything to [publish](Self::publish).
     #[doc(hidden)]

@@ -13,33 +13,33 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use super::local_results::Outcomes;
+use super::local_results::LocalResults;
 use crate::rt::lock;
 
 /// A log index that only grows, but for [`reset`](Self::reset).
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct AppliedIndex {
     /// One above the index, so that zero says that nothing was applied.
     next: AtomicU64,
-    waiting: Mutex<Waiting>,
-    outcomes: Outcomes,
+    waiting: Mutex<IndexWaiters>,
+    outcomes: LocalResults,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct IndexWaiters {
     /// By the index that is waited for, and a number that tells those apart who wait for the same.
     wakers: BTreeMap<(u64, u64), Waker>,
     numbers: u64,
 }
 
-impl Progress {
+impl AppliedIndex {
     /// The index; `None` while nothing was applied.
     pub(crate) fn get(&self) -> Option<u64> {
         self.next.load(Ordering::Acquire).checked_sub(1)
     }
 
     /// What it answers those who sent something to the leader.
-    pub(crate) fn outcomes(&self) -> &Outcomes {
+    pub(crate) fn outcomes(&self) -> &LocalResults {
         &self.outcomes
     }
 
@@ -65,8 +65,8 @@ impl Progress {
     }
 
     /// Waits until everything up to `index` is applied.
-    pub(crate) fn reach(&self, index: u64) -> Reach<'_> {
-        Reach {
+    pub(crate) fn reach(&self, index: u64) -> WaitFor<'_> {
+        WaitFor {
             progress: self,
             index,
             number: None,
@@ -74,21 +74,21 @@ impl Progress {
     }
 }
 
-/// Completes when an index is reached: see [`Progress::reach`].
+/// Completes when an index is reached: see [`AppliedIndex::reach`].
 #[derive(Debug)]
-pub(crate) struct Reach<'a> {
-    progress: &'a Progress,
+pub(crate) struct WaitFor<'a> {
+    progress: &'a AppliedIndex,
     index: u64,
     number: Option<u64>,
 }
 
-impl Reach<'_> {
+impl WaitFor<'_> {
     fn is_reached(&self) -> bool {
         self.progress.next.load(Ordering::Acquire) > self.index
     }
 }
 
-impl Future for Reach<'_> {
+impl Future for WaitFor<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -112,7 +112,7 @@ impl Future for Reach<'_> {
     }
 }
 
-impl Drop for Reach<'_> {
+impl Drop for WaitFor<'_> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
             let mut waiting = lock(&self.progress.waiting);
@@ -129,7 +129,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_is_woken_when_its_index_is_reached() {
-        let progress = Progress::default();
+        let progress = AppliedIndex::default();
         assert_eq!(progress.get(), None);
         let mut first = Box::pin(progress.reach(0));
         let mut third = Box::pin(progress.reach(2));
@@ -148,7 +148,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_gives_up_leaves_nothing_behind() {
-        let progress = Progress::default();
+        let progress = AppliedIndex::default();
         for index in [3, 3, 4] {
             assert!(progress.reach(index).now_or_never().is_none());
         }
@@ -163,7 +163,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[expect(clippy::disallowed_methods, reason = "threads race on purpose")]
     async fn nobody_is_missed_by_a_race() {
-        let progress = std::sync::Arc::new(Progress::default());
+        let progress = std::sync::Arc::new(AppliedIndex::default());
         let advancing = progress.clone();
         let task = tokio::spawn(async move {
             for index in 0..10_000 {

@@ -5,21 +5,21 @@ use std::{cell::Cell, collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    Ctx, Halt,
+    Ctx, FatalError,
     application::Released,
     ctx::LAST_MOMENT,
     entry::{Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    erased_machine::{Apart, ApplyError, CheckError, Encode, Machine},
+    erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine},
     import::{Standing, Step, Taken},
     state::{Digest, MAX_INDEX, State, Superseded},
-    used_commands::Used,
+    used_commands::UsedCommands,
 };
 use crate::{
     groups::{
         proto::{
             blob::Blob,
             founding::{
-                charter::{Charter, Epoch},
+                charter::{Charter, CharterId},
                 verdict::takes_effect,
             },
             log_id::LogId,
@@ -42,7 +42,7 @@ const LARGE: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct Applier {
     machine: Box<dyn Machine>,
-    epoch: Epoch,
+    charter_id: CharterId,
     state: State,
     /// Of the entries behind the state that can be gone back to: which items panicked.
     panicked: BTreeMap<(u64, u32), (u32, String)>,
@@ -59,9 +59,9 @@ pub(crate) struct Applier {
 
 /// Why an entry was not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Interrupted {
+pub(crate) enum ApplyError {
     /// It cannot be.
-    Halt(Halt),
+    Halt(FatalError),
     /// A command panicked. It is remembered.
     Panicked {
         /// The entry.
@@ -70,7 +70,7 @@ pub(crate) enum Interrupted {
 }
 
 /// A state as it was, to be encoded.
-pub(crate) struct Frozen {
+pub(crate) struct StateImage {
     /// The last entry that it has applied.
     pub(crate) last: LogId,
     /// The last membership among them, as it stands in the log; empty if there is none.
@@ -81,8 +81,8 @@ pub(crate) struct Frozen {
     pub(crate) encode: Encode,
 }
 
-impl From<Halt> for Interrupted {
-    fn from(halt: Halt) -> Self {
+impl From<FatalError> for ApplyError {
+    fn from(halt: FatalError) -> Self {
         Self::Halt(halt)
     }
 }
@@ -92,12 +92,12 @@ impl Applier {
     /// to be committed.
     pub(crate) fn new(
         machine: Box<dyn Machine>,
-        epoch: Epoch,
+        charter_id: CharterId,
         known: Option<LogId>,
-    ) -> Result<Self, Halt> {
+    ) -> Result<Self, FatalError> {
         let mut applier = Self {
             machine,
-            epoch,
+            charter_id,
             state: State::default(),
             panicked: BTreeMap::new(),
             kept: None,
@@ -114,12 +114,12 @@ impl Applier {
     /// Applies the next entry, and returns what its items get.
     ///
     /// # Errors
-    /// After [`Interrupted::Panicked`] it has to be taken back, after [`Interrupted::Halt`] it is done for.
-    pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, Interrupted> {
+    /// After [`ApplyError::Panicked`] it has to be taken back, after [`ApplyError::Halt`] it is done for.
+    pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, ApplyError> {
         let (last, got) = (self.state.last, record.id);
         let follows = last.is_none_or(|last| got.index == last.index + 1 && got.term >= last.term);
         if !follows || got.index >= MAX_INDEX || self.broken {
-            return Err(Halt::Order { last, got }.into());
+            return Err(FatalError::Order { last, got }.into());
         }
         // Until all of it is applied.
         self.broken = true;
@@ -149,17 +149,17 @@ impl Applier {
         format: u8,
         payload: &[u8],
         answers: &mut Answers,
-    ) -> Result<(), Interrupted> {
+    ) -> Result<(), ApplyError> {
         let index = id.index;
         if format != ENTRY_FORMAT {
             let found = format;
-            return Err(Halt::Format { index, found }.into());
+            return Err(FatalError::Format { index, found }.into());
         }
-        let entry = Entry::decode(payload).map_err(|error| Halt::malformed(index, &error))?;
+        let entry = Entry::decode(payload).map_err(|error| FatalError::malformed(index, &error))?;
         if let Some(check) = &entry.check
             && self.state.digests.contradict(check)
         {
-            return Err(Halt::Diverged { at: check.at }.into());
+            return Err(FatalError::Diverged { at: check.at }.into());
         }
         self.state.now = self.state.now.max(entry.now.min(LAST_MOMENT));
         for session in self.state.sessions.elapse(entry.uptime) {
@@ -187,7 +187,7 @@ impl Applier {
             }
             if let (Some(answer), Some(reply)) = (corrected, answers.replies.last_mut()) {
                 let answer = ItemReply::decode(&answer);
-                *reply = answer.map_err(|error| Halt::malformed(index, &error))?;
+                *reply = answer.map_err(|error| FatalError::malformed(index, &error))?;
             }
         }
         Ok(())
@@ -199,7 +199,7 @@ impl Applier {
         id: LogId,
         place: u32,
         item: Item<&[u8]>,
-    ) -> Result<(ItemReply, Option<Request>), Interrupted> {
+    ) -> Result<(ItemReply, Option<Request>), ApplyError> {
         let apart = matches!(item, Item::Calls { .. });
         let state = &mut self.state;
         let reply = match item {
@@ -255,12 +255,12 @@ impl Applier {
     }
 
     /// What a batch is answered without being applied, if so.
-    fn begin(&mut self, index: u64, request: Request) -> Result<Option<ItemReply>, Halt> {
+    fn begin(&mut self, index: u64, request: Request) -> Result<Option<ItemReply>, FatalError> {
         Ok(Some(match self.state.sessions.begin(request) {
             Verdict::Apply if self.state.superseded.is_some() => ItemReply::Superseded,
             Verdict::Apply => return Ok(None),
             Verdict::Repeat(answer) => {
-                ItemReply::decode(&answer).map_err(|error| Halt::malformed(index, &error))?
+                ItemReply::decode(&answer).map_err(|error| FatalError::malformed(index, &error))?
             }
             Verdict::Answered => ItemReply::Answered,
             Verdict::Expired => ItemReply::Expired,
@@ -275,11 +275,11 @@ impl Applier {
         request: Request,
         (count, commands): (u32, &[u8]),
         apart: bool,
-    ) -> Result<ItemReply, Interrupted> {
+    ) -> Result<ItemReply, ApplyError> {
         let index = id.index;
         let unknown = |error: CheckError| {
             let reason = error.to_string();
-            Interrupted::Halt(Halt::Unknown { index, reason })
+            ApplyError::Halt(FatalError::Unknown { index, reason })
         };
         let used = &mut self.state.used;
         let panicked = self.panicked.get(&(index, place));
@@ -299,7 +299,7 @@ impl Applier {
             return Ok(ItemReply::Expired);
         };
         let ctx = Ctx {
-            epoch: self.epoch,
+            charter_id: self.charter_id,
             index,
             term: id.term,
             now: self.state.now,
@@ -313,27 +313,27 @@ impl Applier {
         let numbers = &mut |number| used.add(number);
         let machine = &mut self.machine;
         let ends = Vec::new();
-        let mut apart = apart.then_some(Apart { most, ends });
+        let mut apart = apart.then_some(IndependentCalls { most, ends });
         match machine.apply(&ctx, count, commands, outputs, numbers, apart.as_mut()) {
             Ok(()) => {
                 let bytes = taken(outputs);
-                let Some(Apart { ends, .. }) = apart else {
+                let Some(IndependentCalls { ends, .. }) = apart else {
                     self.state.commands |= count > 0;
                     return Ok(ItemReply::Applied(bytes));
                 };
                 self.state.commands |= !ends.is_empty();
                 let each = Outputs::encode(&ends, &bytes);
-                let each = each.map_err(|error| Halt::malformed(index, &error))?;
+                let each = each.map_err(|error| FatalError::malformed(index, &error))?;
                 Ok(ItemReply::Applied(each.into()))
             }
-            Err(ApplyError::Unknown(error)) => Err(unknown(error)),
-            Err(ApplyError::Panicked { command, message }) => {
+            Err(CommandError::Unknown(error)) => Err(unknown(error)),
+            Err(CommandError::Panicked { command, message }) => {
                 // What the commands before it returned.
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
                 self.panicked.insert((index, place), (command, message));
                 self.hidden = true;
-                Err(Interrupted::Panicked { index })
+                Err(ApplyError::Panicked { index })
             }
         }
     }
@@ -357,7 +357,7 @@ impl Applier {
             is_new
         });
         if is_new {
-            self.machine.imported(*self.epoch.as_bytes(), index);
+            self.machine.imported(*self.charter_id.as_bytes(), index);
         }
         state.commands |= taken == Taken::Imported;
         taken
@@ -366,7 +366,7 @@ impl Applier {
     /// This charter ends, unless it has ended before or is the one that goes on.
     fn end(&mut self, winner: Charter) {
         let state = &mut self.state;
-        if winner.epoch != self.epoch && state.superseded.is_none() {
+        if winner.charter_id != self.charter_id && state.superseded.is_none() {
             let commands = state.commands;
             state.superseded = Some(Superseded { winner, commands });
         }
@@ -403,7 +403,7 @@ impl Applier {
     }
 
     /// Which commands were ever applied.
-    pub(crate) fn used(&self) -> &Used {
+    pub(crate) fn used(&self) -> &UsedCommands {
         &self.state.used
     }
 
@@ -423,11 +423,11 @@ impl Applier {
     }
 
     /// The state as it is, to be encoded elsewhere; `None` if nothing was applied.
-    pub(crate) fn freeze(&self) -> Option<Frozen> {
+    pub(crate) fn freeze(&self) -> Option<StateImage> {
         let last = self.state.last.filter(|_| !self.broken)?;
         let state = self.state.clone();
         let encode = self.machine.snapshot();
-        Some(Frozen {
+        Some(StateImage {
             last,
             membership: state.membership.clone(),
             membership_at: state.membership_at,
@@ -450,14 +450,14 @@ impl Applier {
     /// elsewhere; [`restored`](Self::restored) ends it.
     pub(super) fn restoring(
         &mut self,
-    ) -> impl FnOnce(&[u8]) -> Result<State, Halt> + Send + 'static + use<> {
+    ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
         let restore = self.machine.restore();
         move |content| State::restore(content, restore)
     }
 
     /// Makes what was applied the beginning of another charter, with these members.
-    pub(crate) fn found(&mut self, epoch: Epoch, membership: Bytes) {
-        self.epoch = epoch;
+    pub(crate) fn found(&mut self, charter_id: CharterId, membership: Bytes) {
+        self.charter_id = charter_id;
         self.state.membership = membership;
         self.state.membership_at = self.state.last;
     }
@@ -471,9 +471,9 @@ impl Applier {
     }
 
     /// Takes it back to where nothing was applied.
-    pub(super) fn reset(&mut self) -> Result<(), Halt> {
+    pub(super) fn reset(&mut self) -> Result<(), FatalError> {
         let reset = self.machine.reset();
-        reset.map_err(|error| Halt::restore(&error))?;
+        reset.map_err(|error| FatalError::restore(&error))?;
         self.hidden = true;
         self.forget();
         self.state = State::default();
@@ -587,15 +587,15 @@ impl Answers {
         compared: Compared,
         scratch: &mut Vec<u8>,
         index: u64,
-    ) -> Result<Option<Kept>, Halt> {
+    ) -> Result<Option<Kept>, FatalError> {
         let mut encode = |reply: &ItemReply| {
             let encoded = reply.encode_onto(scratch);
-            encoded.map_err(|error| Halt::malformed(index, &error))?;
+            encoded.map_err(|error| FatalError::malformed(index, &error))?;
             Ok(taken(scratch))
         };
         let encoded = encode(&reply)?;
         let released = compared.released.as_ref().map(Released::reply).transpose();
-        let released = released.map_err(|error| Halt::malformed(index, &error))?;
+        let released = released.map_err(|error| FatalError::malformed(index, &error))?;
         let released = released.as_ref().map(&mut encode).transpose()?;
         match (&reply, compared.mark) {
             (ItemReply::Panicked { command, .. }, _) => {

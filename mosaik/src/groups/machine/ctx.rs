@@ -7,7 +7,7 @@ use std::{
 
 use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
 
-use crate::{groups::proto::founding::charter::Epoch, id::PeerId};
+use crate::{groups::proto::founding::charter::CharterId, id::PeerId};
 
 /// The last moment that a group's clock shows, in milliseconds since 1970: the end of the year 9999. What lies
 /// beyond cannot be told on every system.
@@ -21,7 +21,7 @@ const RNG_CONTEXT: &str = "mosaik/group/rng/1";
 /// A command that reads a clock, draws lots or looks at its surroundings by other means makes replicas differ.
 #[derive(Debug)]
 pub struct Ctx {
-    pub(super) epoch: Epoch,
+    pub(super) charter_id: CharterId,
     pub(super) index: u64,
     pub(super) term: u64,
     pub(super) now: u64,
@@ -67,7 +67,7 @@ impl Ctx {
     /// Each call gives another one. Whoever can read the log can predict them: they are no secrets.
     pub fn rng(&self) -> impl Rng + Send + use<> {
         let mut hasher = blake3::Hasher::new_derive_key(RNG_CONTEXT);
-        hasher.update(self.epoch.as_bytes());
+        hasher.update(self.charter_id.as_bytes());
         hasher.update(&self.index.to_le_bytes());
         hasher.update(&self.item.to_le_bytes());
         hasher.update(&self.command.to_le_bytes());
@@ -82,8 +82,8 @@ impl Ctx {
     }
 
     /// The charter that the group lives by.
-    pub(crate) fn epoch(&self) -> [u8; 16] {
-        *self.epoch.as_bytes()
+    pub(crate) fn charter_id(&self) -> [u8; 16] {
+        *self.charter_id.as_bytes()
     }
 
     /// What the command at `command` of the same item sees.
@@ -104,9 +104,9 @@ impl Ctx {
     }
 
     /// What some command of a charter may know.
-    pub(crate) fn example_of(epoch: [u8; 16]) -> Self {
+    pub(crate) fn example_of(charter_id: [u8; 16]) -> Self {
         Self {
-            epoch: Epoch::from_bytes(epoch),
+            charter_id: CharterId::from_bytes(charter_id),
             index: 1,
             term: 1,
             now: 0,
@@ -136,7 +136,7 @@ mod tests {
 
     fn ctx(index: u64, item: u32, command: u32) -> Ctx {
         let ctx = Ctx {
-            epoch: Epoch::from_bytes([1; 16]),
+            charter_id: CharterId::from_bytes([1; 16]),
             index,
             term: 1,
             now: 0,

@@ -33,7 +33,7 @@ pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
 
 /// Commands that stand for themselves, though they are applied together.
 #[derive(Debug)]
-pub(crate) struct Apart {
+pub(crate) struct IndependentCalls {
     /// So many are applied at most, and none behind outputs of [`MAX_APART`].
     pub(crate) most: u32,
     /// Where the output of each ends that was applied.
@@ -55,8 +55,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         commands: &[u8],
         out: &mut Vec<u8>,
         numbers: Numbers<'_>,
-        apart: Option<&mut Apart>,
-    ) -> Result<(), ApplyError>;
+        apart: Option<&mut IndependentCalls>,
+    ) -> Result<(), CommandError>;
 
     /// Whether these are `count` commands that this version knows. `numbers` are told those of the commands, if they
     /// have any.
@@ -77,8 +77,8 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Whether this is an encoded state: decodes it, and drops it.
     fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError>;
 
-    /// The state that was restored last was imported, in the entry at `index`, into a group that lives by `epoch`.
-    fn imported(&mut self, epoch: [u8; 16], index: u64);
+    /// The state that was restored last was imported, in the entry at `index`, into a group that lives by `charter_id`.
+    fn imported(&mut self, charter_id: [u8; 16], index: u64);
 
     /// Begins anew, with a state that nobody reads before it is mended.
     fn reset(&mut self) -> Result<(), RestoreError>;
@@ -109,7 +109,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
 /// Why a batch was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ApplyError {
+pub(crate) enum CommandError {
     /// Nothing was applied.
     #[error(transparent)]
     Unknown(#[from] CheckError),
@@ -184,7 +184,7 @@ pub(crate) enum RestoreError {
 }
 
 /// Makes a [`Machine`] of an [`Application`]. Clones share the state.
-pub(crate) struct Hosted<M> {
+pub(crate) struct ErasedMachine<M> {
     shared: Arc<Shared<M>>,
     rules: Arc<Rules>,
     released: Option<Released>,
@@ -210,7 +210,7 @@ struct Slot<M> {
     kept: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
-impl<M: Application> Hosted<M> {
+impl<M: Application> ErasedMachine<M> {
     /// The state that a group begins with, of types that are written as postcard does it.
     pub(crate) fn new() -> Self {
         Self::with(Arc::default())
@@ -320,7 +320,7 @@ impl<M> Shared<M> {
     }
 }
 
-impl<M: Application> Machine for Hosted<M> {
+impl<M: Application> Machine for ErasedMachine<M> {
     fn apply(
         &mut self,
         ctx: &Ctx,
@@ -328,8 +328,8 @@ impl<M: Application> Machine for Hosted<M> {
         commands: &[u8],
         out: &mut Vec<u8>,
         numbers: Numbers<'_>,
-        mut apart: Option<&mut Apart>,
-    ) -> Result<(), ApplyError> {
+        mut apart: Option<&mut IndependentCalls>,
+    ) -> Result<(), CommandError> {
         let commands = decode::<M>(count, commands, numbers)?;
         let mut slot = self.shared.write();
         let mut command = 0;
@@ -356,7 +356,7 @@ impl<M: Application> Machine for Hosted<M> {
         self.released = reply.released.filter(|_| applied.is_ok());
         applied.map_err(|message| {
             slot.torn = true;
-            ApplyError::Panicked { command, message }
+            CommandError::Panicked { command, message }
         })
     }
 
@@ -425,8 +425,8 @@ impl<M: Application> Machine for Hosted<M> {
         guarded(|| drop(state)).map_err(|message| RestoreError::Panicked { message })
     }
 
-    fn imported(&mut self, epoch: [u8; 16], index: u64) {
-        self.shared.write().state.imported(epoch, index);
+    fn imported(&mut self, charter_id: [u8; 16], index: u64) {
+        self.shared.write().state.imported(charter_id, index);
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
@@ -486,7 +486,7 @@ impl<M: Application> Machine for Hosted<M> {
     }
 }
 
-impl<M: Application> Hosted<M> {
+impl<M: Application> ErasedMachine<M> {
     fn set_kept(&self, kept: Option<Box<dyn Any + Send>>) -> Option<Box<dyn Any + Send>> {
         let mut slot = self.shared.write();
         let slot = slot.kept.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -494,7 +494,7 @@ impl<M: Application> Hosted<M> {
     }
 }
 
-impl<M> Clone for Hosted<M> {
+impl<M> Clone for ErasedMachine<M> {
     fn clone(&self) -> Self {
         Self {
             shared: self.shared.clone(),
@@ -512,9 +512,9 @@ impl<M> Clone for Local<M> {
     }
 }
 
-impl<M> fmt::Debug for Hosted<M> {
+impl<M> fmt::Debug for ErasedMachine<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hosted").finish_non_exhaustive()
+        f.debug_struct("ErasedMachine").finish_non_exhaustive()
     }
 }
 

@@ -6,7 +6,7 @@ use crate::groups::proto::log_id::LogId;
 /// Why a replica applies nothing any more. It never skips an entry: that would make it another state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum Halt {
+pub(crate) enum FatalError {
     /// The leader runs a newer version: update this member.
     #[error("entry {index} has format {found}, this version knows {ENTRY_FORMAT}")]
     Format {
@@ -75,7 +75,7 @@ pub(crate) enum Halt {
     },
 }
 
-impl Halt {
+impl FatalError {
     pub(super) fn malformed(index: u64, reason: &impl ToString) -> Self {
         let reason = reason.to_string();
         Self::Malformed { index, reason }

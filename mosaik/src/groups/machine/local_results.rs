@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use super::{Entry, ItemReply};
 use crate::{
     groups::proto::{
-        founding::charter::Epoch,
+        founding::charter::CharterId,
         log_id::LogId,
         session::{Request, SessionId},
     },
@@ -31,11 +31,11 @@ use crate::{
 /// What an item got, and where it stands in the log.
 type Reply = (LogId, ItemReply);
 /// Which command of which session, of which charter.
-type Key = (Epoch, SessionId, u64);
+type Key = (CharterId, SessionId, u64);
 
 /// Those who wait for what a replica answers. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outcomes {
+pub(crate) struct LocalResults {
     inner: Arc<Inner>,
 }
 
@@ -53,17 +53,17 @@ struct Waiting {
     next: u64,
 }
 
-impl Outcomes {
+impl LocalResults {
     /// Waits for what the replica here answers an item, from now on.
-    pub(crate) fn expect(&self, epoch: Epoch, request: &Request) -> Expected {
-        let key = (epoch, request.session, request.sequence);
+    pub(crate) fn expect(&self, charter_id: CharterId, request: &Request) -> ResultFuture {
+        let key = (charter_id, request.session, request.sequence);
         let (reply, told) = oneshot::channel();
         let mut waiting = lock(&self.inner.waiting);
         let number = waiting.next;
         waiting.next += 1;
         waiting.replies.insert(key, (number, reply));
         self.inner.count(&waiting);
-        Expected {
+        ResultFuture {
             inner: self.inner.clone(),
             key,
             number,
@@ -74,10 +74,10 @@ impl Outcomes {
     /// Takes out who waits for items of an entry that is applied, with what they got.
     pub(crate) fn take(
         &self,
-        epoch: Epoch,
+        charter_id: CharterId,
         (at, payload): (LogId, &[u8]),
         replies: Vec<ItemReply>,
-    ) -> Vec<Outcome> {
+    ) -> Vec<LocalResult> {
         if self.inner.count.load(Ordering::Acquire) == 0 || replies.is_empty() {
             return Vec::new();
         }
@@ -89,10 +89,10 @@ impl Outcomes {
         let outcomes = entry.items.iter().zip(replies);
         let outcomes = outcomes.filter_map(|(item, got)| {
             let request = item.request()?;
-            let key = (epoch, request.session, request.sequence);
+            let key = (charter_id, request.session, request.sequence);
             let (_, reply) = waiting.replies.remove(&key)?;
             let got = (at, got);
-            Some(Outcome { reply, got })
+            Some(LocalResult { reply, got })
         });
         let outcomes = outcomes.collect();
         self.inner.count(&waiting);
@@ -108,12 +108,12 @@ impl Inner {
 
 /// What an item got, on its way to who waits for it.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct LocalResult {
     reply: oneshot::Sender<Reply>,
     got: Reply,
 }
 
-impl Outcome {
+impl LocalResult {
     /// Tells it.
     pub(crate) fn tell(self) {
         // Who waited may have gone.
@@ -123,7 +123,7 @@ impl Outcome {
 
 /// Completes with what the replica here answers an item, if it ever does.
 #[derive(Debug)]
-pub(crate) struct Expected {
+pub(crate) struct ResultFuture {
     inner: Arc<Inner>,
     key: Key,
     number: u64,
@@ -131,7 +131,7 @@ pub(crate) struct Expected {
     told: Option<oneshot::Receiver<Reply>>,
 }
 
-impl Future for Expected {
+impl Future for ResultFuture {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
@@ -144,7 +144,7 @@ impl Future for Expected {
     }
 }
 
-impl Drop for Expected {
+impl Drop for ResultFuture {
     fn drop(&mut self) {
         let mut waiting = lock(&self.inner.waiting);
         if let Some((number, _)) = waiting.replies.get(&self.key)
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::groups::machine::Item;
 
-    const EPOCH: Epoch = Epoch::from_bytes([1; 16]);
+    const CHARTER_ID: CharterId = CharterId::from_bytes([1; 16]);
     const AT: LogId = LogId { term: 1, index: 9 };
 
     fn request(sequence: u64) -> Request {
@@ -195,12 +195,12 @@ mod tests {
     }
 
     /// Applies such an entry, each item of which gets its place.
-    fn apply(outcomes: &Outcomes, epoch: Epoch, sequences: &[u64]) -> usize {
+    fn apply(outcomes: &LocalResults, charter_id: CharterId, sequences: &[u64]) -> usize {
         let place = |place: usize| ItemReply::Opened(SessionId(place as u64));
         let replies = (0..=sequences.len()).map(place).collect();
-        let told = outcomes.take(epoch, (AT, &payload(sequences)), replies);
+        let told = outcomes.take(charter_id, (AT, &payload(sequences)), replies);
         let count = told.len();
-        told.into_iter().for_each(Outcome::tell);
+        told.into_iter().for_each(LocalResult::tell);
         count
     }
 
@@ -210,39 +210,39 @@ mod tests {
 
     #[test]
     fn each_gets_what_its_own_item_got() {
-        let outcomes = Outcomes::default();
-        assert_eq!(apply(&outcomes, EPOCH, &[1, 2]), 0);
+        let outcomes = LocalResults::default();
+        assert_eq!(apply(&outcomes, CHARTER_ID, &[1, 2]), 0);
         let mut expected: Vec<_> = [1, 2, 3]
-            .map(|n| outcomes.expect(EPOCH, &request(n)))
+            .map(|n| outcomes.expect(CHARTER_ID, &request(n)))
             .into();
-        assert_eq!(apply(&outcomes, EPOCH, &[3, 4, 1]), 2);
+        assert_eq!(apply(&outcomes, CHARTER_ID, &[3, 4, 1]), 2);
         assert_eq!((&mut expected[0]).now_or_never(), got(3));
         assert_eq!((&mut expected[1]).now_or_never(), None);
         assert_eq!((&mut expected[2]).now_or_never(), got(1));
         // What is applied again was answered.
-        assert_eq!(apply(&outcomes, EPOCH, &[3]), 0);
+        assert_eq!(apply(&outcomes, CHARTER_ID, &[3]), 0);
     }
 
     #[test]
     fn sessions_of_another_charter_are_others() {
-        let outcomes = Outcomes::default();
-        let expected = outcomes.expect(EPOCH, &request(1));
-        assert_eq!(apply(&outcomes, Epoch::from_bytes([2; 16]), &[1]), 0);
+        let outcomes = LocalResults::default();
+        let expected = outcomes.expect(CHARTER_ID, &request(1));
+        assert_eq!(apply(&outcomes, CharterId::from_bytes([2; 16]), &[1]), 0);
         assert_eq!(expected.now_or_never(), None);
     }
 
     #[test]
     fn who_gives_up_leaves_nothing_behind_and_takes_nothing_from_who_waits_again() {
-        let outcomes = Outcomes::default();
-        let mut first = outcomes.expect(EPOCH, &request(1));
-        let second = outcomes.expect(EPOCH, &request(1));
+        let outcomes = LocalResults::default();
+        let mut first = outcomes.expect(CHARTER_ID, &request(1));
+        let second = outcomes.expect(CHARTER_ID, &request(1));
         for _ in 0..2 {
             assert_eq!((&mut first).now_or_never(), None);
         }
         drop(first);
-        assert_eq!(apply(&outcomes, EPOCH, &[1]), 1);
+        assert_eq!(apply(&outcomes, CHARTER_ID, &[1]), 1);
         assert_eq!(second.now_or_never(), got(1));
-        drop(outcomes.expect(EPOCH, &request(2)));
+        drop(outcomes.expect(CHARTER_ID, &request(2)));
         assert!(lock(&outcomes.inner.waiting).replies.is_empty());
         assert_eq!(outcomes.inner.count.load(Ordering::Relaxed), 0);
     }

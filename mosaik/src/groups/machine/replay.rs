@@ -10,13 +10,13 @@ use std::{future::Future, ops::Range};
 use tokio::task::coop::consume_budget;
 
 use super::{
-    Halt,
-    applier::{Applier, Interrupted},
+    FatalError,
+    applier::{Applier, ApplyError},
     entry::ItemReply,
 };
 use crate::{
     groups::{
-        snapshot::{format::Snapshot, store::Store},
+        snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Record},
     },
     rt,
@@ -28,13 +28,16 @@ const READ_BYTES: usize = 1024 * 1024;
 /// Where the entries of a log can be read again.
 pub(crate) trait Records: Sync {
     /// The entries in `range` from its start on, at least one if there is one, as many as are read at once.
-    fn read(&self, range: Range<u64>) -> impl Future<Output = Result<Vec<Record>, Halt>> + Send;
+    fn read(
+        &self,
+        range: Range<u64>,
+    ) -> impl Future<Output = Result<Vec<Record>, FatalError>> + Send;
 }
 
 impl Records for GroupLog {
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, Halt> {
+    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         let read = self.read(range, READ_BYTES).await;
-        read.map_err(|error| Halt::Log {
+        read.map_err(|error| FatalError::Log {
             reason: error.to_string(),
         })
     }
@@ -47,14 +50,14 @@ impl Records for GroupLog {
 pub(crate) async fn apply(
     applier: &mut Applier,
     record: &Record,
-    store: &Store,
+    store: &SnapshotStore,
     log: &impl Records,
-) -> Result<Vec<ItemReply>, Halt> {
+) -> Result<Vec<ItemReply>, FatalError> {
     loop {
         match applier.apply(record) {
             Ok(replies) => return Ok(replies),
-            Err(Interrupted::Halt(halt)) => return Err(halt),
-            Err(Interrupted::Panicked { index }) => rewind(applier, index, store, log).await?,
+            Err(ApplyError::Halt(halt)) => return Err(halt),
+            Err(ApplyError::Panicked { index }) => rewind(applier, index, store, log).await?,
         }
     }
 }
@@ -63,19 +66,21 @@ pub(crate) async fn apply(
 ///
 /// # Errors
 /// When it cannot be taken: the replica is done for.
-pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), Halt> {
+pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
     take(applier, snapshot).await?;
     applier.settle();
     Ok(())
 }
 
-async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), Halt> {
+async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
     let content = snapshot.content().await;
-    let content = content.map_err(|error| Halt::restore(&error))?;
+    let content = content.map_err(|error| FatalError::restore(&error))?;
     let restore = applier.restoring();
     let state = rt::blocking(move || restore(&content)).await?;
     if !state.is_that_of(snapshot.header()) {
-        return Err(Halt::restore(&"the snapshot is not that of its header"));
+        return Err(FatalError::restore(
+            &"the snapshot is not that of its header",
+        ));
     }
     applier.restored(state);
     Ok(())
@@ -85,9 +90,9 @@ async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), Halt> {
 async fn rewind(
     applier: &mut Applier,
     end: u64,
-    store: &Store,
+    store: &SnapshotStore,
     log: &impl Records,
-) -> Result<(), Halt> {
+) -> Result<(), FatalError> {
     let mut goal = end;
     go_back(applier, end, store).await?;
     loop {
@@ -108,7 +113,7 @@ async fn rewind(
 }
 
 /// Goes back to the latest state that there is from before the entry at `end`.
-async fn go_back(applier: &mut Applier, end: u64, store: &Store) -> Result<(), Halt> {
+async fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(), FatalError> {
     let snapshot = store.current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index < end);
     let newer = |snapshot: &&Snapshot| applier.kept() < Some(snapshot.header().last);
@@ -128,9 +133,9 @@ async fn go_back(applier: &mut Applier, end: u64, store: &Store) -> Result<(), H
 async fn replay(
     applier: &mut Applier,
     goal: u64,
-    store: &Store,
+    store: &SnapshotStore,
     log: &impl Records,
-) -> Result<Option<u64>, Halt> {
+) -> Result<Option<u64>, FatalError> {
     while applier.next() < goal {
         let index = applier.next();
         let records = log.read(index..goal).await?;
@@ -140,15 +145,15 @@ async fn replay(
                 let last = snapshot.header().last.index;
                 (index..goal).contains(&last)
             });
-            let newer = newer.ok_or(Halt::Missing { index })?;
+            let newer = newer.ok_or(FatalError::Missing { index })?;
             take(applier, &newer).await?;
             continue;
         }
         for record in &records {
             match applier.apply(record) {
                 Ok(_) => consume_budget().await,
-                Err(Interrupted::Halt(halt)) => return Err(halt),
-                Err(Interrupted::Panicked { index }) => return Ok(Some(index)),
+                Err(ApplyError::Halt(halt)) => return Err(halt),
+                Err(ApplyError::Panicked { index }) => return Ok(Some(index)),
             }
         }
     }

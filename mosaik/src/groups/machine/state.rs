@@ -6,10 +6,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ctx::LAST_MOMENT, entry::Check, erased_machine::Restore, import::Imports, used_commands::Used,
+    ctx::LAST_MOMENT, entry::Check, erased_machine::Restore, import::Imports,
+    used_commands::UsedCommands,
 };
 use crate::groups::{
-    machine::Halt,
+    machine::FatalError,
     proto::{founding::charter::Charter, log_id::LogId, session::Sessions},
     snapshot::format::Header,
 };
@@ -37,7 +38,7 @@ pub(super) struct State {
     /// Whether a command was ever applied.
     pub(super) commands: bool,
     pub(super) superseded: Option<Superseded>,
-    pub(super) used: Used,
+    pub(super) used: UsedCommands,
     pub(super) imports: Imports,
 }
 
@@ -80,13 +81,13 @@ impl Digest {
 
 impl State {
     /// Decodes what a snapshot holds: the state besides the user's, then that.
-    pub(super) fn restore(content: &[u8], restore: Restore) -> Result<Self, Halt> {
+    pub(super) fn restore(content: &[u8], restore: Restore) -> Result<Self, FatalError> {
         let (state, rest): (Self, _) =
-            postcard::take_from_bytes(content).map_err(|error| Halt::restore(&error))?;
+            postcard::take_from_bytes(content).map_err(|error| FatalError::restore(&error))?;
         if !state.is_sound() {
-            return Err(Halt::restore(&"the snapshot contradicts itself"));
+            return Err(FatalError::restore(&"the snapshot contradicts itself"));
         }
-        restore(rest).map_err(|error| Halt::restore(&error))?;
+        restore(rest).map_err(|error| FatalError::restore(&error))?;
         Ok(state)
     }
 

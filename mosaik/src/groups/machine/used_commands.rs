@@ -9,7 +9,7 @@ use crate::groups::proto::versions::MAX_METHODS;
 /// The numbers of the commands that were ever applied: whoever does not know one of them cannot apply the log.
 /// Empty where commands have no names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Used {
+pub(crate) struct UsedCommands {
     /// At most [`MAX_METHODS`], which is what a program knows; any beyond are not remembered.
     numbers: BTreeSet<u64>,
     /// The command that was applied last, which is likely to be the next one too: only a short cut.
@@ -17,15 +17,15 @@ pub(crate) struct Used {
     last: Option<u64>,
 }
 
-impl PartialEq for Used {
+impl PartialEq for UsedCommands {
     fn eq(&self, other: &Self) -> bool {
         self.numbers == other.numbers
     }
 }
 
-impl Eq for Used {}
+impl Eq for UsedCommands {}
 
-impl Used {
+impl UsedCommands {
     /// A command is applied.
     pub(super) fn add(&mut self, number: u64) {
         if self.last == Some(number) {
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn each_is_remembered_once_and_not_without_end() {
-        let mut used = Used::default();
+        let mut used = UsedCommands::default();
         assert!(used.is_empty());
         assert_eq!(used.missing_in(&[]), None);
         for number in [7, 7, 3, 7] {

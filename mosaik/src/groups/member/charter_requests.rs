@@ -6,7 +6,8 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::{
     groups::{
-        api::error::CharterError, client::group_inner::RECOVERY, proto::founding::charter::Epoch,
+        api::error::CharterError, client::group_inner::RECOVERY,
+        proto::founding::charter::CharterId,
     },
     rt::{self, lock},
 };
@@ -16,7 +17,7 @@ const MAX_WAITING: usize = 8;
 
 /// What is to become of a charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CharterOrder {
+pub(crate) enum CharterRequest {
     /// It ends, and another one of the group goes on.
     End,
     /// It goes on, though it had ended.
@@ -26,25 +27,25 @@ pub(crate) enum CharterOrder {
 /// An order, and who waits for what comes of it.
 #[derive(Debug)]
 pub(crate) struct Ordered {
-    pub(crate) order: CharterOrder,
+    pub(crate) order: CharterRequest,
     /// The charter that is meant: the member may run another one by now.
-    pub(crate) charter: Epoch,
+    pub(crate) charter: CharterId,
     pub(crate) operator: oneshot::Sender<Result<(), CharterError>>,
 }
 
 /// The orders that wait for the driver.
 #[derive(Debug, Default)]
-pub(crate) struct CharterOrders {
+pub(crate) struct CharterRequests {
     waiting: Mutex<VecDeque<Ordered>>,
     news: Notify,
 }
 
-impl CharterOrders {
+impl CharterRequests {
     /// Has the driver carry out an order, and waits until it has, for 30 seconds at most.
     pub(crate) async fn give(
         &self,
-        order: CharterOrder,
-        charter: Epoch,
+        order: CharterRequest,
+        charter: CharterId,
     ) -> Result<(), CharterError> {
         let (operator, outcome) = oneshot::channel();
         {

@@ -6,18 +6,20 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{local_member::Front, peers::Line, replica::Replica};
+use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica};
 use crate::{
     groups::{
         api::{error::Refusal, status::GroupStatus},
         client::{
-            remote::message::{Answer, Answered, End, Hello, Standing, Unanswered, Welcome},
-            route::Route,
-            session::Client,
+            remote::message::{
+                Answer, Answered, End, GroupStatusUpdate, Hello, Unanswered, Welcome,
+            },
+            route::LeaderRoute,
+            session::ClientSession,
         },
         leader::{
-            proposer::{Asker, Failed, Fate, MAX_ITEM, UnderWay, ask},
-            request_server::{self, Serve, Ticket, Work},
+            proposer::{InFlight, MAX_ITEM, ReplyTo, SubmitError, SubmitResult, ask},
+            request_server::{self, RequestHandler, Responder, Work},
         },
         machine::{Item, ItemReply, QueryError},
         proto::log_id::LogId,
@@ -60,17 +62,17 @@ impl Clients {
 /// What a member does for one client.
 #[derive(Debug)]
 pub(crate) struct Gateway {
-    front: Arc<Front>,
+    local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     client: PeerId,
 }
 
 impl Gateway {
     /// The gateway of the replica that runs here, if one does.
-    pub(crate) fn open(front: &Arc<Front>, client: PeerId) -> Option<Self> {
-        let replica = front.serving().borrow().clone()?;
+    pub(crate) fn open(local_member: &Arc<LocalMember>, client: PeerId) -> Option<Self> {
+        let replica = local_member.serving().borrow().clone()?;
         Some(Self {
-            front: front.clone(),
+            local_member: local_member.clone(),
             replica,
             client,
         })
@@ -82,7 +84,7 @@ impl Gateway {
 
     /// How the group is doing, as it changes.
     pub(crate) fn standings(&self) -> Standings {
-        let status = self.front.shared().status().subscribe();
+        let status = self.local_member.shared().status().subscribe();
         let last = standing(&status.borrow());
         Standings { status, last }
     }
@@ -92,28 +94,28 @@ impl Gateway {
         &self,
         served: impl Future<Output = Result<(), LinkError>>,
     ) -> Result<(), LinkError> {
-        self.front.while_served(&self.replica, served).await
+        self.local_member.while_served(&self.replica, served).await
     }
 
     /// Has an item applied, by whoever leads.
-    pub(crate) async fn submit(&self, item: Item) -> Fate {
-        UnderWay::from(ask(|asker| self.hand_over(item, asker)).await).await
+    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
+        InFlight::from(ask(|reply_to| self.hand_over(item, reply_to)).await).await
     }
 
-    fn hand_over(&self, item: Item, asker: Asker) -> Work {
+    fn hand_over(&self, item: Item, reply_to: ReplyTo) -> Work {
         match self.way_of(&item) {
             // The leader looks whether it can be applied.
-            Ok(Route::Here(replica)) => replica.submit_for(item, asker),
-            Ok(route) => Some(async move { asker.tell(route.submit(item).await) }.boxed()),
+            Ok(LeaderRoute::Here(replica)) => replica.submit_for(item, reply_to),
+            Ok(route) => Some(async move { reply_to.tell(route.submit(item).await) }.boxed()),
             Err(failed) => {
-                asker.tell(Err(failed));
+                reply_to.tell(Err(failed));
                 None
             }
         }
     }
 
     /// The way of an item that may come from this client.
-    fn way_of(&self, item: &Item) -> Result<Route, Failed> {
+    fn way_of(&self, item: &Item) -> Result<LeaderRoute, SubmitError> {
         let is_sound = match item {
             Item::Open { peer } => *peer == self.client,
             // Whoever orders an import has to prove that he may.
@@ -125,23 +127,23 @@ impl Gateway {
             _ => true,
         };
         if !is_sound {
-            return Err(Failed::Malformed);
+            return Err(SubmitError::Malformed);
         }
-        self.route().ok_or(Failed::NotLeader { leader: None })
+        self.route().ok_or(SubmitError::NotLeader { leader: None })
     }
 
     /// The way to the leader of the charter that the client was told: its session is of that one.
-    fn route(&self) -> Option<Route> {
-        let route = self.front.shared().routes().borrow().clone();
+    fn route(&self) -> Option<LeaderRoute> {
+        let route = self.local_member.shared().routes().borrow().clone();
         let route = route.ok().flatten();
-        route.filter(|route| route.epoch() == self.replica.epoch())
+        route.filter(|route| route.charter_id() == self.replica.charter_id())
     }
 
     /// Answers a query from a state that holds all that was acknowledged before it came.
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
-        let later = || Failed::NotLeader { leader: None };
-        let shared = self.front.shared();
-        let read = rt::timeout(PATIENCE, Client::read(shared)).await;
+        let later = || SubmitError::NotLeader { leader: None };
+        let shared = self.local_member.shared();
+        let read = rt::timeout(PATIENCE, ClientSession::read(shared)).await;
         read.map_err(|_| later())?.map_err(|_| later())?;
         // What is superseded can be read here, and misses what was acknowledged elsewhere.
         if self.route().is_none() {
@@ -176,17 +178,17 @@ impl Gateway {
     }
 }
 
-impl Serve for Gateway {
-    const KNOW: bool = false;
+impl RequestHandler for Gateway {
+    const CLIENT_HAS_REPLICA: bool = false;
 
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Ticket<(LogId, ItemReply)>) -> Work {
-        self.hand_over(item, Asker::Stream(ticket))
+    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
+        self.hand_over(item, ReplyTo::Stream(ticket))
     }
 
     fn answer_query(
         self: &Arc<Self>,
         query: Bytes,
-        ticket: Ticket<Result<Answer, Unanswered>>,
+        ticket: Responder<Result<Answer, Unanswered>>,
     ) -> Work {
         let gateway = self.clone();
         Some(async move { ticket.tell(gateway.query(&query).await) }.boxed())
@@ -197,17 +199,17 @@ impl Serve for Gateway {
 #[derive(Debug)]
 pub(crate) struct Standings {
     status: watch::Receiver<GroupStatus>,
-    last: Standing,
+    last: GroupStatusUpdate,
 }
 
 impl Standings {
     /// The last that was told.
-    pub(crate) fn last(&self) -> &Standing {
+    pub(crate) fn last(&self) -> &GroupStatusUpdate {
         &self.last
     }
 
     /// The next that differs from the last; `None` once nobody knows any more.
-    pub(crate) async fn next(&mut self) -> Option<Standing> {
+    pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
         loop {
             self.status.changed().await.ok()?;
             let now = standing(&self.status.borrow_and_update());
@@ -220,18 +222,18 @@ impl Standings {
 }
 
 /// A leader that this member cannot use is of no use to its clients either.
-fn standing(status: &GroupStatus) -> Standing {
-    Standing {
+fn standing(status: &GroupStatus) -> GroupStatusUpdate {
+    GroupStatusUpdate {
         leader: status.leader.filter(|_| status.online),
         membership: status.membership.clone(),
     }
 }
 
-impl Front {
+impl LocalMember {
     /// Serves a stream that a client opened, on the connection of this control stream.
     pub(crate) async fn serve_client(
         self: Arc<Self>,
-        line: Line,
+        line: PeerConnection,
         halves: Halves,
     ) -> Result<(), LinkError> {
         let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
@@ -248,7 +250,7 @@ impl Front {
         };
         let (standings, gateway) = (gateway.standings(), Arc::new(gateway));
         let welcome = Welcome::Served {
-            epoch: gateway.replica.epoch(),
+            charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),
             standing: Box::new(standings.last().clone()),
             proof: line.proof_as(self.key(), End::Member, self.group()),
@@ -260,7 +262,7 @@ impl Front {
     }
 
     /// What a client is told that is not served, if so.
-    async fn refuse(&self, line: &Line, hello: &Hello) -> Option<Welcome> {
+    async fn refuse(&self, line: &PeerConnection, hello: &Hello) -> Option<Welcome> {
         if hello.proof != line.proof_as(self.key(), End::Client, self.group()) {
             return Some(Welcome::Refused(Refusal::Key));
         }

@@ -10,21 +10,21 @@ use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use super::{
-    local_member::Front,
+    local_member::LocalMember,
     peers::{GroupHeader, Kind},
     replica::Replica,
 };
 use crate::{
     groups::{
         api::{error::Unavailable, status::GroupStatus},
-        client::group_inner::Shared,
+        client::group_inner::GroupInner,
         proto::{
             compaction::{Compaction, Limits},
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             log_id::LogId,
         },
         raft::RaftMachine,
-        snapshot::{format::Header as SnapshotHeader, store::Store},
+        snapshot::{format::Header as SnapshotHeader, store::SnapshotStore},
         storage::{GroupLog, Op, Record, WriteError},
     },
     id::{MemberId, PeerId},
@@ -122,7 +122,7 @@ pub(crate) struct Followed {
 
 /// Sends the committed log to a follower, from behind `applied` on, until the stream breaks.
 pub(crate) async fn serve(
-    shared: &Shared,
+    shared: &GroupInner,
     replica: &Arc<Replica>,
     applied: Option<LogId>,
     mut halves: Halves,
@@ -223,7 +223,7 @@ async fn send_some(
 
 /// Follows whoever announces the charter, until this is dropped or the state machine halts.
 pub(crate) async fn run(
-    front: Arc<Front>,
+    local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     mut machine: RaftMachine,
     told: watch::Sender<Followed>,
@@ -231,7 +231,7 @@ pub(crate) async fn run(
     let mut tried = None;
     let mut compaction = Compaction::new(Limits::default());
     loop {
-        let sources = front.announcers(replica.epoch());
+        let sources = local_member.announcers(replica.charter_id());
         // Another one than the last, if there is another.
         let others: Vec<MemberId> = sources
             .iter()
@@ -247,7 +247,7 @@ pub(crate) async fn run(
                 machine: &mut machine,
                 compaction: &mut compaction,
             };
-            match follow(&front, follower, source, &told).await {
+            match follow(&local_member, follower, source, &told).await {
                 Ok(()) => {}
                 Err(Broken::Link(error)) => debug!(%error, source = %source, "followed no longer"),
                 // The progress of the replica says why.
@@ -287,21 +287,21 @@ struct Follower<'a> {
 }
 
 async fn follow(
-    front: &Front,
+    local_member: &LocalMember,
     mut follower: Follower<'_>,
     source: MemberId,
     told: &watch::Sender<Followed>,
 ) -> Result<(), Broken> {
     let header = GroupHeader {
-        group: front.group(),
-        epoch: follower.replica.epoch(),
+        group: local_member.group(),
+        charter_id: follower.replica.charter_id(),
         from: follower.replica.me(),
         to: source,
         kind: Kind::Follow {
             applied: follower.machine.last(),
         },
     };
-    let halves = rt::timeout(SILENCE, front.open(header)).await;
+    let halves = rt::timeout(SILENCE, local_member.open(header)).await;
     let halves = halves.map_err(|_| LinkError::Truncated)??;
     let mut link = Link::<(), Frame>::resume(halves, wire::MAX_FRAME);
     let mut lacks_since = None;
@@ -375,7 +375,8 @@ impl Follower<'_> {
         header: SnapshotHeader,
     ) -> Result<(), Broken> {
         let replica = self.replica;
-        let sound = header.group == replica.log().group() && header.epoch == replica.epoch();
+        let sound =
+            header.group == replica.log().group() && header.charter_id == replica.charter_id();
         if !sound {
             return Err(LinkError::Stream(CloseCode::Malformed).into());
         }
@@ -397,7 +398,7 @@ impl Follower<'_> {
 /// Replaces entries by a snapshot when there are many.
 async fn compact(
     log: &GroupLog,
-    store: &Store,
+    store: &SnapshotStore,
     machine: &mut RaftMachine,
     compaction: &mut Compaction,
 ) -> io::Result<()> {
@@ -421,12 +422,17 @@ async fn compact(
     Ok(())
 }
 
-impl Front {
+impl LocalMember {
     /// Bonded members that announce this charter.
-    fn announcers(&self, epoch: Epoch) -> Vec<MemberId> {
-        let announcing = |bond: &super::local_member::Bond| bond.announces() == Some(epoch);
-        let bonds = self.bonds();
-        let members = bonds.into_iter().filter(announcing).map(|bond| bond.member);
+    fn announcers(&self, charter_id: CharterId) -> Vec<MemberId> {
+        let announcing = |peer_session: &super::local_member::PeerSession| {
+            peer_session.announces() == Some(charter_id)
+        };
+        let peer_table = self.peer_table();
+        let members = peer_table
+            .into_iter()
+            .filter(announcing)
+            .map(|peer_session| peer_session.member);
         members.collect()
     }
 }
@@ -438,7 +444,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::{
         groups::{
-            machine::{Ctx, Hosted, StateMachine},
+            machine::{Ctx, ErasedMachine, StateMachine},
             proto::compaction::Length,
             storage::{Kind as RecordKind, Storage},
         },
@@ -482,11 +488,11 @@ pub(crate) mod tests {
             every: length(4 * mib),
             keep: length(mib),
         });
-        let (group, epoch) = (GroupId::from_name("g"), Epoch::from_bytes([1; 16]));
+        let (group, charter_id) = (GroupId::from_name("g"), CharterId::from_bytes([1; 16]));
         let storage = Storage::volatile(&Tasks::new(tracing::Span::none()));
         let log = storage.open_group(group).await.unwrap();
-        let store = Store::memory(group, epoch);
-        let machine = Box::new(Hosted::<Nothing>::new());
+        let store = SnapshotStore::memory(group, charter_id);
+        let machine = Box::new(ErasedMachine::<Nothing>::new());
         let machine = RaftMachine::new(machine, store.clone(), log.clone(), Arc::default());
         let (mut machine, _) = machine.unwrap();
         let mut snapshots = 0;

@@ -14,27 +14,27 @@ use std::{
 };
 
 use charters::Claimed;
-use ticket_admission::Applicant;
+use ticket_admission::JoinRequest;
 use tokio::sync::Notify;
 use tracing::debug;
 
 use super::{
     client_server::Clients,
     follow,
-    peers::{Control, GroupHeader, Kind, Line, Presence, Report, Testament},
+    peers::{Control, GroupHeader, Kind, LastMembership, PeerConnection, Presence, Report},
     replica::Replica,
 };
 use crate::{
     discovery::Entry,
     groups::{
-        admin::Orders,
-        api::{error::Refusal, options::Settled},
-        client::group_inner::Shared,
+        admin::AdminPermits,
+        api::{error::Refusal, options::ResolvedOptions},
+        client::group_inner::GroupInner,
         leader::request_server,
         proto::{
             founding::{
                 Founding,
-                charter::{Charter, Digest, Epoch},
+                charter::{Charter, CharterId, Digest},
                 message::{Config, Input, Message, Output, Record},
                 status,
                 verdict::Claim,
@@ -42,7 +42,7 @@ use crate::{
             log_id::LogId,
             membership::{Death, Preference},
             quiesce,
-            rollback::{Extent, Found, Promises, Rollback},
+            rollback::{DiskState, DurabilityRecord, Extent, Rollback},
             timing::Timing,
             versions::Announced,
         },
@@ -70,16 +70,16 @@ const MAX_REMEMBERED: usize = 1024;
 
 /// This node's part in one group.
 #[derive(Debug)]
-pub(crate) struct Front {
-    shared: Arc<Shared>,
-    settled: Settled,
+pub(crate) struct LocalMember {
+    shared: Arc<GroupInner>,
+    settled: ResolvedOptions,
     writer: bool,
     core: Mutex<Core>,
     news: Notify,
     /// What runs here, for the streams of others.
     serving: watch::Sender<Option<Arc<Replica>>>,
     clients: Clients,
-    orders: Orders,
+    orders: AdminPermits,
 }
 
 #[derive(Debug)]
@@ -89,27 +89,27 @@ struct Core {
     founding: Option<Founding>,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
-    bonds: BTreeMap<PeerId, Bond>,
+    peer_table: BTreeMap<PeerId, PeerSession>,
     /// When each was heard from last that is bonded no longer.
     lost: BTreeMap<MemberId, Instant>,
     deaths: BTreeMap<MemberId, Death>,
     /// What those who are gone with their logs left.
-    testaments: BTreeMap<MemberId, Testament>,
+    last_memberships: BTreeMap<MemberId, LastMembership>,
     /// The boot of each peer that was admitted last: every other is dead.
     latest: BTreeMap<PeerId, u64>,
     /// Members that said they leave for good.
     left: BTreeSet<MemberId>,
     refusals: BTreeMap<PeerId, Refusal>,
     /// Who takes part, or wants to, in a group that asks for tickets.
-    applicants: BTreeMap<PeerId, Applicant>,
+    applicants: BTreeMap<PeerId, JoinRequest>,
     /// What this member found on its disk.
-    found: Option<Found>,
+    found: Option<DiskState>,
     /// Whether others remember more than that.
     rolled_back: bool,
     /// What must be on the disks of others.
-    promises: Promises,
+    promises: DurabilityRecord,
     /// Peers whose disks went back, and how they are told.
-    went_back: BTreeMap<PeerId, (MemberId, Line)>,
+    went_back: BTreeMap<PeerId, (MemberId, PeerConnection)>,
     /// Peers that have said how they stand.
     spoken: BTreeSet<PeerId>,
     /// What announcing the established charter says.
@@ -120,7 +120,7 @@ struct Core {
 
 /// A member that this one is bonded to.
 #[derive(Clone, Debug)]
-pub(crate) struct Bond {
+pub(crate) struct PeerSession {
     /// Who it is.
     pub(crate) member: MemberId,
     /// Whether it may vote.
@@ -136,17 +136,19 @@ pub(crate) struct Bond {
     /// What it last reported of a lost quorum, and when.
     pub(crate) report: Option<(Instant, Report)>,
     /// How it is reached.
-    pub(crate) line: Line,
+    pub(crate) line: PeerConnection,
 }
 
-impl Bond {
+impl PeerSession {
     /// The charter that it announces.
-    pub(crate) fn announces(&self) -> Option<Epoch> {
-        self.claim.as_ref().map(|said| said.claim.charter.epoch)
+    pub(crate) fn announces(&self) -> Option<CharterId> {
+        self.claim
+            .as_ref()
+            .map(|said| said.claim.charter.charter_id)
     }
 
     /// Whether it is that of a member which describes itself so, on this connection.
-    fn is(&self, line: &Line, presence: &Presence) -> bool {
+    fn is(&self, line: &PeerConnection, presence: &Presence) -> bool {
         self.line.is_on(&line.connection) && self.member.boot == presence.boot
     }
 }
@@ -155,9 +157,9 @@ impl Bond {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     /// A member wants to replicate the log of this charter to this one.
-    RaftCalled(Epoch),
+    RaftCalled(CharterId),
     /// This member is reachable again.
-    Bonded(MemberId),
+    PeerConnected(MemberId),
     /// Somebody came or went.
     Bonds,
     /// This member only observes, and heard of an established charter.
@@ -179,7 +181,7 @@ pub(crate) enum Notice {
     /// A member has said something about resting.
     Quiesce {
         /// The charter.
-        epoch: Epoch,
+        charter_id: CharterId,
         /// Who.
         from: MemberId,
         /// What.
@@ -189,38 +191,38 @@ pub(crate) enum Notice {
     Silent,
 }
 
-impl Front {
+impl LocalMember {
     /// A part in a group as `me`, with what it has persisted of the founding, and what was found on its disk.
     pub(crate) fn new(
-        shared: Arc<Shared>,
-        settled: Settled,
+        shared: Arc<GroupInner>,
+        settled: ResolvedOptions,
         writer: bool,
         me: MemberId,
         record: Option<Record>,
-        found: Option<Found>,
+        found: Option<DiskState>,
     ) -> Arc<Self> {
         let core = Core {
             me,
             founding: None,
             outputs: VecDeque::new(),
             notices: VecDeque::new(),
-            bonds: BTreeMap::new(),
+            peer_table: BTreeMap::new(),
             lost: BTreeMap::new(),
             deaths: BTreeMap::new(),
-            testaments: BTreeMap::new(),
+            last_memberships: BTreeMap::new(),
             latest: BTreeMap::new(),
             left: BTreeSet::new(),
             refusals: BTreeMap::new(),
             applicants: BTreeMap::new(),
             found,
             rolled_back: false,
-            promises: Promises::default(),
+            promises: DurabilityRecord::default(),
             went_back: BTreeMap::new(),
             spoken: BTreeSet::new(),
             claim: None,
             announcements: 0,
         };
-        let front = Self {
+        let local_member = Self {
             shared,
             settled,
             writer,
@@ -228,18 +230,18 @@ impl Front {
             news: Notify::new(),
             serving: watch::Sender::new(None),
             clients: Clients::default(),
-            orders: Orders::default(),
+            orders: AdminPermits::default(),
         };
-        front.begin(me, record, None);
-        Arc::new(front)
+        local_member.begin(me, record, None);
+        Arc::new(local_member)
     }
 
     /// Begins to found, or goes on, as `me`. Of the charters that are announced it joins `kept`, or a descendant of
     /// it, before any other.
-    pub(crate) fn begin(&self, me: MemberId, record: Option<Record>, kept: Option<Epoch>) {
+    pub(crate) fn begin(&self, me: MemberId, record: Option<Record>, kept: Option<CharterId>) {
         let mut core = self.core();
         if core.me != me {
-            core.found = core.found.map(Found::forgotten);
+            core.found = core.found.map(DiskState::forgotten);
             core.rolled_back = false;
         }
         core.me = me;
@@ -263,7 +265,11 @@ impl Front {
             core.founding = Some(founding);
             core.outputs.extend(out);
         }
-        let bonded: Vec<MemberId> = core.bonds.values().map(|bond| bond.member).collect();
+        let bonded: Vec<MemberId> = core
+            .peer_table
+            .values()
+            .map(|peer_session| peer_session.member)
+            .collect();
         for member in bonded {
             core.bonded(member, self.writer, self.settled.durable);
         }
@@ -278,7 +284,7 @@ impl Front {
     }
 
     /// What the handles of the group share.
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<GroupInner> {
         &self.shared
     }
 
@@ -313,7 +319,7 @@ impl Front {
     }
 
     /// The orders that this member carries out.
-    pub(crate) fn orders(&self) -> &Orders {
+    pub(crate) fn orders(&self) -> &AdminPermits {
         &self.orders
     }
 
@@ -344,9 +350,9 @@ impl Front {
     /// What a charter that is proposed now says: the timing that was declared, or what suits those who are bonded.
     pub(crate) fn timing(&self) -> Timing {
         self.settled.timing.unwrap_or_else(|| {
-            let bonds = self.bonds();
-            let writers = bonds.iter().filter(|bond| bond.writer);
-            Timing::measured(writers.filter_map(|bond| bond.line.round_trip()))
+            let peer_table = self.peer_table();
+            let writers = peer_table.iter().filter(|peer_session| peer_session.writer);
+            Timing::measured(writers.filter_map(|peer_session| peer_session.line.round_trip()))
         })
     }
 
@@ -357,11 +363,11 @@ impl Front {
     }
 
     /// Tells founding that the log of a charter is about to hold an entry of a leader, unless it knows.
-    pub(crate) fn appended(&self, epoch: Epoch) {
+    pub(crate) fn appended(&self, charter_id: CharterId) {
         let mut core = self.core();
         let founding = core.founding.as_ref();
-        if founding.is_some_and(|founding| founding.awaits_entry(epoch)) {
-            core.tell(Input::Appended(epoch));
+        if founding.is_some_and(|founding| founding.awaits_entry(charter_id)) {
+            core.tell(Input::Appended(charter_id));
             drop(core);
             self.news.notify_one();
         }
@@ -416,20 +422,20 @@ impl Front {
         let news = learned || says(&before) != says(&core.claim);
         if before.is_some() == core.claim.is_some() {
             // Others decide by whether there are commands, and a quorum.
-            for bond in core.bonds.values().filter(|_| news) {
-                core.announce(bond);
+            for peer_session in core.peer_table.values().filter(|_| news) {
+                core.announce(peer_session);
             }
             return;
         }
-        let bonds: Vec<Bond> = core.bonds.values().cloned().collect();
+        let peer_table: Vec<PeerSession> = core.peer_table.values().cloned().collect();
         let withdrawn = Control::Withdrawn {
             group: self.group(),
             from: core.me.boot,
         };
-        for bond in bonds {
+        for peer_session in peer_table {
             match core.claim {
-                Some(_) => core.bonded(bond.member, self.writer, self.settled.durable),
-                None => bond.line.tell(withdrawn.clone()),
+                Some(_) => core.bonded(peer_session.member, self.writer, self.settled.durable),
+                None => peer_session.line.tell(withdrawn.clone()),
             }
         }
         drop(core);
@@ -444,8 +450,12 @@ impl Front {
     /// Announces the established charter to a member.
     pub(crate) fn announce(&self, to: &MemberId) {
         let core = self.core();
-        if let Some(bond) = core.bonds.get(&to.peer).filter(|bond| bond.member == *to) {
-            core.announce(bond);
+        if let Some(peer_session) = core
+            .peer_table
+            .get(&to.peer)
+            .filter(|peer_session| peer_session.member == *to)
+        {
+            core.announce(peer_session);
         }
     }
 
@@ -455,21 +465,23 @@ impl Front {
     }
 
     /// Those who are bonded.
-    pub(crate) fn bonds(&self) -> Vec<Bond> {
-        self.core().bonds.values().cloned().collect()
+    pub(crate) fn peer_table(&self) -> Vec<PeerSession> {
+        self.core().peer_table.values().cloned().collect()
     }
 
     /// The bond to exactly this member.
-    pub(crate) fn bond(&self, member: &MemberId) -> Option<Bond> {
+    pub(crate) fn peer_session(&self, member: &MemberId) -> Option<PeerSession> {
         let core = self.core();
-        let bond = core.bonds.get(&member.peer);
-        bond.filter(|bond| bond.member == *member).cloned()
+        let peer_session = core.peer_table.get(&member.peer);
+        peer_session
+            .filter(|peer_session| peer_session.member == *member)
+            .cloned()
     }
 
     /// Whether it is bonded, on this connection.
-    pub(crate) fn is_bonded(&self, member: &MemberId, connection: &Connection) -> bool {
-        let bond = self.bond(member);
-        bond.is_some_and(|bond| bond.line.is_on(connection))
+    pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
+        let peer_session = self.peer_session(member);
+        peer_session.is_some_and(|peer_session| peer_session.line.is_on(connection))
     }
 
     /// What is known of members that are bonded no longer: how long ago each was lost, whether it is proven
@@ -485,14 +497,14 @@ impl Front {
     }
 
     /// What a dead member left.
-    pub(crate) fn testament(&self, member: &MemberId) -> Option<Testament> {
-        self.core().testaments.get(member).copied()
+    pub(crate) fn last_membership(&self, member: &MemberId) -> Option<LastMembership> {
+        self.core().last_memberships.get(member).copied()
     }
 
     /// Notes, as the leader in `term`, what members hold of the log that is committed up to `commit`.
     pub(crate) fn acknowledged(
         &self,
-        (epoch, term): (Epoch, u64),
+        (charter_id, term): (CharterId, u64),
         commit: LogId,
         matched: &BTreeMap<MemberId, Option<u64>>,
     ) {
@@ -503,7 +515,7 @@ impl Front {
                     term,
                     entries: commit.index.min(*index) + 1,
                 };
-                core.promises.acknowledged(*member, epoch, least);
+                core.promises.acknowledged(*member, charter_id, least);
             }
         }
     }
@@ -516,7 +528,7 @@ impl Front {
     /// What was on the disk is erased.
     pub(crate) fn erased(&self) {
         let mut core = self.core();
-        core.found = core.found.map(Found::forgotten);
+        core.found = core.found.map(DiskState::forgotten);
     }
 
     /// Others remember more of this member than its disk held.
@@ -525,7 +537,7 @@ impl Front {
     }
 
     /// Members whose disks went back, and how they are told.
-    pub(crate) fn went_back(&self) -> Vec<(MemberId, Line)> {
+    pub(crate) fn went_back(&self) -> Vec<(MemberId, PeerConnection)> {
         self.core().went_back.values().cloned().collect()
     }
 
@@ -542,11 +554,11 @@ impl Front {
     }
 
     /// Whether a bonded member announces this charter.
-    pub(crate) fn is_announced(&self, epoch: Epoch) -> bool {
+    pub(crate) fn is_announced(&self, charter_id: CharterId) -> bool {
         let core = self.core();
-        core.bonds
+        core.peer_table
             .values()
-            .any(|bond| bond.announces() == Some(epoch))
+            .any(|peer_session| peer_session.announces() == Some(charter_id))
     }
 
     /// Whether a peer has said how it stands with the group.
@@ -561,15 +573,18 @@ impl Front {
         mut halves: Halves,
     ) -> Result<(), LinkError> {
         let GroupHeader {
-            epoch, from, kind, ..
+            charter_id,
+            from,
+            kind,
+            ..
         } = header;
         let replica = if header.to != self.me() {
             Err(CloseCode::Superseded)
         } else if let Kind::Raft(_) = kind {
-            self.raft_replica(from, epoch).await
+            self.raft_replica(from, charter_id).await
         } else {
             let serving = self.serving.borrow().clone();
-            let replica = serving.filter(|replica| replica.epoch() == epoch);
+            let replica = serving.filter(|replica| replica.charter_id() == charter_id);
             replica.ok_or(CloseCode::NotFound)
         };
         let replica = match replica {
@@ -623,14 +638,18 @@ impl Front {
     }
 
     /// The replica that runs Raft for a charter, once it does.
-    async fn raft_replica(&self, from: MemberId, epoch: Epoch) -> Result<Arc<Replica>, CloseCode> {
+    async fn raft_replica(
+        &self,
+        from: MemberId,
+        charter_id: CharterId,
+    ) -> Result<Arc<Replica>, CloseCode> {
         let may_answer = {
             let mut core = self.core();
-            core.tell(Input::RaftCalled { from, epoch });
+            core.tell(Input::RaftCalled { from, charter_id });
             let founding = core.founding.as_ref();
-            let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(epoch));
+            let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(charter_id));
             if may_answer {
-                core.notices.push_back(Notice::RaftCalled(epoch));
+                core.notices.push_back(Notice::RaftCalled(charter_id));
             }
             may_answer
         };
@@ -641,7 +660,9 @@ impl Front {
         let mut serving = self.serving.subscribe();
         let runs = |replica: &Option<Arc<Replica>>| {
             let replica = replica.as_ref();
-            replica.is_some_and(|replica| replica.epoch() == epoch && replica.node().is_some())
+            replica.is_some_and(|replica| {
+                replica.charter_id() == charter_id && replica.node().is_some()
+            })
         };
         let running = rt::timeout(START_TIMEOUT, serving.wait_for(runs)).await;
         match running {
@@ -658,10 +679,11 @@ impl Front {
 impl Core {
     /// Who has sent a message on a line as boot `from` to this one's boot `to`, if that is a bonded member and
     /// it is meant for this one.
-    fn sender(&self, line: &Line, from: u64, to: u64) -> Option<MemberId> {
-        let bond = self.bonds.get(&line.connection.peer())?;
-        let same = bond.line.is_on(&line.connection);
-        (same && bond.member.boot == from && self.me.boot == to).then_some(bond.member)
+    fn sender(&self, line: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
+        let peer_session = self.peer_table.get(&line.connection.peer())?;
+        let same = peer_session.line.is_on(&line.connection);
+        (same && peer_session.member.boot == from && self.me.boot == to)
+            .then_some(peer_session.member)
     }
 
     fn tell(&mut self, input: Input) {
@@ -675,29 +697,29 @@ impl Core {
     /// A bonded member founds with this one if both may, and both keep their log alike. Others are told of the
     /// charter once it is established.
     fn bonded(&mut self, member: MemberId, writer: bool, durable: bool) {
-        let Some(bond) = self.bonds.get(&member.peer) else {
+        let Some(peer_session) = self.peer_table.get(&member.peer) else {
             return;
         };
-        if bond.writer && writer && bond.durable == durable {
-            self.tell(Input::Bonded(member));
+        if peer_session.writer && writer && peer_session.durable == durable {
+            self.tell(Input::PeerConnected(member));
         } else {
-            self.announce(bond);
+            self.announce(peer_session);
         }
     }
 
-    fn announce(&self, bond: &Bond) {
+    fn announce(&self, peer_session: &PeerSession) {
         if let Some(claim) = &self.claim {
-            bond.line.tell(Control::Founding {
+            peer_session.line.tell(Control::Founding {
                 group: claim.charter.group,
                 from: self.me.boot,
-                to: bond.member.boot,
+                to: peer_session.member.boot,
                 message: Message::Established(claim.clone()),
             });
         }
     }
 
     fn lose(&mut self, member: MemberId) {
-        self.tell(Input::Unbonded(member));
+        self.tell(Input::PeerDisconnected(member));
         if self.lost.len() < MAX_REMEMBERED {
             self.lost.insert(member, rt::now());
         }
@@ -712,18 +734,18 @@ impl Core {
     }
 
     /// Keeps what a member left.
-    fn bury(&mut self, member: MemberId, testament: Option<Testament>) {
-        if let Some(testament) = testament {
-            if self.testaments.len() >= MAX_REMEMBERED {
-                self.testaments.pop_first();
+    fn bury(&mut self, member: MemberId, last_membership: Option<LastMembership>) {
+        if let Some(last_membership) = last_membership {
+            if self.last_memberships.len() >= MAX_REMEMBERED {
+                self.last_memberships.pop_first();
             }
-            self.testaments.insert(member, testament);
+            self.last_memberships.insert(member, last_membership);
         }
     }
 
     /// Does not let a member in: its disk went back.
-    fn shut_out(&mut self, member: MemberId, line: Line) {
-        if self.bonds.remove(&member.peer).is_some() {
+    fn shut_out(&mut self, member: MemberId, line: PeerConnection) {
+        if self.peer_table.remove(&member.peer).is_some() {
             self.lose(member);
         }
         self.went_back.insert(member.peer, (member, line));

@@ -9,17 +9,18 @@ use crate::{
     groups::{
         leader::{
             clock::Clock,
-            proposer::{Asker, Failed, Fate, Proposer, UnderWay, refused},
-            reads::{Found, Reads},
-            request_server::{Serve, Ticket, Work},
-            supported_commands::{Admitted, Gate},
+            proposer::{InFlight, Proposer, ReplyTo, SubmitError, SubmitResult, refused},
+            reads::{ReadIndexResult, Reads},
+            request_server::{RequestHandler, Responder, Work},
+            supported_commands::{Admitted, SupportedCommands},
         },
         machine::{
-            Item, ItemReply, Machine, QueryError, RestoreError, Used, applied_index::Progress,
+            Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
+            applied_index::AppliedIndex,
         },
-        proto::{founding::charter::Epoch, log_id::LogId, session::SessionId},
+        proto::{founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
-        snapshot::store::Store,
+        snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
     id::MemberId,
@@ -33,25 +34,25 @@ const FENCE: Item = Item::Close {
 
 /// A replica that serves others.
 pub(crate) struct Replica {
-    epoch: Epoch,
+    charter_id: CharterId,
     me: MemberId,
     log: GroupLog,
-    store: Store,
-    progress: Arc<Progress>,
+    store: SnapshotStore,
+    progress: Arc<AppliedIndex>,
     /// Answers the queries of others.
     checker: Arc<dyn Machine>,
-    gate: Arc<Gate>,
+    gate: Arc<SupportedCommands>,
     raft: Option<Raft>,
 }
 
 /// What a replica is made of.
 pub(crate) struct Parts {
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     pub(crate) me: MemberId,
     pub(crate) log: GroupLog,
-    pub(crate) store: Store,
+    pub(crate) store: SnapshotStore,
     pub(crate) applied: Applied,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) checker: Arc<dyn Machine>,
     pub(crate) clocks: Clocks,
 }
@@ -68,7 +69,7 @@ struct Raft {
 impl Replica {
     /// A replica that runs Raft, or one that follows the log of others.
     pub(crate) fn new(parts: Parts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
-        let gate = Arc::new(Gate::new(parts.me.peer, parts.checker.clone()));
+        let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
         let raft = node.map(|node| {
             let reading = node.clone();
             let round = move || read_index(reading.clone());
@@ -90,7 +91,7 @@ impl Replica {
             }
         });
         let Parts {
-            epoch,
+            charter_id,
             me,
             log,
             store,
@@ -99,7 +100,7 @@ impl Replica {
             ..
         } = parts;
         Arc::new(Self {
-            epoch,
+            charter_id,
             me,
             log,
             store,
@@ -111,8 +112,8 @@ impl Replica {
     }
 
     /// The charter's epoch.
-    pub(crate) fn epoch(&self) -> Epoch {
-        self.epoch
+    pub(crate) fn charter_id(&self) -> CharterId {
+        self.charter_id
     }
 
     /// This member.
@@ -126,12 +127,12 @@ impl Replica {
     }
 
     /// Its snapshots.
-    pub(crate) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &SnapshotStore {
         &self.store
     }
 
     /// How far it has applied the log.
-    pub(crate) fn progress(&self) -> &Arc<Progress> {
+    pub(crate) fn progress(&self) -> &Arc<AppliedIndex> {
         &self.progress
     }
 
@@ -146,44 +147,44 @@ impl Replica {
     }
 
     /// What it may propose.
-    pub(crate) fn gate(&self) -> &Gate {
+    pub(crate) fn gate(&self) -> &SupportedCommands {
         &self.gate
     }
 
     /// Proposes an item of this member, if it leads and all voters know the commands.
-    pub(crate) async fn submit(&self, item: Item) -> Fate {
+    pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
         self.send(item).await?.await
     }
 
     /// The same, once it is handed over.
-    pub(crate) async fn send(&self, item: Item) -> Result<UnderWay, Failed> {
-        let (raft, item) = self.admit(item, Gate::admit_known)?;
+    pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
+        let (raft, item) = self.admit(item, SupportedCommands::admit_known)?;
         Ok(raft.proposer.submit(item).await.into())
     }
 
     /// Proposes an item of another member, or of a client that it serves, if it can be applied at all.
-    pub(crate) fn submit_for(&self, item: Item, asker: Asker) -> Work {
+    pub(crate) fn submit_for(&self, item: Item, reply_to: ReplyTo) -> Work {
         let admitted = match &item {
-            Item::Verdict { .. } | Item::End { .. } | Item::Resume => Err(Failed::Malformed),
-            _ => self.admit(item, Gate::admit),
+            Item::Verdict { .. } | Item::End { .. } | Item::Resume => Err(SubmitError::Malformed),
+            _ => self.admit(item, SupportedCommands::admit),
         };
         match admitted {
-            Ok((raft, item)) => raft.proposer.hand_over(item, asker),
+            Ok((raft, item)) => raft.proposer.hand_over(item, reply_to),
             Err(failed) => {
-                asker.tell(Err(failed));
+                reply_to.tell(Err(failed));
                 None
             }
         }
     }
 
     /// Which commands were used, once all is applied that this member, which leads, has let through.
-    pub(crate) async fn fence(&self) -> Result<Arc<Used>, ChangeError> {
+    pub(crate) async fn fence(&self) -> Result<Arc<UsedCommands>, ChangeError> {
         let raft = self.raft.as_ref();
         let mut progress = raft.ok_or(ChangeError::Stopped)?.applied.watch();
         let fenced = self.submit(FENCE).await;
         let (at, _) = fenced.map_err(|failed| match failed {
-            Failed::NotLeader { leader } => ChangeError::NotLeader { leader },
-            Failed::Stopped => ChangeError::Stopped,
+            SubmitError::NotLeader { leader } => ChangeError::NotLeader { leader },
+            SubmitError::Stopped => ChangeError::Stopped,
             _ => ChangeError::Unknown,
         })?;
         let there = |known: &MachineStatus| {
@@ -201,10 +202,10 @@ impl Replica {
     fn admit(
         &self,
         item: Item,
-        admit: impl FnOnce(&Gate, Item) -> Result<Admitted, Failed>,
-    ) -> Result<(&Raft, Admitted), Failed> {
+        admit: impl FnOnce(&SupportedCommands, Item) -> Result<Admitted, SubmitError>,
+    ) -> Result<(&Raft, Admitted), SubmitError> {
         let raft = self.raft.as_ref();
-        let raft = raft.ok_or(Failed::NotLeader { leader: None })?;
+        let raft = raft.ok_or(SubmitError::NotLeader { leader: None })?;
         let admitted = admit(&self.gate, item);
         let admitted = admitted.map_err(|failed| refused(&raft.node, failed))?;
         Ok((raft, admitted))
@@ -221,32 +222,32 @@ impl Replica {
     }
 
     /// How far the log has to be applied for a query that is asked now.
-    pub(crate) async fn read_index(&self) -> Found {
+    pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match &self.raft {
             Some(raft) => raft.reads.index().await,
-            None => Err(Failed::NotLeader { leader: None }),
+            None => Err(SubmitError::NotLeader { leader: None }),
         }
     }
 }
 
-async fn read_index(node: Node) -> Found {
+async fn read_index(node: Node) -> ReadIndexResult {
     match node.read_index().await {
         Ok(at) => Ok(Some(at.index)),
-        Err(ReadError::NotLeader { leader }) => Err(Failed::NotLeader { leader }),
-        Err(ReadError::NotConfirmed) => Err(Failed::NotLeader { leader: None }),
-        Err(ReadError::Stopped) => Err(Failed::Stopped),
+        Err(ReadError::NotLeader { leader }) => Err(SubmitError::NotLeader { leader }),
+        Err(ReadError::NotConfirmed) => Err(SubmitError::NotLeader { leader: None }),
+        Err(ReadError::Stopped) => Err(SubmitError::Stopped),
     }
 }
 
 /// A leader answers the members that do not lead.
-impl Serve for Replica {
-    const KNOW: bool = true;
+impl RequestHandler for Replica {
+    const CLIENT_HAS_REPLICA: bool = true;
 
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Ticket<(LogId, ItemReply)>) -> Work {
-        self.submit_for(item, Asker::Stream(ticket))
+    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
+        self.submit_for(item, ReplyTo::Stream(ticket))
     }
 
-    fn answer_read(self: &Arc<Self>, ticket: Ticket<Option<u64>>) -> Work {
+    fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
         let replica = self.clone();
         Some(async move { ticket.tell(replica.read_index().await) }.boxed())
     }
@@ -255,7 +256,7 @@ impl Serve for Replica {
 impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica")
-            .field("epoch", &self.epoch)
+            .field("epoch", &self.charter_id)
             .field("me", &self.me)
             .field("raft", &self.raft.is_some())
             .finish_non_exhaustive()

@@ -4,7 +4,7 @@
 //! the last one has so many entries or so many bytes. Some of the entries that it has are kept, for those who are a
 //! little behind: they are sent these, not the whole state.
 
-use super::log_size_index::Sizes;
+use super::log_size_index::LogSizeIndex;
 
 /// A length of a log, in entries and in bytes: whichever is reached first counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Compaction {
 
     /// Whether a snapshot is to be made now. The last one ends before the entry at `covered`, and what was applied
     /// before the one at `applied`.
-    pub(crate) fn snapshot(&mut self, log: &Sizes, covered: u64, applied: u64) -> bool {
+    pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
         let from = covered.max(self.asked);
         let every = self.limits.every;
         let is_due = applied > from
@@ -81,7 +81,7 @@ impl Compaction {
 
     /// Up to which entry, included, the log is to be removed now, where the last snapshot ends before the one at
     /// `covered`; never beyond that.
-    pub(crate) fn purge(&mut self, log: &Sizes, covered: u64) -> Option<u64> {
+    pub(crate) fn purge(&mut self, log: &LogSizeIndex, covered: u64) -> Option<u64> {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
@@ -111,8 +111,8 @@ mod tests {
     }
 
     /// A log of so many entries of this size.
-    fn log(entries: u64, kib: u64) -> Sizes {
-        let mut log = Sizes::new(0);
+    fn log(entries: u64, kib: u64) -> LogSizeIndex {
+        let mut log = LogSizeIndex::new(0);
         for index in 0..entries {
             log.append(index, usize::try_from(kib * KIB).unwrap());
         }
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_by_entries_or_by_bytes() {
-        let check = |log: &Sizes, covered, applied, expected| {
+        let check = |log: &LogSizeIndex, covered, applied, expected| {
             let due = compaction().snapshot(log, covered, applied);
             assert_eq!(due, expected, "{covered} to {applied}");
         };
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn what_is_kept_is_bounded_by_entries_and_by_bytes() {
-        let check = |log: &Sizes, covered, expected| {
+        let check = |log: &LogSizeIndex, covered, expected| {
             let upto = compaction().purge(log, covered);
             assert_eq!(upto, expected, "{covered}");
         };

@@ -10,7 +10,7 @@ const STEP_BYTES: u64 = 64 * 1024;
 /// The sizes of the entries of a log: exact at marks, which are at most some entries and some bytes apart; between two
 /// marks all entries count as equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Sizes {
+pub(crate) struct LogSizeIndex {
     /// Index of the first entry, or of the next if there is none.
     first: u64,
     /// In order. There is one at the first entry or before it, if there are entries.
@@ -28,7 +28,7 @@ struct Mark {
     before: u64,
 }
 
-impl Sizes {
+impl LogSizeIndex {
     /// Those of a log without entries, whose next one has this index.
     pub(crate) fn new(next: u64) -> Self {
         Self {
@@ -134,8 +134,8 @@ mod tests {
 
     use super::*;
 
-    fn sized(first: u64, sizes: &[usize]) -> Sizes {
-        let mut log = Sizes::new(0);
+    fn sized(first: u64, sizes: &[usize]) -> LogSizeIndex {
+        let mut log = LogSizeIndex::new(0);
         for (index, bytes) in (first..).zip(sizes) {
             log.append(index, *bytes);
         }
@@ -186,7 +186,7 @@ mod tests {
         ) {
             // The first mark may lie before the first entry.
             let (step_size, mut slack) = (STEP_BYTES + 100_000, STEP_BYTES + 100_000);
-            let (mut log, mut first, mut sizes) = (Sizes::new(0), 0, VecDeque::new());
+            let (mut log, mut first, mut sizes) = (LogSizeIndex::new(0), 0, VecDeque::new());
             for (step, n, bytes) in steps {
                 let next = first + sizes.len() as u64;
                 match step {

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::founding::charter::Epoch;
+use super::founding::charter::CharterId;
 use crate::id::MemberId;
 
 /// Members that are remembered.
@@ -24,11 +24,11 @@ const MAX_MEMBERS: usize = 1024;
 
 /// What a process found on the disk of a member when it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Found {
+pub(crate) struct DiskState {
     /// A random number that tells the process from others.
     pub(crate) process: u64,
     /// The charter whose log it is, if there is one.
-    pub(crate) epoch: Option<Epoch>,
+    pub(crate) charter_id: Option<CharterId>,
     /// What is in the log.
     pub(crate) extent: Extent,
     /// Entries that it knew to be committed.
@@ -46,7 +46,7 @@ pub(crate) struct Extent {
 
 /// What must be on the disks of other members.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Promises {
+pub(crate) struct DurabilityRecord {
     known: BTreeMap<MemberId, Promise>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Promises {
 struct Promise {
     /// The process whose disk was found sound.
     process: u64,
-    epoch: Option<Epoch>,
+    charter_id: Option<CharterId>,
     least: Extent,
 }
 
@@ -70,24 +70,24 @@ pub(crate) struct Rollback {
     pub(crate) found: Extent,
 }
 
-impl Found {
+impl DiskState {
     /// What the same process has after it erased what it found.
     pub(crate) fn forgotten(self) -> Self {
         Self {
             process: self.process,
-            epoch: None,
+            charter_id: None,
             extent: Extent::default(),
             committed: 0,
         }
     }
 }
 
-impl Promises {
+impl DurabilityRecord {
     /// A member follows in `term`, and holds the first so many entries, which are committed. Counts once it has said
     /// what its process [found](Self::found).
-    pub(crate) fn acknowledged(&mut self, member: MemberId, epoch: Epoch, least: Extent) {
+    pub(crate) fn acknowledged(&mut self, member: MemberId, charter_id: CharterId, least: Extent) {
         if let Some(promise) = self.known.get_mut(&member) {
-            promise.raise(Some(epoch), least);
+            promise.raise(Some(charter_id), least);
         }
     }
 
@@ -95,15 +95,15 @@ impl Promises {
     ///
     /// # Errors
     /// When there must be more.
-    pub(crate) fn found(&mut self, member: MemberId, found: Found) -> Result<(), Rollback> {
+    pub(crate) fn found(&mut self, member: MemberId, found: DiskState) -> Result<(), Rollback> {
         if let Some(known) = self.known.get(&member) {
             if known.process == found.process {
                 return Ok(());
             }
             // A log of another charter has taken the place of this one; no log has not, once entries of it were
             // committed.
-            let comparable = match found.epoch {
-                Some(_) => found.epoch == known.epoch,
+            let comparable = match found.charter_id {
+                Some(_) => found.charter_id == known.charter_id,
                 None => known.least.entries > 0,
             };
             if comparable && !found.extent.reaches(known.least) {
@@ -120,7 +120,7 @@ impl Promises {
         }
         let promise = self.known.entry(member).or_insert(Promise {
             process: found.process,
-            epoch: found.epoch,
+            charter_id: found.charter_id,
             least: Extent::default(),
         });
         promise.process = found.process;
@@ -128,23 +128,23 @@ impl Promises {
             term: found.extent.term,
             entries: found.committed,
         };
-        promise.raise(found.epoch, least);
+        promise.raise(found.charter_id, least);
         Ok(())
     }
 
     /// Forgets what was promised: this member is another, or of another charter.
     pub(crate) fn forgive(&mut self) {
         for promise in self.known.values_mut() {
-            promise.epoch = None;
+            promise.charter_id = None;
             promise.least = Extent::default();
         }
     }
 }
 
 impl Promise {
-    fn raise(&mut self, epoch: Option<Epoch>, least: Extent) {
-        if self.epoch != epoch {
-            self.epoch = epoch;
+    fn raise(&mut self, charter_id: Option<CharterId>, least: Extent) {
+        if self.charter_id != charter_id {
+            self.charter_id = charter_id;
             self.least = Extent::default();
         }
         self.least.term = self.least.term.max(least.term);
@@ -169,8 +169,8 @@ mod tests {
     use super::*;
     use crate::id::PeerId;
 
-    const EPOCH: Epoch = Epoch::from_bytes([1; 16]);
-    const OTHER: Epoch = Epoch::from_bytes([2; 16]);
+    const CHARTER_ID: CharterId = CharterId::from_bytes([1; 16]);
+    const OTHER: CharterId = CharterId::from_bytes([2; 16]);
 
     fn member(peer: u8, boot: u64) -> MemberId {
         MemberId {
@@ -183,10 +183,10 @@ mod tests {
         Extent { term, entries }
     }
 
-    fn found(process: u64, term: u64, entries: u64) -> Found {
-        Found {
+    fn found(process: u64, term: u64, entries: u64) -> DiskState {
+        DiskState {
             process,
-            epoch: Some(EPOCH),
+            charter_id: Some(CHARTER_ID),
             extent: extent(term, entries),
             committed: entries,
         }
@@ -194,9 +194,9 @@ mod tests {
 
     #[test]
     fn a_disk_that_holds_what_was_acknowledged_is_sound() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         assert_eq!(promises.found(member(1, 1), found(2, 2, 20)), Ok(()));
         assert_eq!(promises.found(member(1, 1), found(3, 3, 25)), Ok(()));
     }
@@ -204,9 +204,9 @@ mod tests {
     #[test]
     fn fewer_entries_or_an_earlier_term_are_noticed_again_and_again() {
         for (term, entries) in [(2, 19), (1, 20), (0, 0)] {
-            let mut promises = Promises::default();
+            let mut promises = DurabilityRecord::default();
             assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-            promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+            promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
             let went_back = Err(Rollback {
                 acknowledged: extent(2, 20),
                 found: extent(term, entries),
@@ -222,15 +222,15 @@ mod tests {
 
     #[test]
     fn what_the_same_process_found_at_its_start_is_no_going_back() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
     }
 
     #[test]
     fn entries_that_were_not_committed_may_be_gone() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         let mut longer = found(1, 1, 10);
         longer.committed = 5;
         assert_eq!(promises.found(member(1, 1), longer), Ok(()));
@@ -240,13 +240,13 @@ mod tests {
 
     #[test]
     fn another_boot_and_another_charter_owe_nothing() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         let mut descendant = found(2, 1, 1);
-        descendant.epoch = Some(OTHER);
+        descendant.charter_id = Some(OTHER);
         assert_eq!(promises.found(member(1, 1), descendant), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         assert_eq!(promises.found(member(1, 2), found(3, 1, 1)), Ok(()));
         assert!(!promises.known.contains_key(&member(1, 1)));
     }
@@ -254,14 +254,14 @@ mod tests {
     #[test]
     fn a_log_that_is_gone_is_noticed_once_entries_of_it_were_committed() {
         let nothing = |process| found(process, 1, 1).forgotten();
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), nothing(1)), Ok(()));
         // A charter was left before it was established.
-        promises.acknowledged(member(1, 1), EPOCH, extent(1, 0));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 0));
         assert_eq!(promises.found(member(1, 1), nothing(2)), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(1, 1));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
         assert_eq!(promises.found(member(1, 1), nothing(2)), Ok(()));
-        promises.acknowledged(member(1, 1), EPOCH, extent(1, 1));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
         assert!(promises.found(member(1, 1), nothing(3)).is_err());
         promises.forgive();
         assert_eq!(promises.found(member(1, 1), nothing(3)), Ok(()));
@@ -269,16 +269,16 @@ mod tests {
 
     #[test]
     fn a_process_is_known_even_to_those_who_have_forgotten_what_it_promised() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
         promises.forgive();
-        promises.acknowledged(member(1, 1), EPOCH, extent(2, 20));
+        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
     }
 
     #[test]
     fn the_number_of_members_is_bounded() {
-        let mut promises = Promises::default();
+        let mut promises = DurabilityRecord::default();
         for n in 0..=MAX_MEMBERS {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&n.to_le_bytes());
@@ -287,7 +287,7 @@ mod tests {
                 boot: 0,
             };
             assert_eq!(promises.found(member, found(1, 1, 1)), Ok(()));
-            promises.acknowledged(member, EPOCH, extent(1, 1));
+            promises.acknowledged(member, CHARTER_ID, extent(1, 1));
         }
         assert_eq!(promises.known.len(), MAX_MEMBERS);
     }

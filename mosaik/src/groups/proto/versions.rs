@@ -3,7 +3,7 @@
 //! A member [announces](Announced) the commands and queries that its program has, each as the number by which it
 //! travels and a digest of its types. A number stands for one signature for ever: two members whose signatures of
 //! one number differ never meet. A command is proposed only if every voter has announced it, so that none meets an
-//! unknown one in its log; a voter that is away counts by what it was [heard](Heard) to know last. What stands in the
+//! unknown one in its log; a voter that is away counts by what it was [heard](MemberVersions) to know last. What stands in the
 //! way is in the [`Gaps`].
 //!
 //! Which voter this member has never heard is taken to know the commands that were used before and nothing else. That
@@ -125,11 +125,11 @@ impl<'de> Deserialize<'de> for Methods {
 
 /// The commands that members were heard to know last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Heard {
+pub(crate) struct MemberVersions {
     members: BTreeMap<MemberId, Arc<[u64]>>,
 }
 
-impl Heard {
+impl MemberVersions {
     /// Those who are here have said what they know; of them, and of those who were heard before, only members count.
     pub(crate) fn hear_members<'a>(
         &mut self,
@@ -198,7 +198,7 @@ impl Heard {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kept(Vec<(Vec<u64>, Vec<MemberId>)>);
 
-impl From<Kept> for Heard {
+impl From<Kept> for MemberVersions {
     fn from(kept: Kept) -> Self {
         let mut heard = Self::default();
         for (mut numbers, members) in kept.0 {
@@ -224,7 +224,7 @@ impl Gaps {
     pub(crate) fn find<'a>(
         own: &[u64],
         voters: impl IntoIterator<Item = &'a MemberId>,
-        heard: &Heard,
+        heard: &MemberVersions,
         used: impl Fn(u64) -> bool,
     ) -> Self {
         let mut lacking = BTreeMap::new();
@@ -290,8 +290,8 @@ mod tests {
         }
     }
 
-    fn heard(of: &[(u8, &[u64])]) -> Heard {
-        let mut heard = Heard::default();
+    fn heard(of: &[(u8, &[u64])]) -> MemberVersions {
+        let mut heard = MemberVersions::default();
         for (n, commands) in of {
             heard.hear(member(*n), &knows(commands));
         }
@@ -335,7 +335,7 @@ mod tests {
         kept.hear(member(2), &knows(&[1, 2, 3]));
         let bytes = wire::encode(&kept.kept()).unwrap();
         let read: Kept = wire::decode(&bytes).unwrap();
-        assert_eq!(Heard::from(read), kept);
+        assert_eq!(MemberVersions::from(read), kept);
         // Who is here says it again; who is not keeps what it said, if it is a member.
         let news = knows(&[4]);
         let members = BTreeSet::from([member(2), member(3), member(4)]);
@@ -354,8 +354,10 @@ mod tests {
             boot: n as u64,
         };
         let crowd = |from: usize, to: usize, knows| (from..to).map(move |n| (numbered(n), knows));
-        let says = |heard: &Heard, n: usize| heard.commands(&numbered(n)).map(|known| known.len());
-        let mut heard = Heard::default();
+        let says = |heard: &MemberVersions, n: usize| {
+            heard.commands(&numbered(n)).map(|known| known.len())
+        };
+        let mut heard = MemberVersions::default();
         heard.hear_anybody(crowd(0, MAX_HEARD + 100, &old));
         assert_eq!(heard.members.len(), MAX_HEARD);
         assert_eq!(says(&heard, MAX_HEARD), None);

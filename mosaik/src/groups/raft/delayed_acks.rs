@@ -15,7 +15,7 @@ const MAX_HELD_BACK: usize = MAX_IN_FLIGHT / 4;
 
 /// What one stream was not told yet.
 #[derive(Debug, Default)]
-pub(super) struct Untold {
+pub(super) struct DelayedAcks {
     frames: Vec<u8>,
     count: usize,
     /// Whether one of them tells something new.
@@ -24,7 +24,7 @@ pub(super) struct Untold {
     matched: Option<RaftLogId>,
 }
 
-impl Untold {
+impl DelayedAcks {
     /// Adds that a request was done, after which the logs agree up to `matched`; it `tells` something new in any case, or
     /// only if they did not agree so far before.
     pub(super) fn done(
@@ -76,61 +76,61 @@ mod tests {
         Some(types::raft_log_id(LogId { term: 1, index }))
     }
 
-    /// Those of `untold`, which are taken.
-    fn told(untold: &mut Untold) -> usize {
-        let count = untold.count();
-        assert_eq!(untold.take().is_empty(), count == 0);
-        assert_eq!((untold.count(), untold.is_urgent()), (0, false));
+    /// Those of `delayed_acks`, which are taken.
+    fn told(delayed_acks: &mut DelayedAcks) -> usize {
+        let count = delayed_acks.count();
+        assert_eq!(delayed_acks.take().is_empty(), count == 0);
+        assert_eq!((delayed_acks.count(), delayed_acks.is_urgent()), (0, false));
         count
     }
 
     #[test]
     fn what_tells_nothing_new_waits_for_what_does() {
-        let mut untold = Untold::default();
+        let mut delayed_acks = DelayedAcks::default();
         // The leader did not know yet that the logs agree.
-        untold.done(false, at(7)).unwrap();
-        assert!(untold.is_urgent());
-        assert_eq!(told(&mut untold), 1);
+        delayed_acks.done(false, at(7)).unwrap();
+        assert!(delayed_acks.is_urgent());
+        assert_eq!(told(&mut delayed_acks), 1);
 
-        untold.done(false, at(7)).unwrap();
-        untold.done(false, at(7)).unwrap();
-        assert!(!untold.is_urgent());
-        untold.done(true, at(8)).unwrap();
-        assert!(untold.is_urgent());
-        assert_eq!(told(&mut untold), 3);
+        delayed_acks.done(false, at(7)).unwrap();
+        delayed_acks.done(false, at(7)).unwrap();
+        assert!(!delayed_acks.is_urgent());
+        delayed_acks.done(true, at(8)).unwrap();
+        assert!(delayed_acks.is_urgent());
+        assert_eq!(told(&mut delayed_acks), 3);
     }
 
     #[test]
     fn an_error_waits_for_nothing() {
-        let mut untold = Untold::default();
-        untold.done(true, at(7)).unwrap();
-        assert_eq!(told(&mut untold), 1);
-        untold.done(false, at(7)).unwrap();
-        assert!(!untold.is_urgent());
-        untold.other(Answer::Conflict).unwrap();
-        assert!(untold.is_urgent());
-        assert_eq!(told(&mut untold), 2);
+        let mut delayed_acks = DelayedAcks::default();
+        delayed_acks.done(true, at(7)).unwrap();
+        assert_eq!(told(&mut delayed_acks), 1);
+        delayed_acks.done(false, at(7)).unwrap();
+        assert!(!delayed_acks.is_urgent());
+        delayed_acks.other(Answer::Conflict).unwrap();
+        assert!(delayed_acks.is_urgent());
+        assert_eq!(told(&mut delayed_acks), 2);
     }
 
     #[test]
     fn nothing_agrees_with_an_empty_log() {
-        let mut untold = Untold::default();
+        let mut delayed_acks = DelayedAcks::default();
         for _ in 0..2 {
-            untold.done(false, None).unwrap();
-            assert!(untold.is_urgent());
-            assert_eq!(told(&mut untold), 1);
+            delayed_acks.done(false, None).unwrap();
+            assert!(delayed_acks.is_urgent());
+            assert_eq!(told(&mut delayed_acks), 1);
         }
     }
 
     #[test]
     fn so_many_wait_and_no_more() {
-        let mut untold = Untold::default();
-        untold.done(true, at(7)).unwrap();
-        untold.take();
+        let mut delayed_acks = DelayedAcks::default();
+        delayed_acks.done(true, at(7)).unwrap();
+        delayed_acks.take();
         for n in 1..=MAX_HELD_BACK {
-            untold.done(false, at(7)).unwrap();
-            assert_eq!(untold.is_urgent(), n == MAX_HELD_BACK);
+            delayed_acks.done(false, at(7)).unwrap();
+            assert_eq!(delayed_acks.is_urgent(), n == MAX_HELD_BACK);
         }
-        assert_eq!(told(&mut untold), MAX_HELD_BACK);
+        assert_eq!(told(&mut delayed_acks), MAX_HELD_BACK);
     }
 }

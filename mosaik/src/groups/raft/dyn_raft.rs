@@ -35,13 +35,13 @@ pub(super) type Read = Result<ReadLogId<Types>, RaftError<Types, LinearizableRea
 pub(super) type Members = ChangeMembers<MemberId, EmptyNode>;
 
 /// A state machine whose state others may have an image of.
-pub(crate) trait Imaged {
+pub(crate) trait SnapshotSource {
     /// The state as it is; `None` if nothing was applied.
     fn image(&self) -> Option<Image>;
 }
 
 /// What is asked of openraft.
-pub(super) trait Core: fmt::Debug + Send + Sync + 'static {
+pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See [`Raft::stream_append`].
     fn append(
         &self,
@@ -132,9 +132,9 @@ pub(super) trait Core: fmt::Debug + Send + Sync + 'static {
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>>;
 }
 
-impl<SM> Core for Raft<Types, SM>
+impl<SM> DynRaft for Raft<Types, SM>
 where
-    SM: RaftStateMachine<Types, SnapshotData = Snapshot> + Imaged,
+    SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
 {
     fn append(
         &self,

@@ -23,12 +23,12 @@ const MAX_VOTERS: usize = 3;
 
 /// Who is a majority together with a leader.
 #[derive(Debug, Default)]
-pub(super) struct Pairs {
+pub(super) struct EarlyCommit {
     /// How this member stands; nothing where its log takes longer than it takes to send an entry.
     standing: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
 }
 
-impl Pairs {
+impl EarlyCommit {
     /// From now on followers know by themselves. For a member whose log is in memory: what it sends, it has stored.
     pub(super) fn begin(&self, standing: WatchReceiverOf<Types, RaftServerMetrics<Types>>) {
         // A member is started once.

@@ -20,9 +20,9 @@ use openraft::{LinearizerOption, errors::RaftError};
 use tokio::sync::Notify;
 
 use super::{
-    early_commit::Pairs,
+    early_commit::EarlyCommit,
     favourite::{Candidate, Favourite},
-    last_contact::{Heard, Said},
+    last_contact::{LastContact, SentAt},
     serve::Server,
     status::{Role, Status},
 };
@@ -41,7 +41,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Whether a member's time passes, and what follows from it.
 #[derive(Debug)]
-pub(super) struct Pulse {
+pub(super) struct Heartbeat {
     awake: watch::Sender<bool>,
     /// Whether the member has led without a break since it was last confirmed: then its lease may hold.
     sure: AtomicBool,
@@ -62,11 +62,11 @@ pub(super) struct Pulse {
     /// Whether anything has.
     has_led: watch::Sender<bool>,
     /// When the others were heard of last.
-    pub(super) heard: Heard,
+    pub(super) heard: LastContact,
     /// When what they answered last, as those who follow this member, was sent to them.
-    pub(super) obeyed: Heard<Said>,
+    pub(super) obeyed: LastContact<SentAt>,
     /// Who is a majority together with it.
-    pub(super) pairs: Pairs,
+    pub(super) pairs: EarlyCommit,
 }
 
 /// When something came from a leader.
@@ -77,7 +77,7 @@ struct Led {
     longest_pause: Duration,
 }
 
-impl Default for Pulse {
+impl Default for Heartbeat {
     fn default() -> Self {
         Self {
             awake: watch::Sender::new(true),
@@ -90,14 +90,14 @@ impl Default for Pulse {
             interval: AtomicU64::new(0),
             led: Mutex::default(),
             has_led: watch::Sender::new(false),
-            heard: Heard::default(),
-            obeyed: Heard::default(),
-            pairs: Pairs::default(),
+            heard: LastContact::default(),
+            obeyed: LastContact::default(),
+            pairs: EarlyCommit::default(),
         }
     }
 }
 
-impl Pulse {
+impl Heartbeat {
     /// Whether the member is awake.
     pub(super) fn is_awake(&self) -> bool {
         *self.awake.borrow()
@@ -234,7 +234,7 @@ pub(super) async fn beat(
     server: Arc<Server>,
     timing: Timing,
     mut status: watch::Receiver<Status>,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Heartbeat>,
 ) {
     let mut awake = pulse.awake();
     loop {
@@ -283,7 +283,7 @@ pub(super) async fn beat(
 }
 
 /// Shows the others that the leader is there; returns false once openraft has stopped.
-async fn show(server: &Server, timing: &Timing, pulse: &Pulse, alone: bool) -> bool {
+async fn show(server: &Server, timing: &Timing, pulse: &Heartbeat, alone: bool) -> bool {
     if alone {
         // A majority needs nobody, but those who learn want to hear something.
         pulse.confirmed();
@@ -316,7 +316,7 @@ pub(super) async fn pace(
     server: Arc<Server>,
     timing: Timing,
     mut status: watch::Receiver<Status>,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Heartbeat>,
 ) {
     let window = timing.election_max.saturating_mul(2);
     let (mut failed, mut last) = (0_u32, rt::now());

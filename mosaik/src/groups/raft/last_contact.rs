@@ -18,18 +18,18 @@ use crate::{
 
 /// When each of the others was last heard of.
 #[derive(Debug)]
-pub(super) struct Heard<T = Instant> {
+pub(super) struct LastContact<T = Instant> {
     last: Mutex<BTreeMap<MemberId, T>>,
 }
 
 /// When a leader sent something, and in which term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Said {
+pub(super) struct SentAt {
     pub(super) term: u64,
     pub(super) at: Instant,
 }
 
-impl<T> Default for Heard<T> {
+impl<T> Default for LastContact<T> {
     fn default() -> Self {
         Self {
             last: Mutex::default(),
@@ -37,7 +37,7 @@ impl<T> Default for Heard<T> {
     }
 }
 
-impl<T: Copy + Ord> Heard<T> {
+impl<T: Copy + Ord> LastContact<T> {
     /// Something came from a member, in answer to what it was sent.
     pub(super) fn note(&self, from: MemberId, now: T) {
         let mut last = lock(&self.last);
@@ -51,7 +51,7 @@ impl<T: Copy + Ord> Heard<T> {
     }
 }
 
-impl Heard {
+impl LastContact {
     /// For how long a leader, `me`, has not heard of a majority: of each set of voters, while there are two. It leads
     /// since `began`, and what it heard before counts for nothing.
     pub(super) fn age(
@@ -77,14 +77,14 @@ impl Heard {
     }
 }
 
-impl Heard<Said> {
+impl LastContact<SentAt> {
     /// Whether a majority was noted for what was said at `since` or later in that very term, the leader, `me`, counted
     /// with them: of each set of voters.
     pub(super) fn is_majority_since(
         &self,
         membership: &Membership,
         me: MemberId,
-        since: Said,
+        since: SentAt,
     ) -> bool {
         let mut noted = BTreeSet::from([me]);
         let last = lock(&self.last);
@@ -124,8 +124,8 @@ mod tests {
             voters: set(voters),
             learners: BTreeSet::new(),
         };
-        let (told, obeyed) = (Heard::default(), Heard::default());
-        let said = |term, millis| Said {
+        let (told, obeyed) = (LastContact::default(), LastContact::default());
+        let said = |term, millis| SentAt {
             term,
             at: at(millis),
         };

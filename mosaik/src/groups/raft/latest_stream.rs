@@ -12,13 +12,13 @@ use crate::rt::lock;
 
 /// The turns of things named by `K`.
 #[derive(Debug)]
-pub(super) struct Turns<K> {
-    all: Mutex<BTreeMap<K, Arc<Line>>>,
+pub(super) struct LatestWins<K> {
+    all: Mutex<BTreeMap<K, Arc<Slot>>>,
 }
 
 /// Those who want one thing: one whose turn it is, and one that waits. Others were told to go.
 #[derive(Debug, Default)]
-struct Line {
+struct Slot {
     turn: Arc<tokio::sync::Mutex<()>>,
     last: Mutex<CancellationToken>,
 }
@@ -28,17 +28,17 @@ struct Line {
 pub(super) struct Turn {
     superseded: CancellationToken,
     _guard: OwnedMutexGuard<()>,
-    _line: Arc<Line>,
+    _line: Arc<Slot>,
 }
 
-impl<K> Default for Turns<K> {
+impl<K> Default for LatestWins<K> {
     fn default() -> Self {
         let all = Mutex::default();
         Self { all }
     }
 }
 
-impl<K: Ord> Turns<K> {
+impl<K: Ord> LatestWins<K> {
     /// Tells whoever has the turn to end it, and waits for that; none if another came meanwhile.
     pub(super) async fn take(&self, thing: K) -> Option<Turn> {
         let line = {
@@ -80,7 +80,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_last_that_comes_is_the_next() {
-        let turns = Turns::default();
+        let turns = LatestWins::default();
         let first = turns.take("a").await.unwrap();
         assert!(rt::timeout(SOON, first.superseded()).await.is_err());
         let other = turns.take("b").await.unwrap();

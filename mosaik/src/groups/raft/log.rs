@@ -17,7 +17,7 @@ use openraft::{
 
 use super::types::{self, RaftEntry, RaftLogId, RaftVote, Types};
 use crate::groups::{
-    proto::log_size_index::Sizes,
+    proto::log_size_index::LogSizeIndex,
     storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
 };
 
@@ -83,7 +83,7 @@ impl RaftLog {
     }
 
     /// Looks at the sizes of its entries.
-    pub(super) fn sizes<T>(&self, look: impl FnOnce(&Sizes) -> T) -> T {
+    pub(super) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
         self.log.sizes(look)
     }
 

@@ -16,20 +16,20 @@ use openraft::{
 use tokio::task::coop::consume_budget;
 
 use super::{
-    dyn_raft::Imaged,
+    dyn_raft::SnapshotSource,
     types::{self, RaftLogId, Reply, Types},
 };
 use crate::{
     groups::{
         machine::{
-            Applier, Check, Frozen, Halt, ItemReply, Machine, Superseded, Unencodable, Used,
-            applied_index, local_results::Outcome, replay,
+            Applier, Check, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
+            UsedCommands, applied_index, local_results::LocalResult, replay,
         },
         proto::membership::Membership,
         snapshot::{
             format::{Header, Snapshot},
             image::Image,
-            store::{Store, Unwritten},
+            store::{SnapshotStore, Unwritten},
         },
         storage::{GroupLog, LogId, Op, Record, is_full},
     },
@@ -54,29 +54,29 @@ const SHOW_BYTES: usize = 256 * 1024;
 #[derive(Debug)]
 pub(crate) struct RaftMachine {
     applier: Applier,
-    store: Store,
+    store: SnapshotStore,
     log: GroupLog,
     applied: Applied,
-    unshown: Unshown,
+    unshown: UnpublishedResults,
     /// Whether an entry could not be applied: the state may be any by now.
     halted: bool,
 }
 
 /// What was applied and is not shown yet.
 #[derive(Default)]
-struct Unshown {
+struct UnpublishedResults {
     entries: usize,
     /// Bytes of the entries and of the answers.
     bytes: usize,
     /// Who is to be answered what, once it is shown.
     answers: Vec<(ApplyResponder<Types>, Reply)>,
     /// The same, of those who sent something to a leader.
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<LocalResult>,
 }
 
-impl fmt::Debug for Unshown {
+impl fmt::Debug for UnpublishedResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Unshown")
+        f.debug_struct("UnpublishedResults")
             .field("entries", &self.entries)
             .field("bytes", &self.bytes)
             .finish_non_exhaustive()
@@ -91,7 +91,7 @@ pub(crate) struct Applied {
 
 #[derive(Debug)]
 struct Shared {
-    index: Arc<applied_index::Progress>,
+    index: Arc<applied_index::AppliedIndex>,
     check: Mutex<Option<Check>>,
     /// The time that commands saw last, and when it was shown here.
     time: Mutex<Option<(u64, Instant)>>,
@@ -110,13 +110,13 @@ pub(crate) struct Progress {
     /// For how long the group had leaders.
     pub(crate) uptime: Duration,
     /// Which commands were ever applied.
-    pub(crate) used: Arc<Used>,
+    pub(crate) used: Arc<UsedCommands>,
     /// Whether another charter lives on instead.
     pub(crate) superseded: Option<Superseded>,
     /// Why a snapshot is not written yet, and what follows: the disk has no room for it, or the state cannot be encoded.
     pub(crate) full: Option<String>,
     /// Why nothing more is applied.
-    pub(crate) halted: Option<Halt>,
+    pub(crate) halted: Option<FatalError>,
 }
 
 impl Progress {
@@ -163,10 +163,10 @@ impl RaftMachine {
     /// in use before never seems to go back.
     pub(crate) fn new(
         machine: Box<dyn Machine>,
-        store: Store,
+        store: SnapshotStore,
         log: GroupLog,
-        index: Arc<applied_index::Progress>,
-    ) -> Result<(Self, Applied), Halt> {
+        index: Arc<applied_index::AppliedIndex>,
+    ) -> Result<(Self, Applied), FatalError> {
         index.reset();
         let applied = Applied {
             shared: Arc::new(Shared {
@@ -177,11 +177,11 @@ impl RaftMachine {
             }),
         };
         let machine = Self {
-            applier: Applier::new(machine, store.epoch(), log.committed())?,
+            applier: Applier::new(machine, store.charter_id(), log.committed())?,
             store,
             log,
             applied: applied.clone(),
-            unshown: Unshown::default(),
+            unshown: UnpublishedResults::default(),
             halted: false,
         };
         Ok((machine, applied))
@@ -219,7 +219,7 @@ impl RaftMachine {
         }
         let outcomes = self.applied.shared.index.outcomes();
         let entry = (record.id, &*record.payload);
-        let outcomes = outcomes.take(self.store.epoch(), entry, items);
+        let outcomes = outcomes.take(self.store.charter_id(), entry, items);
         self.unshown.outcomes.extend(outcomes);
     }
 
@@ -242,7 +242,7 @@ impl RaftMachine {
                 return Ok(());
             };
             self.apply_entry(entry?).await?;
-            let Unshown { entries, bytes, .. } = &self.unshown;
+            let UnpublishedResults { entries, bytes, .. } = &self.unshown;
             if *entries >= SHOW_EVERY || *bytes >= SHOW_BYTES {
                 self.show();
             }
@@ -253,7 +253,7 @@ impl RaftMachine {
 
     /// An entry cannot be applied. Nothing is shown any more, as a part of that entry may be in the state, or the state be
     /// one that was gone back to; and nobody is answered.
-    fn halt(&mut self, halt: Halt) -> io::Error {
+    fn halt(&mut self, halt: FatalError) -> io::Error {
         self.halted = true;
         self.applied.halt(halt)
     }
@@ -283,7 +283,7 @@ impl RaftMachine {
     ///
     /// # Errors
     /// When one cannot be applied: the replica is done for.
-    pub(crate) async fn follow(&mut self, records: &[Record]) -> Result<(), Halt> {
+    pub(crate) async fn follow(&mut self, records: &[Record]) -> Result<(), FatalError> {
         for record in records {
             let items = self.follow_one(record).await?;
             self.expect(record, items);
@@ -292,7 +292,7 @@ impl RaftMachine {
         Ok(())
     }
 
-    async fn follow_one(&mut self, record: &Record) -> Result<Vec<ItemReply>, Halt> {
+    async fn follow_one(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
         consume_budget().await;
         let applied = replay::apply(&mut self.applier, record, &self.store, &self.log).await;
         if let Err(halt) = &applied {
@@ -317,7 +317,7 @@ impl RaftMachine {
     pub(crate) async fn descend(
         mut self,
         founders: &BTreeSet<MemberId>,
-        store: &Store,
+        store: &SnapshotStore,
         also: Vec<Op>,
     ) -> io::Result<()> {
         if let Some(snapshot) = self.store.current() {
@@ -338,7 +338,7 @@ impl RaftMachine {
             self.publish();
         }
         let founders = types::founders(founders).map_err(io::Error::other)?;
-        self.applier.found(store.epoch(), founders);
+        self.applier.found(store.charter_id(), founders);
         let frozen = self.applier.freeze().ok_or(io::ErrorKind::NotFound)?;
         let snapshot = store.write(frozen).await?;
         store.found(&self.log, snapshot, also).await.map(drop)
@@ -431,7 +431,7 @@ impl RaftStateMachine<Types> for RaftMachine {
     }
 }
 
-impl Imaged for RaftMachine {
+impl SnapshotSource for RaftMachine {
     fn image(&self) -> Option<Image> {
         self.applier.image()
     }
@@ -440,15 +440,15 @@ impl Imaged for RaftMachine {
 /// Makes a snapshot of the state as it was when this was made.
 pub(crate) struct Builder {
     /// In a mutex only since it need not be `Sync`.
-    frozen: Mutex<Option<Frozen>>,
-    store: Store,
+    frozen: Mutex<Option<StateImage>>,
+    store: SnapshotStore,
     log: GroupLog,
     applied: Applied,
 }
 
 /// Why there is no snapshot.
 #[derive(Debug)]
-enum Unbuilt {
+enum SnapshotBuildError {
     /// There was no room for it. What it was to hold is still there.
     Full(io::Error),
     /// The state holds a value that cannot be encoded.
@@ -459,22 +459,22 @@ enum Unbuilt {
     Log(io::Error),
 }
 
-impl From<Unbuilt> for io::Error {
-    fn from(unbuilt: Unbuilt) -> Self {
+impl From<SnapshotBuildError> for io::Error {
+    fn from(unbuilt: SnapshotBuildError) -> Self {
         match unbuilt {
-            Unbuilt::Full(error)
-            | Unbuilt::Unencodable(error)
-            | Unbuilt::Failed(error)
-            | Unbuilt::Log(error) => error,
+            SnapshotBuildError::Full(error)
+            | SnapshotBuildError::Unencodable(error)
+            | SnapshotBuildError::Failed(error)
+            | SnapshotBuildError::Log(error) => error,
         }
     }
 }
 
 impl Builder {
-    async fn build(&mut self) -> Result<Snapshot, Unbuilt> {
+    async fn build(&mut self) -> Result<Snapshot, SnapshotBuildError> {
         let frozen = lock(&self.frozen).take().ok_or_else(|| {
             let text = "there is nothing to make a snapshot of";
-            Unbuilt::Failed(io::Error::new(io::ErrorKind::NotFound, text))
+            SnapshotBuildError::Failed(io::Error::new(io::ErrorKind::NotFound, text))
         })?;
         let as_new = |snapshot: &Snapshot| snapshot.header().last.index >= frozen.last.index;
         if let Some(current) = self.store.current().filter(as_new) {
@@ -487,17 +487,17 @@ impl Builder {
                     .get_ref()
                     .is_some_and(|error| error.is::<Unencodable>())
                 {
-                    return Err(Unbuilt::Unencodable(error));
+                    return Err(SnapshotBuildError::Unencodable(error));
                 }
                 if !is_full(error.kind()) {
-                    return Err(Unbuilt::Failed(error));
+                    return Err(SnapshotBuildError::Failed(error));
                 }
                 *lock(&self.frozen) = Some(frozen);
-                return Err(Unbuilt::Full(error));
+                return Err(SnapshotBuildError::Full(error));
             }
         };
         let published = self.store.publish(&self.log, snapshot).await;
-        published.map_err(Unbuilt::Log)
+        published.map_err(SnapshotBuildError::Log)
     }
 }
 
@@ -514,7 +514,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     self.applied.set_full(None);
                     return raft_snapshot(snapshot);
                 }
-                Err(Unbuilt::Full(error)) => {
+                Err(SnapshotBuildError::Full(error)) => {
                     tracing::warn!(%error, "no room for a snapshot: the log grows until there is");
                     self.applied.set_full(Some(format!(
                         "no room for a snapshot of the state, so the log grows until there is; make some: {error}"
@@ -522,7 +522,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     rt::sleep(rt::jitter(pause)).await;
                     pause = pause.saturating_mul(2).min(longest);
                 }
-                Err(Unbuilt::Unencodable(error)) => {
+                Err(SnapshotBuildError::Unencodable(error)) => {
                     let why = format!(
                         "no snapshot can be made, so the log grows until the program is corrected and started anew: \
                          {error}"
@@ -531,11 +531,11 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     self.applied.set_full(Some(why));
                     std::future::pending::<()>().await;
                 }
-                Err(Unbuilt::Failed(error)) => {
-                    self.applied.halt(Halt::snapshot(&error));
+                Err(SnapshotBuildError::Failed(error)) => {
+                    self.applied.halt(FatalError::snapshot(&error));
                     return Err(error);
                 }
-                Err(Unbuilt::Log(error)) => return Err(error),
+                Err(SnapshotBuildError::Log(error)) => return Err(error),
             }
         }
     }
@@ -591,7 +591,7 @@ impl Applied {
     }
 
     /// Says why nothing more is applied, and makes it an error.
-    fn halt(&self, halt: Halt) -> io::Error {
+    fn halt(&self, halt: FatalError) -> io::Error {
         tracing::error!(%halt, "the state of a group stops");
         self.shared.progress.send_modify(|progress| {
             progress.halted.get_or_insert(halt.clone());

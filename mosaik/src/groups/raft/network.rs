@@ -29,11 +29,11 @@ use tokio::sync::Semaphore;
 
 use super::{
     favourite::Candidate,
-    heartbeat::Pulse,
+    heartbeat::Heartbeat,
     pipeline::{self, Line},
     snapshot::{self, MAX_SNAPSHOTS},
     types::{self, RaftLogId, RaftVote, Types},
-    wire::{self, CALL_FRAME, Call, CallAnswer, Offence},
+    wire::{self, CALL_FRAME, Call, CallAnswer, ProtocolViolation},
 };
 use crate::{
     groups::{proto::timing::Timing, snapshot::format::Snapshot, storage::LogId},
@@ -116,7 +116,7 @@ pub(super) struct Shared {
     pub(super) timing: Timing,
     pub(super) lines: Arc<dyn Lines>,
     pub(super) slots: Slots,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) pulse: Arc<Heartbeat>,
 }
 
 impl Shared {
@@ -245,7 +245,7 @@ impl Client {
                     let last = last.map(types::raft_log_id);
                     VoteResponse::new(types::raft_vote(vote), last, granted)
                 }),
-            _ => Err(Offence::Answer),
+            _ => Err(ProtocolViolation::Answer),
         };
         checked.map_err(|offence| {
             CallError::Offence(offence).of(&self.shared, self.target, RPCTypes::Vote)
@@ -415,7 +415,7 @@ impl RaftNetworkV2<Types> for Client {
                 actual: actual.map(types::raft_log_id),
             })),
             CallAnswer::Vote { .. } => {
-                let error = CallError::Offence(Offence::Answer);
+                let error = CallError::Offence(ProtocolViolation::Answer);
                 Err(error.of(&self.shared, self.target, action))
             }
         }
@@ -448,7 +448,7 @@ pub(super) enum CallError {
     #[error("nothing was heard for {0:?}")]
     Late(Duration),
     #[error(transparent)]
-    Offence(#[from] Offence),
+    Offence(#[from] ProtocolViolation),
     #[error("an entry cannot be sent: {0}")]
     Encode(#[from] crate::wire::EncodeError),
 }

@@ -24,10 +24,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     compact,
-    dyn_raft::{self, Core, Imaged, Members},
-    heartbeat::{self, Pulse},
-    last_contact::Said,
-    latest_stream::Turns,
+    dyn_raft::{self, DynRaft, Members, SnapshotSource},
+    heartbeat::{self, Heartbeat},
+    last_contact::SentAt,
+    latest_stream::LatestWins,
     log::RaftLog,
     network::{Lines, Network, Shared, Slots},
     serve::Server,
@@ -38,11 +38,11 @@ use crate::{
     groups::{
         proto::{
             compaction::{Compaction, Limits},
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             membership::{Change, Step},
             timing::Timing,
         },
-        snapshot::{format::Snapshot, image::Image, store::Store},
+        snapshot::{format::Snapshot, image::Image, store::SnapshotStore},
         storage::{LogId, MAX_PAYLOAD},
     },
     id::{GroupId, MemberId},
@@ -66,7 +66,7 @@ pub(crate) struct Config {
     /// The group.
     pub(crate) group: GroupId,
     /// Its incarnation.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// The timing of the group.
     pub(crate) timing: Timing,
     /// When snapshots are made, and what is kept behind them.
@@ -75,11 +75,11 @@ pub(crate) struct Config {
 
 impl Config {
     /// The configuration of a member, with defaults.
-    pub(crate) fn new(me: MemberId, group: GroupId, epoch: Epoch) -> Self {
+    pub(crate) fn new(me: MemberId, group: GroupId, charter_id: CharterId) -> Self {
         Self {
             me,
             group,
-            epoch,
+            charter_id,
             timing: Timing::default(),
             limits: Limits::default(),
         }
@@ -128,7 +128,7 @@ pub(crate) struct Node {
 struct Inner {
     server: Arc<Server>,
     status: watch::Receiver<Status>,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Heartbeat>,
     pending: Arc<Semaphore>,
     timing: Timing,
     tasks: Tasks,
@@ -140,23 +140,23 @@ impl Node {
         config: Config,
         log: RaftLog,
         machine: SM,
-        store: Store,
+        store: SnapshotStore,
         lines: Arc<dyn Lines>,
         slots: Slots,
         tasks: &Tasks,
     ) -> Result<Self, StartError>
     where
-        SM: RaftStateMachine<Types, SnapshotData = Snapshot> + Imaged,
+        SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
     {
         let raft_config = Arc::new(config.raft()?);
         let Config {
             me,
             group,
-            epoch,
+            charter_id,
             timing,
             limits,
         } = config;
-        let pulse = Arc::new(Pulse::default());
+        let pulse = Arc::new(Heartbeat::default());
         let network = Network::new(Shared {
             me,
             timing,
@@ -172,11 +172,11 @@ impl Node {
         let server = Arc::new(Server {
             me,
             group,
-            epoch,
+            charter_id,
             core: Box::new(raft),
             log,
             store,
-            turns: Turns::default(),
+            turns: LatestWins::default(),
             pulse: pulse.clone(),
             lines,
             lease: timing.election_max,
@@ -283,7 +283,7 @@ impl Node {
                     // Of the term in which this member led when it was read, whoever leads now.
                     let upto = types::log_id(read.log_id());
                     let (term, at) = (upto.term, since);
-                    if self.is_obeyed_since(Said { term, at }) {
+                    if self.is_obeyed_since(SentAt { term, at }) {
                         self.inner.pulse.confirmed();
                         return Ok(upto);
                     }
@@ -335,7 +335,7 @@ impl Node {
     /// Whether a majority has answered, as followers, what was sent at `since` or later in that term. openraft goes by
     /// the entries that an answer is about, and takes what only says how far the log is committed as answered with the
     /// entries before it: by an answer that came long after it was given, it would confirm a leader that is none any more.
-    fn is_obeyed_since(&self, since: Said) -> bool {
+    fn is_obeyed_since(&self, since: SentAt) -> bool {
         let (me, obeyed) = (self.inner.server.me, &self.inner.pulse.obeyed);
         let status = self.inner.status.borrow();
         let membership = status.membership.as_ref();
@@ -488,7 +488,7 @@ impl Node {
         &self.inner.server
     }
 
-    fn core(&self) -> &dyn Core {
+    fn core(&self) -> &dyn DynRaft {
         &*self.inner.server.core
     }
 }

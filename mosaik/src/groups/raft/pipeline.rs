@@ -16,11 +16,11 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use tokio::sync::Notify;
 
 use super::{
-    heartbeat::Pulse,
-    last_contact::Said,
+    heartbeat::Heartbeat,
+    last_contact::SentAt,
     network::CallError,
     types::{self, Types},
-    wire::{self, ANSWER_FRAME, Answer, Append, Offence, Outgoing, Sent},
+    wire::{self, ANSWER_FRAME, Answer, Append, Outgoing, ProtocolViolation, Sent},
 };
 use crate::{
     groups::storage::{LogId, Vote},
@@ -55,7 +55,11 @@ pub(super) struct Line {
 
 impl Line {
     /// A stream to `follower` on which nothing was said yet.
-    pub(super) fn new(halves: (SendHalf, RecvHalf), follower: MemberId, pulse: Arc<Pulse>) -> Self {
+    pub(super) fn new(
+        halves: (SendHalf, RecvHalf),
+        follower: MemberId,
+        pulse: Arc<Heartbeat>,
+    ) -> Self {
         let Link { tx, rx } = Link::<(), Answer>::new(halves, ANSWER_FRAME);
         Self {
             tx: tx.into_half(),
@@ -105,7 +109,7 @@ impl Line {
             }
             self.answered += 1;
             if self.answered > before {
-                let part = sent.pop_front().ok_or(Offence::Answer)?;
+                let part = sent.pop_front().ok_or(ProtocolViolation::Answer)?;
                 self.rx.note(&answer, said);
                 if let Some(result) = outcome(answer, part)? {
                     // The follower ends the stream with an error.
@@ -132,7 +136,7 @@ impl Line {
 struct Answers {
     rx: LinkReceiver<Answer>,
     follower: MemberId,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Heartbeat>,
 }
 
 impl Answers {
@@ -143,7 +147,7 @@ impl Answers {
     }
 
     /// Notes an answer to what was sent then, or later.
-    fn note(&self, answer: &Answer, said: Said) {
+    fn note(&self, answer: &Answer, said: SentAt) {
         if !matches!(answer, Answer::Higher(_)) {
             self.pulse.obeyed.note(self.follower, said);
         }
@@ -235,7 +239,7 @@ impl InFlight<'_> {
                 self.flight.moved();
                 continue;
             }
-            let (part, said) = self.flight.pop().ok_or(Offence::Answer)?;
+            let (part, said) = self.flight.pop().ok_or(ProtocolViolation::Answer)?;
             self.rx.note(&answer, said);
             if let Some(result) = outcome(answer, part)? {
                 return Ok(result);
@@ -265,7 +269,7 @@ async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>
 /// What a follower [knows by itself](super::early_commit) to be committed, once it has what it was sent.
 struct Known {
     follower: MemberId,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Heartbeat>,
     upto: Option<LogId>,
 }
 
@@ -339,7 +343,7 @@ struct Flight {
 
 struct Parts {
     /// What was sent, not before when.
-    queue: VecDeque<(Sent, Said)>,
+    queue: VecDeque<(Sent, SentAt)>,
     bytes: usize,
     /// When the follower last said anything or the way took something, or the first of the queue was sent.
     moved: Instant,
@@ -381,7 +385,7 @@ impl Flight {
         }
     }
 
-    fn pop(&self) -> Option<(Sent, Said)> {
+    fn pop(&self) -> Option<(Sent, SentAt)> {
         let mut parts = lock(&self.parts);
         let (part, said) = parts.queue.pop_front()?;
         parts.bytes -= part.bytes;
@@ -434,8 +438,8 @@ impl Flight {
 }
 
 /// A request that is said now.
-fn said(append: &Append) -> Said {
-    Said {
+fn said(append: &Append) -> SentAt {
+    SentAt {
         term: append.vote.term,
         at: rt::now(),
     }
@@ -453,12 +457,15 @@ fn encode(request: AppendEntriesRequest<Types>) -> Result<Append, EncodeError> {
 }
 
 /// What an answer to a part means for its request; nothing yet unless it is the last or an error.
-fn outcome(answer: Answer, part: Sent) -> Result<Option<StreamAppendResult<Types>>, Offence> {
+fn outcome(
+    answer: Answer,
+    part: Sent,
+) -> Result<Option<StreamAppendResult<Types>>, ProtocolViolation> {
     match answer {
         Answer::Done => Ok(part.whole.then(|| Ok(part.last.map(types::raft_log_id)))),
         Answer::Conflict => {
             // What follows nothing conflicts with nothing.
-            let prev = types::raft_log_id(part.prev.ok_or(Offence::Answer)?);
+            let prev = types::raft_log_id(part.prev.ok_or(ProtocolViolation::Answer)?);
             Ok(Some(Err(StreamAppendError::Conflict(prev))))
         }
         Answer::Higher(vote) => higher(vote).map(Some),
@@ -466,7 +473,7 @@ fn outcome(answer: Answer, part: Sent) -> Result<Option<StreamAppendResult<Types
     }
 }
 
-fn higher(vote: Vote) -> Result<StreamAppendResult<Types>, Offence> {
+fn higher(vote: Vote) -> Result<StreamAppendResult<Types>, ProtocolViolation> {
     wire::check_vote(vote)?;
     Ok(Err(StreamAppendError::HigherVote(types::raft_vote(vote))))
 }

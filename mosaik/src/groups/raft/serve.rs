@@ -22,23 +22,25 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{
-    delayed_acks::Untold,
-    dyn_raft::Core,
+    delayed_acks::DelayedAcks,
+    dyn_raft::DynRaft,
     favourite::Candidate,
-    heartbeat::Pulse,
-    latest_stream::Turns,
+    heartbeat::Heartbeat,
+    latest_stream::LatestWins,
     log::RaftLog,
     network::{Lines, Purpose},
     node::Node,
     pipeline::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
     snapshot,
     types::{self, EntryError, Types},
-    wire::{ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Held, Offence, Offer},
+    wire::{
+        ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Held, Offer, ProtocolViolation,
+    },
 };
 use crate::{
     groups::{
-        proto::{founding::charter::Epoch, log_id::LogId},
-        snapshot::{format::Snapshot, store::Store},
+        proto::{founding::charter::CharterId, log_id::LogId},
+        snapshot::{format::Snapshot, store::SnapshotStore},
         storage::Vote,
     },
     id::{GroupId, MemberId},
@@ -82,13 +84,13 @@ pub(crate) async fn serve(
 pub(super) struct Server {
     pub(super) me: MemberId,
     pub(super) group: GroupId,
-    pub(super) epoch: Epoch,
-    pub(super) core: Box<dyn Core>,
+    pub(super) charter_id: CharterId,
+    pub(super) core: Box<dyn DynRaft>,
     pub(super) log: RaftLog,
-    pub(super) store: Store,
+    pub(super) store: SnapshotStore,
     /// Streams of entries and heartbeats by sender, and of snapshots.
-    pub(super) turns: Turns<(Purpose, MemberId)>,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) turns: LatestWins<(Purpose, MemberId)>,
+    pub(super) pulse: Arc<Heartbeat>,
     pub(super) lines: Arc<dyn Lines>,
     /// How long a leader's word holds.
     pub(super) lease: Duration,
@@ -132,10 +134,10 @@ impl Server {
     }
 
     /// The offer, if a sound leader of this group made it.
-    pub(super) fn checked(&self, from: MemberId, offer: Offer) -> Result<Offer, Offence> {
+    pub(super) fn checked(&self, from: MemberId, offer: Offer) -> Result<Offer, ProtocolViolation> {
         let header = &offer.header;
-        if (header.group, header.epoch) != (self.group, self.epoch) {
-            return Err(Offence::Foreign);
+        if (header.group, header.charter_id) != (self.group, self.charter_id) {
+            return Err(ProtocolViolation::Foreign);
         }
         offer.check(from, self.held())?;
         Ok(offer)
@@ -215,20 +217,20 @@ struct Entries<'s> {
     /// The requests that await their answers, and the sum of their sizes.
     waiting: VecDeque<Waiting>,
     bytes: usize,
-    untold: Untold,
+    delayed_acks: DelayedAcks,
 }
 
 /// A request that awaits its answer.
 struct Waiting {
     size: usize,
-    asker: Asker,
+    reply_to: Asker,
     /// What is committed once it is done, as this member then says to itself.
     commits: Option<AppendEntriesRequest<Types>>,
 }
 
 impl Waiting {
     fn is_mine(&self) -> bool {
-        self.asker == Asker::Me
+        self.reply_to == Asker::Me
     }
 }
 
@@ -256,7 +258,7 @@ impl<'s> Entries<'s> {
             answers: server.core.append(requests.boxed()).fuse(),
             waiting: VecDeque::new(),
             bytes: 0,
-            untold: Untold::default(),
+            delayed_acks: DelayedAcks::default(),
         }
     }
 
@@ -275,10 +277,10 @@ impl<'s> Entries<'s> {
             tokio::select! {
                 biased;
                 answer = self.answers.next(), if !self.waiting.is_empty() => {
-                    let first = self.untold.count() == 0;
+                    let first = self.delayed_acks.count() == 0;
                     let more = self.note(answer)?;
-                    if self.untold.is_urgent() {
-                        tx.write_all(&self.untold.take()).await?;
+                    if self.delayed_acks.is_urgent() {
+                        tx.write_all(&self.delayed_acks.take()).await?;
                     } else if first {
                         holding.set(rt::sleep(HELD_BACK));
                     }
@@ -298,8 +300,8 @@ impl<'s> Entries<'s> {
                     }
                     None => open = false,
                 },
-                () = &mut holding, if self.untold.count() > 0 => {
-                    tx.write_all(&self.untold.take()).await?;
+                () = &mut holding, if self.delayed_acks.count() > 0 => {
+                    tx.write_all(&self.delayed_acks.take()).await?;
                 }
                 () = &mut working, if self.follows && !self.waiting.is_empty() => {
                     tx.write_all(&still_working()?).await?;
@@ -307,7 +309,7 @@ impl<'s> Entries<'s> {
                 }
             }
         }
-        Ok(tx.write_all(&self.untold.take()).await?)
+        Ok(tx.write_all(&self.delayed_acks.take()).await?)
     }
 
     fn hand_over(&mut self, frame: &Bytes) -> Result<(), ServeError> {
@@ -319,7 +321,7 @@ impl<'s> Entries<'s> {
         let waiting = Waiting {
             size: frame.len(),
             // A heartbeat is waited for.
-            asker: Asker::Leader {
+            reply_to: Asker::Leader {
                 tells: self.purpose == Purpose::Heartbeat || !append.entries.is_empty(),
             },
             commits: append.commits().map(|last| committed(append.vote, last)),
@@ -350,13 +352,13 @@ impl<'s> Entries<'s> {
             let answer = answer.ok_or(ServeError::Stopped)?.map_err(stopped)?;
             let waiting = self.waiting.pop_front().ok_or(ServeError::Stopped)?;
             self.bytes -= waiting.size;
-            let added = match (&answer, waiting.asker) {
-                (Ok(matched), Asker::Leader { tells }) => self.untold.done(tells, *matched),
+            let added = match (&answer, waiting.reply_to) {
+                (Ok(matched), Asker::Leader { tells }) => self.delayed_acks.done(tells, *matched),
                 (Ok(_), Asker::Me) => Ok(()),
                 // openraft answers nothing that follows an error: this is the answer to what the leader asked next, if it
                 // did.
                 (Err(_), Asker::Me) if self.waiting.iter().all(Waiting::is_mine) => Ok(()),
-                (Err(error), _) => self.untold.other(say(error)),
+                (Err(error), _) => self.delayed_acks.other(say(error)),
             };
             added.map_err(LinkError::from)?;
             if answer.is_err() {
@@ -370,7 +372,7 @@ impl<'s> Entries<'s> {
         if let Some(committed) = commits {
             let waiting = Waiting {
                 size: 0,
-                asker: Asker::Me,
+                reply_to: Asker::Me,
                 commits: None,
             };
             self.feed(committed, waiting)?;
@@ -449,14 +451,14 @@ fn committed(vote: Vote, upto: LogId) -> AppendEntriesRequest<Types> {
     }
 }
 
-fn request(append: Append) -> Result<AppendEntriesRequest<Types>, Offence> {
+fn request(append: Append) -> Result<AppendEntriesRequest<Types>, ProtocolViolation> {
     let entries = append.entries.into_iter().map(types::raft_entry);
     let entries: Result<Vec<_>, EntryError> = entries.collect();
     Ok(AppendEntriesRequest {
         vote: types::raft_vote(append.vote),
         prev_log_id: append.prev.map(types::raft_log_id),
         leader_commit: append.committed.map(types::raft_log_id),
-        entries: entries.map_err(|error| Offence::Membership(error.to_string()))?,
+        entries: entries.map_err(|error| ProtocolViolation::Membership(error.to_string()))?,
     })
 }
 
@@ -552,7 +554,7 @@ pub(crate) enum ServeError {
     Link(#[from] LinkError),
     /// The peer is faulty or of another version: it is worth a warning.
     #[error("the peer is at fault: {0}")]
-    Offence(#[from] Offence),
+    Offence(#[from] ProtocolViolation),
     /// The peer claims to be this member: it is faulty.
     #[error("the peer claims to be this member")]
     Myself,

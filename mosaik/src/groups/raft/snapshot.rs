@@ -17,7 +17,7 @@ use super::{
     network::{CallError, Purpose, Shared, open},
     serve::{self, Opened, ServeError, Server},
     types::{self, RaftVote, Types},
-    wire::{self, CHUNK_FRAME, OFFER_FRAME, Offence, Offer, OfferAnswer},
+    wire::{self, CHUNK_FRAME, OFFER_FRAME, Offer, OfferAnswer, ProtocolViolation},
 };
 use crate::{
     groups::{
@@ -85,7 +85,7 @@ async fn transfer(
     let first = match hear(&mut rx).await? {
         OfferAnswer::From(first) if first <= header.chunks => first,
         OfferAnswer::Done(vote) => return Ok(vote),
-        OfferAnswer::From(_) | OfferAnswer::Working => return Err(Offence::Answer.into()),
+        OfferAnswer::From(_) | OfferAnswer::Working => return Err(ProtocolViolation::Answer.into()),
     };
     let mut half = tx.into_half();
     for n in first..header.chunks {
@@ -100,7 +100,7 @@ async fn transfer(
         match hear(&mut rx).await? {
             OfferAnswer::Working => {}
             OfferAnswer::Done(vote) => return Ok(vote),
-            OfferAnswer::From(_) => return Err(Offence::Answer.into()),
+            OfferAnswer::From(_) => return Err(ProtocolViolation::Answer.into()),
         }
     }
 }
@@ -229,9 +229,10 @@ async fn working<T>(
 }
 
 /// What openraft is told of a snapshot.
-fn meta(header: &Header) -> Result<SnapshotMetaOf<Types>, Offence> {
+fn meta(header: &Header) -> Result<SnapshotMetaOf<Types>, ProtocolViolation> {
     let membership = types::decode_membership(&header.membership);
-    let membership = membership.map_err(|error| Offence::Membership(error.to_string()))?;
+    let membership =
+        membership.map_err(|error| ProtocolViolation::Membership(error.to_string()))?;
     let at = header.membership_at.map(types::raft_log_id);
     Ok(SnapshotMetaOf::<Types> {
         last_log_id: Some(types::raft_log_id(header.last)),

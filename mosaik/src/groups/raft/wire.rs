@@ -269,25 +269,27 @@ impl EntryHead {
 
 impl Append {
     /// What a frame says. Payloads share its memory.
-    pub(super) fn decode(frame: &Bytes) -> Result<Self, Offence> {
+    pub(super) fn decode(frame: &Bytes) -> Result<Self, ProtocolViolation> {
         let (head, payloads) = wire::decode_first::<Head>(frame)?;
         if head.entries.len() > MAX_ENTRIES {
-            return Err(Offence::TooMany(head.entries.len()));
+            return Err(ProtocolViolation::TooMany(head.entries.len()));
         }
         let mut at = frame.len() - payloads.len();
         let first = head.prev.map_or(Some(0), |prev| prev.index.checked_add(1));
-        let mut index = first.ok_or(Offence::Number(u64::MAX))?;
+        let mut index = first.ok_or(ProtocolViolation::Number(u64::MAX))?;
         let mut entries = Vec::with_capacity(head.entries.len());
         for EntryHead { term, kind, len } in head.entries {
             let end = at.checked_add(len).filter(|end| *end <= frame.len());
-            let end = end.ok_or(Offence::Short)?;
+            let end = end.ok_or(ProtocolViolation::Short)?;
             entries.push(Record {
                 id: LogId { term, index },
                 kind,
                 payload: frame.slice(at..end),
             });
             at = end;
-            index = index.checked_add(1).ok_or(Offence::Number(index))?;
+            index = index
+                .checked_add(1)
+                .ok_or(ProtocolViolation::Number(index))?;
         }
         if at != frame.len() {
             let extra = frame.len() - at;
@@ -309,7 +311,7 @@ impl Append {
     }
 
     /// Checks what `from` sent to a member that holds `held`.
-    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), Offence> {
+    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let committed = held.committed_before(self.vote);
         let ids = self.prev.into_iter();
@@ -318,7 +320,7 @@ impl Append {
         for id in ids.clone() {
             check_id(Some(id))?;
             if id.term < term || id.term > self.vote.term {
-                return Err(Offence::Term(id));
+                return Err(ProtocolViolation::Term(id));
             }
             term = id.term;
             contradicts(committed, id)?;
@@ -328,7 +330,7 @@ impl Append {
             return Ok(());
         };
         if upto.term > self.vote.term {
-            return Err(Offence::Term(upto));
+            return Err(ProtocolViolation::Term(upto));
         }
         for id in ids {
             contradicts(Some(upto), id)?;
@@ -339,13 +341,13 @@ impl Append {
 
 impl Call {
     /// Checks what `from` sent.
-    pub(super) fn check(&self, from: MemberId) -> Result<(), Offence> {
+    pub(super) fn check(&self, from: MemberId) -> Result<(), ProtocolViolation> {
         match self {
             Self::Vote { vote, last, .. } | Self::PreVote { vote, last } => {
                 check_vote(*vote)?;
                 check_id(*last)?;
                 if vote.committed || vote.candidate != from {
-                    return Err(Offence::Vote(*vote));
+                    return Err(ProtocolViolation::Vote(*vote));
                 }
                 Ok(())
             }
@@ -359,17 +361,17 @@ impl Call {
 
 impl Offer {
     /// Checks what `from` sent to a member that holds `held`.
-    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), Offence> {
+    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let last = self.header.last;
         check_id(Some(last))?;
         if last.term > self.vote.term {
-            return Err(Offence::Term(last));
+            return Err(ProtocolViolation::Term(last));
         }
         if let Some(at) = self.header.membership_at
             && (at > last || at.index > last.index)
         {
-            return Err(Offence::Term(at));
+            return Err(ProtocolViolation::Term(at));
         }
         contradicts(held.committed_before(self.vote), last)
     }
@@ -393,33 +395,33 @@ impl Held {
 }
 
 /// Checks the vote of a leader that is also the sender.
-fn check_leader(vote: Vote, from: MemberId) -> Result<(), Offence> {
+fn check_leader(vote: Vote, from: MemberId) -> Result<(), ProtocolViolation> {
     check_vote(vote)?;
     if !vote.committed || vote.candidate != from {
-        return Err(Offence::Vote(vote));
+        return Err(ProtocolViolation::Vote(vote));
     }
     Ok(())
 }
 
 /// Checks any vote that a peer sends.
-pub(super) fn check_vote(vote: Vote) -> Result<(), Offence> {
+pub(super) fn check_vote(vote: Vote) -> Result<(), ProtocolViolation> {
     if vote.term >= MAX_NUMBER {
-        return Err(Offence::Number(vote.term));
+        return Err(ProtocolViolation::Number(vote.term));
     }
     Ok(())
 }
 
 /// Checks any id that a peer sends.
-pub(super) fn check_id(id: Option<LogId>) -> Result<(), Offence> {
+pub(super) fn check_id(id: Option<LogId>) -> Result<(), ProtocolViolation> {
     match id {
-        Some(id) if id.term >= MAX_NUMBER => Err(Offence::Number(id.term)),
-        Some(id) if id.index >= MAX_NUMBER => Err(Offence::Number(id.index)),
+        Some(id) if id.term >= MAX_NUMBER => Err(ProtocolViolation::Number(id.term)),
+        Some(id) if id.index >= MAX_NUMBER => Err(ProtocolViolation::Number(id.index)),
         _ => Ok(()),
     }
 }
 
 /// That an entry and a committed one can be in one log: ids grow along it.
-fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), Offence> {
+fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), ProtocolViolation> {
     let Some(committed) = committed else {
         return Ok(());
     };
@@ -431,13 +433,13 @@ fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), Offence> {
     if fine {
         Ok(())
     } else {
-        Err(Offence::Contradicts { id, committed })
+        Err(ProtocolViolation::Contradicts { id, committed })
     }
 }
 
 /// What a peer sent and no sound member would.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Offence {
+pub(crate) enum ProtocolViolation {
     /// It cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] DecodeError),

@@ -119,11 +119,11 @@ pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> 
 
 /// Files that nobody needs any more, to be removed where that may block.
 #[derive(Debug, Default)]
-pub(crate) struct Litter {
+pub(crate) struct StaleFiles {
     paths: Mutex<Vec<PathBuf>>,
 }
 
-impl Litter {
+impl StaleFiles {
     /// Removes what there is. What cannot be removed goes when the snapshots are opened anew.
     pub(crate) fn sweep(&self) {
         for path in std::mem::take(&mut *rt::lock(&self.paths)) {
@@ -154,7 +154,7 @@ pub(crate) struct SnapshotFile {
     path: PathBuf,
     name: u64,
     file: Arc<File>,
-    litter: Weak<Litter>,
+    litter: Weak<StaleFiles>,
 }
 
 impl SnapshotFile {
@@ -162,7 +162,7 @@ impl SnapshotFile {
     pub(crate) fn open(
         path: PathBuf,
         pointer: &Pointer,
-        litter: &Arc<Litter>,
+        litter: &Arc<StaleFiles>,
     ) -> io::Result<(Header, Self)> {
         let file = File::open(&path)?;
         let header = read_header(&file, pointer)?;
@@ -204,7 +204,7 @@ impl SnapshotFile {
 
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
-        Litter::add(&self.litter, &self.path);
+        StaleFiles::add(&self.litter, &self.path);
     }
 }
 
@@ -217,12 +217,12 @@ pub(crate) struct Draft {
     partial: PathBuf,
     file: Arc<File>,
     finished: AtomicBool,
-    litter: Weak<Litter>,
+    litter: Weak<StaleFiles>,
 }
 
 impl Draft {
     /// Begins a file.
-    pub(crate) fn create(dir: &Path, group: GroupId, litter: &Arc<Litter>) -> io::Result<Self> {
+    pub(crate) fn create(dir: &Path, group: GroupId, litter: &Arc<StaleFiles>) -> io::Result<Self> {
         let name = rt::random_u64();
         let path = path(dir, group, name);
         let partial = path.with_added_extension("new");
@@ -266,7 +266,7 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.finished.load(Ordering::Relaxed) {
-            Litter::add(&self.litter, &self.partial);
+            StaleFiles::add(&self.litter, &self.partial);
         }
     }
 }
@@ -307,7 +307,9 @@ fn read_header(file: &File, pointer: &Pointer) -> io::Result<Header> {
         return Err(damaged("it is not the one that the log says"));
     }
     let header: Header = wire::decode(&header).map_err(|_| damaged("its header is none"))?;
-    header.verify(header.group, header.epoch).map_err(damaged)?;
+    header
+        .verify(header.group, header.charter_id)
+        .map_err(damaged)?;
     if at != end(&header) {
         return Err(damaged("it is not as long as its header says"));
     }

@@ -9,7 +9,7 @@ use super::file::SnapshotFile;
 use crate::{
     groups::{
         machine::state::MAX_INDEX,
-        proto::{founding::charter::Epoch, log_id::LogId},
+        proto::{founding::charter::CharterId, log_id::LogId},
     },
     id::GroupId,
     rt,
@@ -34,7 +34,7 @@ pub(crate) struct Header {
     /// The group.
     pub(crate) group: GroupId,
     /// The charter's epoch.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// The last entry that is in it.
     pub(crate) last: LogId,
     /// The last membership among its entries, as it stands in a log; empty if there is none.
@@ -60,12 +60,12 @@ pub(crate) enum HeaderError {
         found: u8,
     },
     /// A fault of the sender: it is of something else.
-    #[error("a snapshot is of {group:?} in {epoch:?}")]
+    #[error("a snapshot is of {group:?} in {charter_id:?}")]
     Foreign {
         /// The group.
         group: GroupId,
         /// The epoch.
-        epoch: Epoch,
+        charter_id: CharterId,
     },
     /// The state is too large, or the sender is faulty.
     #[error("a snapshot of {bytes} bytes is over the limit of {MAX_SNAPSHOT}")]
@@ -80,14 +80,14 @@ pub(crate) enum HeaderError {
 
 impl Header {
     /// Whether it can be that of a snapshot of the group in that epoch.
-    pub(crate) fn verify(&self, group: GroupId, epoch: Epoch) -> Result<(), HeaderError> {
+    pub(crate) fn verify(&self, group: GroupId, charter_id: CharterId) -> Result<(), HeaderError> {
         if self.version != SNAPSHOT_FORMAT {
             let found = self.version;
             return Err(HeaderError::Format { found });
         }
-        if (self.group, self.epoch) != (group, epoch) {
-            let (group, epoch) = (self.group, self.epoch);
-            return Err(HeaderError::Foreign { group, epoch });
+        if (self.group, self.charter_id) != (group, charter_id) {
+            let (group, charter_id) = (self.group, self.charter_id);
+            return Err(HeaderError::Foreign { group, charter_id });
         }
         if self.bytes > MAX_SNAPSHOT {
             let bytes = self.bytes;

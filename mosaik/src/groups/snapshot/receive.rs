@@ -39,7 +39,7 @@ enum Partial {
 
 impl Receiving {
     pub(crate) async fn begin(store: &Arc<Shared>, header: Header) -> io::Result<Self> {
-        let verified = header.verify(store.group, store.epoch);
+        let verified = header.verify(store.group, store.charter_id);
         verified.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let permit = store.receiving.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {

@@ -10,15 +10,15 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use super::{
-    file::{Draft, Litter, Pointer, SnapshotFile, remove_others},
+    file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
     format::{Chunker, Header, Place, SNAPSHOT_FORMAT, Snapshot},
     receive::{Incoming, Receiving},
 };
 use crate::{
     groups::{
-        machine::applier::Frozen,
-        proto::{founding::charter::Epoch, log_id::LogId},
-        storage::{GroupLog, Op, OpenError, ReadError, WriteError, log_metadata::SNAPSHOT_NOTE},
+        machine::applier::StateImage,
+        proto::{founding::charter::CharterId, log_id::LogId},
+        storage::{GroupLog, Op, OpenError, ReadError, WriteError, log_metadata::SNAPSHOT_KEY},
     },
     id::GroupId,
     rt::{self, lock},
@@ -32,14 +32,14 @@ pub(crate) const MAX_RECEIVING: usize = 2;
 /// In a directory, the log says which snapshot counts, and what is purged from the log is written together
 /// with that. The one that counts is only ever replaced by a newer one.
 #[derive(Clone, Debug)]
-pub(crate) struct Store {
+pub(crate) struct SnapshotStore {
     pub(crate) shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) group: GroupId,
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// `None` for memory.
     pub(crate) dir: Option<PathBuf>,
     state: Mutex<State>,
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     /// Dropped last.
-    pub(crate) litter: Arc<Litter>,
+    pub(crate) litter: Arc<StaleFiles>,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ pub(crate) struct State {
 /// A snapshot that was not written.
 pub(crate) struct Unwritten {
     /// What it was to hold.
-    pub(crate) frozen: Frozen,
+    pub(crate) frozen: StateImage,
     /// Why.
     pub(crate) error: io::Error,
 }
@@ -86,10 +86,10 @@ struct Current {
     pointer: Bytes,
 }
 
-impl Store {
+impl SnapshotStore {
     /// Keeps snapshots in memory.
-    pub(crate) fn memory(group: GroupId, epoch: Epoch) -> Self {
-        Self::new(group, epoch, None, State::default(), Arc::default())
+    pub(crate) fn memory(group: GroupId, charter_id: CharterId) -> Self {
+        Self::new(group, charter_id, None, State::default(), Arc::default())
     }
 
     /// Keeps snapshots in a directory that is there; several groups may share it. Verifies the one that `log`
@@ -97,14 +97,18 @@ impl Store {
     ///
     /// # Errors
     /// When that one is missing, damaged or of another epoch, or a disk fails: never begins without it.
-    pub(crate) async fn open(dir: &Path, epoch: Epoch, log: &GroupLog) -> Result<Self, OpenError> {
+    pub(crate) async fn open(
+        dir: &Path,
+        charter_id: CharterId,
+        log: &GroupLog,
+    ) -> Result<Self, OpenError> {
         let group = log.group();
-        let note = log.state().notes.get(&SNAPSHOT_NOTE).cloned();
+        let note = log.state().notes.get(&SNAPSHOT_KEY).cloned();
         let dir = dir.to_path_buf();
-        let litter = Arc::new(Litter::default());
+        let litter = Arc::new(StaleFiles::default());
         rt::blocking(move || {
             let current = match note {
-                Some(note) => Some(open_current(&dir, group, epoch, note, &litter)?),
+                Some(note) => Some(open_current(&dir, group, charter_id, note, &litter)?),
                 None => None,
             };
             let kept = current.as_ref().and_then(|held| held.snapshot.path());
@@ -113,27 +117,27 @@ impl Store {
                 current,
                 ..State::default()
             };
-            Ok(Self::new(group, epoch, Some(dir), state, litter))
+            Ok(Self::new(group, charter_id, Some(dir), state, litter))
         })
         .await
     }
 
     /// A place for the snapshots of a charter that begins, without any; in a directory that is there, or in memory.
-    pub(crate) fn fresh(dir: Option<&Path>, group: GroupId, epoch: Epoch) -> Self {
+    pub(crate) fn fresh(dir: Option<&Path>, group: GroupId, charter_id: CharterId) -> Self {
         let dir = dir.map(Path::to_path_buf);
-        Self::new(group, epoch, dir, State::default(), Arc::default())
+        Self::new(group, charter_id, dir, State::default(), Arc::default())
     }
 
     fn new(
         group: GroupId,
-        epoch: Epoch,
+        charter_id: CharterId,
         dir: Option<PathBuf>,
         state: State,
-        litter: Arc<Litter>,
+        litter: Arc<StaleFiles>,
     ) -> Self {
         let shared = Shared {
             group,
-            epoch,
+            charter_id,
             dir,
             state: Mutex::new(state),
             replacing: tokio::sync::Mutex::new(()),
@@ -151,8 +155,8 @@ impl Store {
     }
 
     /// The charter's epoch.
-    pub(crate) fn epoch(&self) -> Epoch {
-        self.shared.epoch
+    pub(crate) fn charter_id(&self) -> CharterId {
+        self.shared.charter_id
     }
 
     /// The snapshot that counts.
@@ -165,7 +169,7 @@ impl Store {
     ///
     /// # Errors
     /// When it cannot be encoded, or the disk fails. Nothing is left of it then: what was frozen can be written anew.
-    pub(crate) async fn write(&self, frozen: Frozen) -> Result<Snapshot, Unwritten> {
+    pub(crate) async fn write(&self, frozen: StateImage) -> Result<Snapshot, Unwritten> {
         self.shared.sweep().await;
         let shared = self.shared.clone();
         let written = rt::blocking(move || match shared.write(&frozen) {
@@ -218,17 +222,17 @@ impl Store {
         purge: bool,
         also: Vec<Op>,
     ) -> io::Result<Snapshot> {
-        let verified = snapshot.header().verify(self.group(), self.epoch());
+        let verified = snapshot.header().verify(self.group(), self.charter_id());
         verified.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let Current { snapshot, pointer } = {
             let _one = self.shared.replacing.lock().await;
             let current = self.shared.offer(snapshot)?;
-            if log.state().notes.get(&SNAPSHOT_NOTE) != Some(&current.pointer) {
+            if log.state().notes.get(&SNAPSHOT_KEY) != Some(&current.pointer) {
                 let mut ops = Vec::new();
                 if purge {
                     ops = replaced_by(log, current.snapshot.header().last).await?;
                 }
-                ops.push(Op::Note(SNAPSHOT_NOTE, Some(current.pointer.clone())));
+                ops.push(Op::SetMetadata(SNAPSHOT_KEY, Some(current.pointer.clone())));
                 ops.extend(also);
                 log.write(ops).await.map_err(write_error)?;
             }
@@ -246,12 +250,12 @@ impl Shared {
         lock(&self.state)
     }
 
-    fn write(&self, frozen: &Frozen) -> io::Result<Snapshot> {
+    fn write(&self, frozen: &StateImage) -> io::Result<Snapshot> {
         let header = |(chunks, bytes, digest)| {
             let header = Header {
                 version: SNAPSHOT_FORMAT,
                 group: self.group,
-                epoch: self.epoch,
+                charter_id: self.charter_id,
                 last: frozen.last,
                 membership: frozen.membership.clone(),
                 membership_at: frozen.membership_at,
@@ -259,7 +263,7 @@ impl Shared {
                 bytes,
                 digest,
             };
-            let verified = header.verify(self.group, self.epoch);
+            let verified = header.verify(self.group, self.charter_id);
             verified.map(|()| header).map_err(io::Error::other)
         };
         if let Some(dir) = &self.dir {
@@ -338,9 +342,9 @@ async fn replaced_by(log: &GroupLog, last: LogId) -> io::Result<Vec<Op>> {
 fn open_current(
     dir: &Path,
     group: GroupId,
-    epoch: Epoch,
+    charter_id: CharterId,
     note: Bytes,
-    litter: &Arc<Litter>,
+    litter: &Arc<StaleFiles>,
 ) -> Result<Current, OpenError> {
     let damaged = |path: &Path, reason: String| OpenError::Damaged {
         path: path.into(),
@@ -359,7 +363,7 @@ fn open_current(
         }
         _ => io_error(&path, &error),
     })?;
-    let verified = header.verify(group, epoch);
+    let verified = header.verify(group, charter_id);
     verified.map_err(|error| damaged(&path, error.to_string()))?;
     Ok(Current {
         snapshot: Snapshot::new(header, Place::File(Arc::new(file))),

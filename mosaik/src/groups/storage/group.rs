@@ -16,7 +16,7 @@ use super::{
     writer::{Job, Writer},
 };
 use crate::{
-    groups::proto::log_size_index::Sizes,
+    groups::proto::log_size_index::LogSizeIndex,
     id::GroupId,
     rt::{self, lock},
 };
@@ -41,14 +41,19 @@ struct Shared {
 #[derive(Debug)]
 struct View {
     state: GroupState,
-    sizes: Sizes,
+    sizes: LogSizeIndex,
     recent: Recent,
     /// Counts what may replace an entry by another.
     rewrites: u64,
 }
 
 impl GroupLog {
-    pub(super) fn new(group: GroupId, state: GroupState, sizes: Sizes, writer: Writer) -> Self {
+    pub(super) fn new(
+        group: GroupId,
+        state: GroupState,
+        sizes: LogSizeIndex,
+        writer: Writer,
+    ) -> Self {
         let shared = Shared {
             group,
             incarnation: state.incarnation,
@@ -97,7 +102,7 @@ impl GroupLog {
     }
 
     /// Looks at the sizes of the entries, those that are not durable yet included.
-    pub(crate) fn sizes<T>(&self, look: impl FnOnce(&Sizes) -> T) -> T {
+    pub(crate) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
         look(&self.view().sizes)
     }
 
@@ -281,11 +286,11 @@ impl View {
                 }
                 Op::Erase { .. } => {
                     self.recent.truncate(None);
-                    self.sizes = Sizes::new(0);
+                    self.sizes = LogSizeIndex::new(0);
                     self.rewrites += 1;
                     first = 0;
                 }
-                Op::Vote(_) | Op::Committed(_) | Op::Note(..) => {}
+                Op::Vote(_) | Op::Committed(_) | Op::SetMetadata(..) => {}
             }
         }
         self.recent.begin(first);

@@ -13,7 +13,7 @@ use super::{
     writer::{Job, Writer},
 };
 use crate::{
-    groups::proto::log_size_index::Sizes,
+    groups::proto::log_size_index::LogSizeIndex,
     id::GroupId,
     rt::{self, watch},
 };
@@ -77,7 +77,7 @@ impl Storage {
     }
 
     /// Measures the entries of a log that begins at `first`.
-    async fn measure(&self, group: GroupId, first: u64) -> Result<Sizes, Failure> {
+    async fn measure(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure> {
         let engine = self.writer.engine().clone();
         let blocks = engine.blocks();
         let measure = move || engine.sizes(group, first);

@@ -27,7 +27,7 @@ pub(crate) enum Op {
     /// Everything up to this entry is committed. Nothing happens where the log does not reach so far.
     Committed(LogId),
     /// A small thing that belongs to the log, such as the charter: kept under a number, or removed.
-    Note(u8, Option<Bytes>),
+    SetMetadata(u8, Option<Bytes>),
     /// Removes all that the group has, and makes it another member.
     Erase {
         /// The new member's boot.
@@ -41,7 +41,7 @@ impl Op {
         size_of::<Self>()
             + match self {
                 Self::Append(records) => records.iter().map(Record::size).sum(),
-                Self::Note(_, Some(bytes)) => bytes.len(),
+                Self::SetMetadata(_, Some(bytes)) => bytes.len(),
                 _ => 0,
             }
     }
@@ -121,8 +121,8 @@ impl GroupState {
                     self.committed = Some(*upto);
                 }
             }
-            Op::Note(number, Some(bytes)) => drop(self.notes.insert(*number, bytes.clone())),
-            Op::Note(number, None) => drop(self.notes.remove(number)),
+            Op::SetMetadata(number, Some(bytes)) => drop(self.notes.insert(*number, bytes.clone())),
+            Op::SetMetadata(number, None) => drop(self.notes.remove(number)),
             Op::Erase { boot } => {
                 let incarnation = self.incarnation;
                 *self = Self::new(*boot);

@@ -13,7 +13,7 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::log_size_index::Sizes, id::GroupId};
+use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId};
 
 /// Keeps logs in memory.
 #[derive(Debug, Default)]
@@ -86,9 +86,9 @@ impl LogEngine for Volatile {
         })
     }
 
-    fn sizes(&self, group: GroupId, first: u64) -> Result<Sizes, Failure> {
+    fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure> {
         self.with(|logs| {
-            let mut sizes = Sizes::new(first);
+            let mut sizes = LogSizeIndex::new(first);
             for record in logs.get(&group).iter().flat_map(|log| &log.records) {
                 sizes.append(record.id.index, record.size());
             }
@@ -124,7 +124,7 @@ impl Log {
                 self.records.drain(..count);
             }
             Op::Erase { .. } => self.records.clear(),
-            Op::Vote(_) | Op::Committed(_) | Op::Note(..) => {}
+            Op::Vote(_) | Op::Committed(_) | Op::SetMetadata(..) => {}
         }
     }
 

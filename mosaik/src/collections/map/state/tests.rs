@@ -242,9 +242,9 @@ proptest! {
 
     #[test]
     fn it_answers_as_std(hashed in steps::<u8>(), crowded in steps::<Crowded>()) {
-        check_model::<_, Hashed<_, _>>(hashed.clone());
+        check_model::<_, HashTrie<_, _>>(hashed.clone());
         check_model::<_, Sorted<_, _>>(hashed);
-        check_model::<_, Hashed<_, _>>(crowded);
+        check_model::<_, HashTrie<_, _>>(crowded);
     }
 
     #[test]
@@ -267,7 +267,7 @@ proptest! {
     fn what_is_spoilt_is_refused_or_sound(
         writes in writes::<u8>(), mutations in testing::mutations(), later in writes::<u8>(),
     ) {
-        let hashed = check_sound::<_, Hashed<_, _>>;
+        let hashed = check_sound::<_, HashTrie<_, _>>;
         let sorted = check_sound::<_, Sorted<_, _>>;
         testing::check_mutated(&writes, &mutations, &later, hashed);
         testing::check_mutated(&writes, &mutations, &later, sorted);
@@ -277,7 +277,7 @@ proptest! {
     fn transactions_see_what_they_saw(
         writes in writes::<u8>(), later in writes::<u8>(), probes in probes(),
     ) {
-        check_reads::<_, Hashed<_, _>>(&writes, &later, &probes);
+        check_reads::<_, HashTrie<_, _>>(&writes, &later, &probes);
         check_reads::<_, Sorted<_, _>>(&writes, &later, &probes);
     }
 

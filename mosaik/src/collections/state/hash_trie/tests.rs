@@ -21,7 +21,7 @@ fn at(hash: u64, depth: u32) -> Path {
     Path { hash, depth }
 }
 
-type Table<const N: u16> = Hashed<OneOf<N>, Arc<u32>>;
+type Table<const N: u16> = HashTrie<OneOf<N>, Arc<u32>>;
 
 /// Checks that all below a node is where it is looked for, and nothing larger than need be; returns the count of it.
 fn check_node<const N: u16>(node: &Node<OneOf<N>, Arc<u32>>, depth: u32, prefix: u64) -> usize {
@@ -180,7 +180,7 @@ fn a_path_shares_no_bits_with_the_tag() {
 
 #[test]
 fn what_is_not_shared_is_not_copied_and_nothing_that_is_gone_is_kept() {
-    let mut table = Hashed::<u16, Arc<u32>>::default();
+    let mut table = HashTrie::<u16, Arc<u32>>::default();
     let held: Vec<Weak<u32>> = (0..1000u16)
         .map(|key| {
             let item = Arc::new(u32::from(key));

@@ -74,7 +74,7 @@ fn comparisons(count: u32, end: End) -> u64 {
         assert!(popped.is_some());
     }
     let (read, writes) = Queue::<Counted>::end(queue).recorded();
-    assert!(replica.state.is_as_read(&read));
+    assert!(replica.state.reads_still_valid(&read));
     replica.write_all(&writes);
     assert!(replica.state.is_empty());
     COMPARED.get() - before
@@ -121,7 +121,7 @@ fn check_few_bytes<C: Stored>(writes: &[Write<C>], body: impl Fn(&mut C::Transac
     let mut transaction = begin::<C>(&replica);
     body(&mut transaction);
     let (read, _) = C::end(transaction).recorded();
-    assert!(replica.state.is_as_read(&read));
+    assert!(replica.state.reads_still_valid(&read));
     let bytes = encode(&read).len();
     assert!(bytes <= 16, "{bytes} bytes");
 }

@@ -241,14 +241,14 @@ fn blind_writes_at_the_back_disturb_nobody_who_reads_an_index() {
     replica.state.read_back(&mut back);
     replica.state.read_whole(&mut whole);
     replica.write(&VecWrite::PushBack(2));
-    assert!(replica.state.is_as_read(&index));
-    assert!(!replica.state.is_as_read(&back));
-    assert!(!replica.state.is_as_read(&whole));
+    assert!(replica.state.reads_still_valid(&index));
+    assert!(!replica.state.reads_still_valid(&back));
+    assert!(!replica.state.reads_still_valid(&whole));
     // What moves is noticed, even if its value is the same.
     replica.write(&VecWrite::Swap(1, 2));
-    assert!(!replica.state.is_as_read(&index));
+    assert!(!replica.state.reads_still_valid(&index));
     replica.write(&VecWrite::Swap(2, 1));
-    assert!(replica.state.is_as_read(&index));
+    assert!(replica.state.reads_still_valid(&index));
 }
 
 #[test]

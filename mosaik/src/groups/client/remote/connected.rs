@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use crate::{
     groups::{
-        client::group_inner::{Ended, Shared},
+        client::group_inner::{CloseReason, GroupInner},
         machine::Item,
     },
     rt::{self, Tasks},
@@ -14,15 +14,15 @@ use crate::{
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// Closes the session of a client that goes, if it can be said in time: what was not said expires by itself.
-pub(crate) async fn close(shared: Arc<Shared>, limit: Duration) {
+pub(crate) async fn close(shared: Arc<GroupInner>, limit: Duration) {
     let route = shared.routes().borrow().clone().ok().flatten();
-    if let (Some(route), Some((epoch, session))) = (route, shared.client().session())
-        && route.epoch() == epoch
+    if let (Some(route), Some((charter_id, session))) = (route, shared.client().session())
+        && route.charter_id() == charter_id
     {
         let close = route.submit(Item::Close { session });
         drop(rt::timeout(limit, close).await);
     }
-    shared.end(Ended::Closed);
+    shared.end(CloseReason::Closed);
     shared
         .status()
         .send_modify(|status| status.end("left".into()));
@@ -30,14 +30,14 @@ pub(crate) async fn close(shared: Arc<Shared>, limit: Duration) {
 
 /// A client's connection: it ends when this is dropped, and the group forgets the client's session then.
 pub(crate) struct Connected {
-    shared: Arc<Shared>,
+    shared: Arc<GroupInner>,
     /// What the connection goes on in.
     tasks: Tasks,
 }
 
 impl Connected {
     /// Ends `tasks`, the connection of the client with these handles, when it is dropped.
-    pub(crate) fn new(shared: Arc<Shared>, tasks: Tasks) -> Arc<Self> {
+    pub(crate) fn new(shared: Arc<GroupInner>, tasks: Tasks) -> Arc<Self> {
         Arc::new(Self { shared, tasks })
     }
 }

@@ -7,9 +7,9 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Futures
 use tracing::{debug, info};
 
 use super::{
-    member_selection::{Choice, Current, Decision, ordered},
-    message::{Answered, End, Hello, Standing, Version, Welcome},
-    pinned_charter::Kept,
+    member_selection::{Current, Decision, MemberSelection, ordered},
+    message::{Answered, End, GroupStatusUpdate, Hello, Version, Welcome},
+    pinned_charter::PinnedCharter,
 };
 use crate::{
     groups::{
@@ -17,15 +17,15 @@ use crate::{
             error::{Refusal, Unavailable, peers},
             status::{GroupStatus, Phase},
         },
-        client::{group_inner::Shared, leader_client::Forwarding},
-        leader::proposer::Fate,
-        machine::{Item, applied_index::Progress},
+        client::{group_inner::GroupInner, leader_client::LeaderClient},
+        leader::proposer::SubmitResult,
+        machine::{Item, applied_index::AppliedIndex},
         member::{
             client_server::{Gateway, MAX_GREETING},
-            local_member::Front,
-            peers::{Bonds, Header, Line},
+            local_member::LocalMember,
+            peers::{Header, PeerConnection, PeerTable},
         },
-        proto::{founding::charter::Epoch, membership::quorum},
+        proto::{founding::charter::CharterId, membership::quorum},
     },
     id::{MemberId, PeerId},
     rt::{self, Instant, Tasks, watch},
@@ -42,8 +42,8 @@ const SILENCE: Duration = Duration::from_millis(500);
 
 /// Keeps a client connected to a member.
 pub(crate) struct Connector {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) bonds: Bonds,
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) peer_table: PeerTable,
     pub(crate) key: [u8; 32],
     pub(crate) tickets: RequiredTickets,
     pub(crate) version: Version,
@@ -52,23 +52,23 @@ pub(crate) struct Connector {
 
 /// The way to the member that serves a client.
 pub(crate) struct Remote {
-    epoch: Epoch,
+    charter_id: CharterId,
     member: MemberId,
-    way: Way,
-    progress: Arc<Progress>,
+    way: MemberRoute,
+    progress: Arc<AppliedIndex>,
 }
 
-enum Way {
+enum MemberRoute {
     /// It is on this node.
     Here(Arc<Gateway>),
     /// It is on another one.
-    There(Forwarding),
+    There(LeaderClient),
 }
 
 impl Remote {
     /// The charter's epoch.
-    pub(crate) fn epoch(&self) -> Epoch {
-        self.epoch
+    pub(crate) fn charter_id(&self) -> CharterId {
+        self.charter_id
     }
 
     /// The member.
@@ -77,12 +77,12 @@ impl Remote {
     }
 
     /// Has an item applied. How far the log is known to be applied then counts as the client's progress.
-    pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, Fate> {
+    pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();
         async move {
             let fate = match &remote.way {
-                Way::Here(gateway) => gateway.submit(item).await,
-                Way::There(forwarding) => forwarding.submit(item).await,
+                MemberRoute::Here(gateway) => gateway.submit(item).await,
+                MemberRoute::There(forwarding) => forwarding.submit(item).await,
             };
             if let Ok((at, _)) = &fate {
                 remote.progress.advance(at.index);
@@ -95,8 +95,8 @@ impl Remote {
     /// Asks a query.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
         let answered = match &self.way {
-            Way::Here(gateway) => gateway.query(&query).await,
-            Way::There(forwarding) => forwarding.query(query).await,
+            MemberRoute::Here(gateway) => gateway.query(&query).await,
+            MemberRoute::There(forwarding) => forwarding.query(query).await,
         };
         if let Ok(Ok(answer)) = &answered {
             self.progress.advance(answer.version);
@@ -108,8 +108,8 @@ impl Remote {
 /// The member that serves the client now.
 struct Served {
     remote: Arc<Remote>,
-    standing: watch::Receiver<Option<Standing>>,
-    now: Standing,
+    standing: watch::Receiver<Option<GroupStatusUpdate>>,
+    now: GroupStatusUpdate,
     since: Instant,
     /// What keeps the way open.
     tasks: Tasks,
@@ -168,7 +168,7 @@ type Dials = FuturesUnordered<BoxFuture<'static, (PeerId, Result<Served, Unserve
 /// What is known of the members, and how the client stands with them.
 #[derive(Default)]
 struct Known {
-    choice: Choice,
+    choice: MemberSelection,
     /// The other nodes that can be connected to.
     members: Vec<PeerId>,
     /// The client's own node, if it is one.
@@ -176,7 +176,7 @@ struct Known {
     refusals: BTreeMap<PeerId, Refusal>,
     served: Option<Served>,
     /// The charter that served the client last.
-    kept: Option<Kept>,
+    kept: Option<PinnedCharter>,
     /// Why the client is connected to none of those who hold another one.
     waits: Option<String>,
 }
@@ -187,9 +187,11 @@ impl Known {
         let led = self.served.as_ref();
         let led = led.filter(|served| served.now.leader.is_some());
         if let Some(served) = led {
-            let charter = served.remote.epoch;
+            let charter = served.remote.charter_id;
             let kept = self.kept.take().filter(|kept| kept.charter() == charter);
-            let kept = self.kept.insert(kept.unwrap_or_else(|| Kept::new(charter)));
+            let kept = self
+                .kept
+                .insert(kept.unwrap_or_else(|| PinnedCharter::new(charter)));
             kept.is_led();
             return None;
         }
@@ -202,10 +204,10 @@ impl Known {
     }
 
     /// Takes in which nodes hold which charter, and which one the client's own node does.
-    fn list(&mut self, holders: Vec<(PeerId, Epoch)>, own: Option<(PeerId, Epoch)>) {
-        let held: Vec<(PeerId, Epoch)> = holders.iter().copied().chain(own).collect();
+    fn list(&mut self, holders: Vec<(PeerId, CharterId)>, own: Option<(PeerId, CharterId)>) {
+        let held: Vec<(PeerId, CharterId)> = holders.iter().copied().chain(own).collect();
         let fit = self.kept.as_mut().map(|kept| kept.fit(&held));
-        let fits = |(_, charter): &(PeerId, Epoch)| {
+        let fits = |(_, charter): &(PeerId, CharterId)| {
             let fit = fit.as_ref();
             fit.is_none_or(|fit| fit.contains(charter))
         };
@@ -283,16 +285,18 @@ impl Connector {
         let connector = Arc::new(self);
         let mut known = Known::default();
         let mut dials = Dials::new();
-        let mut catalog = connector.bonds.catalogs();
-        let mut groups = connector.bonds.group_changes();
+        let mut catalog = connector.peer_table.catalogs();
+        let mut groups = connector.peer_table.group_changes();
         loop {
             groups.mark_unchanged();
             let kept_until = known.keep(rt::now());
-            let front = connector.bonds.front(&connector.shared.id());
-            let mut serving = front.as_ref().map(|front| front.serving().subscribe());
+            let local_member = connector.peer_table.local_member(&connector.shared.id());
+            let mut serving = local_member
+                .as_ref()
+                .map(|local_member| local_member.serving().subscribe());
             let own = serving
                 .as_mut()
-                .and_then(|own| Some(own.borrow_and_update().as_ref()?.epoch()));
+                .and_then(|own| Some(own.borrow_and_update().as_ref()?.charter_id()));
             let own = own.map(|charter| (connector.shared.peer(), charter));
             known.list(connector.holders(&catalog.borrow_and_update()), own);
             let (members, own) = (&known.members, known.own);
@@ -306,7 +310,7 @@ impl Connector {
                 Decision::Wait(until) => until,
                 Decision::Connect(peer) => {
                     known.choice.dials(rt::now(), peer);
-                    dials.push(connector.clone().dial(peer, front));
+                    dials.push(connector.clone().dial(peer, local_member));
                     continue;
                 }
             };
@@ -342,26 +346,30 @@ impl Connector {
     fn dial(
         self: Arc<Self>,
         peer: PeerId,
-        own: Option<Arc<Front>>,
+        own: Option<Arc<LocalMember>>,
     ) -> BoxFuture<'static, (PeerId, Result<Served, Unserved>)> {
         async move { (peer, self.connect(peer, own.as_ref()).await) }.boxed()
     }
 
     /// The other nodes that hold the group's state, and of which charter.
-    fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, Epoch)> {
+    fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, CharterId)> {
         let group = self.shared.id();
         let holders = catalog.iter().filter_map(|entry| {
             let held = entry.group(group)?.charter?;
-            Some((entry.peer(), Epoch::from_bytes(held)))
+            Some((entry.peer(), CharterId::from_bytes(held)))
         });
         holders.collect()
     }
 
-    async fn connect(&self, peer: PeerId, own: Option<&Arc<Front>>) -> Result<Served, Unserved> {
+    async fn connect(
+        &self,
+        peer: PeerId,
+        own: Option<&Arc<LocalMember>>,
+    ) -> Result<Served, Unserved> {
         if peer == self.shared.peer() {
-            let gateway = own.and_then(|front| Gateway::open(front, peer));
+            let gateway = own.and_then(|local_member| Gateway::open(local_member, peer));
             let gateway = gateway.ok_or(Unserved::Away("it holds no state now".into()))?;
-            let refusal = own.and_then(|front| self.refuse(front));
+            let refusal = own.and_then(|local_member| self.refuse(local_member));
             return match refusal {
                 Some(why) => Err(Unserved::Refused(why)),
                 None => Ok(self.serve_here(gateway)),
@@ -372,11 +380,11 @@ impl Connector {
     }
 
     /// Why the member on this node does not serve the client, if so.
-    fn refuse(&self, front: &Front) -> Option<Refusal> {
-        if *front.key() != self.key {
+    fn refuse(&self, local_member: &LocalMember) -> Option<Refusal> {
+        if *local_member.key() != self.key {
             return Some(Refusal::Key);
         }
-        let (program, fingerprint) = (front.shared().program(), front.fingerprint());
+        let (program, fingerprint) = (local_member.shared().program(), local_member.fingerprint());
         self.version.compare(program, fingerprint).err()
     }
 
@@ -395,13 +403,22 @@ impl Connector {
             };
             drop(serving.while_served(tell).await);
         });
-        let (epoch, member) = (gateway.replica().epoch(), gateway.replica().me());
-        self.served((epoch, member), Way::Here(gateway), standing, now, tasks)
+        let (charter_id, member) = (gateway.replica().charter_id(), gateway.replica().me());
+        self.served(
+            (charter_id, member),
+            MemberRoute::Here(gateway),
+            standing,
+            now,
+            tasks,
+        )
     }
 
     async fn connect_there(&self, peer: PeerId) -> Result<Served, Unserved> {
         let group = self.shared.id();
-        let opened = self.bonds.open_to(peer, &Header::Client { group }).await;
+        let opened = self
+            .peer_table
+            .open_to(peer, &Header::Client { group })
+            .await;
         let (line, halves) = opened.map_err(|error| Unserved::away(&error))?;
         let admitted = line.admissions.admit(group, &self.tickets);
         admitted.map_err(|why| match why {
@@ -417,9 +434,9 @@ impl Connector {
         sent.map_err(|error| Unserved::away(&error))?;
         let welcome = link.rx.recv().await;
         let welcome = welcome.map_err(|error| Unserved::away(&error))?;
-        let (epoch, member, now) = match welcome {
+        let (charter_id, member, now) = match welcome {
             Some(Welcome::Served {
-                epoch,
+                charter_id,
                 member,
                 standing,
                 proof,
@@ -427,7 +444,7 @@ impl Connector {
                 if proof != line.proof_as(&self.key, End::Member, group) || member.peer != peer {
                     return Err(Unserved::Refused(Refusal::Key));
                 }
-                (epoch, member, *standing)
+                (charter_id, member, *standing)
             }
             Some(Welcome::Refused(why)) => return Err(Unserved::Refused(why)),
             Some(Welcome::NotNow) | None => {
@@ -436,22 +453,22 @@ impl Connector {
         };
         let tasks = self.tasks.child();
         let (told, standing) = watch::channel(None);
-        let forwarding = Forwarding::start(link.into_halves(), told, &tasks);
+        let forwarding = LeaderClient::start(link.into_halves(), told, &tasks);
         tasks.spawn(watch_over(forwarding.clone(), line, tasks.clone()));
-        let way = Way::There(forwarding);
-        Ok(self.served((epoch, member), way, standing, now, tasks))
+        let way = MemberRoute::There(forwarding);
+        Ok(self.served((charter_id, member), way, standing, now, tasks))
     }
 
     fn served(
         &self,
-        (epoch, member): (Epoch, MemberId),
-        way: Way,
-        standing: watch::Receiver<Option<Standing>>,
-        now: Standing,
+        (charter_id, member): (CharterId, MemberId),
+        way: MemberRoute,
+        standing: watch::Receiver<Option<GroupStatusUpdate>>,
+        now: GroupStatusUpdate,
         tasks: Tasks,
     ) -> Served {
         let remote = Remote {
-            epoch,
+            charter_id,
             member,
             way,
             progress: self.shared.progress().clone(),
@@ -508,7 +525,7 @@ impl Connector {
 
 /// Gives a member up that is silent while somebody waits for its answer: a node that died says nothing, and its
 /// connection takes seconds to.
-async fn watch_over(forwarding: Forwarding, line: Line, tasks: Tasks) {
+async fn watch_over(forwarding: LeaderClient, line: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
         rt::sleep(WATCH).await;
         let rtt = line.connection.rtt().unwrap_or_default();
@@ -549,7 +566,7 @@ async fn wait_until(until: Option<Instant>) {
 impl fmt::Debug for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Remote")
-            .field("epoch", &self.epoch)
+            .field("epoch", &self.charter_id)
             .field("member", &self.member)
             .finish_non_exhaustive()
     }

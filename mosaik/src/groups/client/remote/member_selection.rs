@@ -8,7 +8,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use crate::{
-    groups::proto::founding::{charter::Epoch, verdict::rank},
+    groups::proto::founding::{charter::CharterId, verdict::rank},
     id::PeerId,
     rt::Instant,
 };
@@ -24,19 +24,19 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 const STAGGER: Duration = Duration::from_millis(300);
 
 /// The nodes that hold a charter of the group, in the order in which a client tries them: those of the best charter first.
-pub(crate) fn ordered(mut holders: Vec<(PeerId, Epoch)>) -> Vec<(PeerId, Epoch)> {
-    let mut counts: BTreeMap<Epoch, usize> = BTreeMap::new();
+pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, CharterId)> {
+    let mut counts: BTreeMap<CharterId, usize> = BTreeMap::new();
     for (_, held) in &holders {
         *counts.entry(*held).or_default() += 1;
     }
-    let count = |held: &Epoch| counts.get(held).copied().unwrap_or_default();
+    let count = |held: &CharterId| counts.get(held).copied().unwrap_or_default();
     holders.sort_by_key(|(peer, held)| (Reverse(rank(count(held), *held)), *peer));
     holders
 }
 
 /// Decides whom to connect to. Times never go back.
 #[derive(Debug, Default)]
-pub(crate) struct Choice {
+pub(crate) struct MemberSelection {
     /// Who is being connected to, and since when.
     dialing: BTreeMap<PeerId, Instant>,
     failures: BTreeMap<PeerId, Failure>,
@@ -70,7 +70,7 @@ pub(crate) enum Decision {
     Wait(Option<Instant>),
 }
 
-impl Choice {
+impl MemberSelection {
     /// What to do, with these members to choose from, the best first, and the client's own node, if it is one.
     pub(crate) fn decide(
         &mut self,
@@ -169,12 +169,12 @@ mod tests {
 
     #[tokio::test]
     async fn client_tries_the_charter_that_most_nodes_hold_first() {
-        let epoch = |n| Epoch::from_bytes([n; 16]);
-        let holders = [(1, 1), (2, 5), (3, 2), (4, 5)].map(|(n, held)| (peer(n), epoch(held)));
+        let charter_id = |n| CharterId::from_bytes([n; 16]);
+        let holders = [(1, 1), (2, 5), (3, 2), (4, 5)].map(|(n, held)| (peer(n), charter_id(held)));
         let members = ordered(holders.into()).into_iter().map(|(peer, _)| peer);
         let members: Vec<PeerId> = members.collect();
         assert_eq!(members, [2, 4, 3, 1].map(peer));
-        let (mut choice, mut now) = (Choice::default(), rt::now());
+        let (mut choice, mut now) = (MemberSelection::default(), rt::now());
         for expected in [2, 4, 3, 1] {
             let decision = choice.decide(now, &members, None, None);
             assert_eq!(decision, Decision::Connect(peer(expected)));
@@ -185,7 +185,7 @@ mod tests {
 
     #[tokio::test]
     async fn everybody_is_tried_before_anybody_is_tried_again() {
-        let mut choice = Choice::default();
+        let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2), peer(3)];
         let mut now = rt::now();
         let mut seen = std::collections::BTreeSet::new();
@@ -209,11 +209,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_leader_is_preferred_and_left_alone_for_longer_each_time_it_fails() {
-        let mut choice = Choice::default();
+        let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
         let current = served(1, Some(2), now);
-        let decide = |choice: &mut Choice, now| choice.decide(now, &members, None, current);
+        let decide =
+            |choice: &mut MemberSelection, now| choice.decide(now, &members, None, current);
         assert_eq!(decide(&mut choice, now), Decision::Connect(peer(2)));
         let (mut at, mut pauses) = (now, Vec::new());
         for _ in 0..10 {
@@ -244,7 +245,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_takes_its_time_is_not_waited_for() {
-        let mut choice = Choice::default();
+        let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
         choice.dials(now, peer(1));
@@ -267,7 +268,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_without_a_leader_has_a_moment() {
-        let mut choice = Choice::default();
+        let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
         let current = served(1, None, now);
@@ -283,7 +284,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_own_node_comes_first_and_stays() {
-        let mut choice = Choice::default();
+        let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let (now, own) = (rt::now(), Some(peer(7)));
         choice.connected(now, peer(7));

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     groups::{
         api::error::Refusal,
-        leader::proposer::Failed,
+        leader::proposer::SubmitError,
         machine::Program,
         proto::{
-            founding::charter::{Digest, Epoch},
+            founding::charter::{CharterId, Digest},
             membership::Membership,
             versions::Announced,
         },
@@ -65,11 +65,11 @@ pub(crate) enum Welcome {
     /// It serves the client: requests may follow.
     Served {
         /// The charter: a session is opened under one and means nothing under another.
-        epoch: Epoch,
+        charter_id: CharterId,
         /// The member.
         member: MemberId,
         /// How the group is doing.
-        standing: Box<Standing>,
+        standing: Box<GroupStatusUpdate>,
         /// Proves that the member knows the group's key, in this session.
         proof: [u8; 32],
     },
@@ -81,7 +81,7 @@ pub(crate) enum Welcome {
 
 /// How the group is doing, as a member tells its clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct GroupStatusUpdate {
     /// Who leads.
     pub(crate) leader: Option<MemberId>,
     /// Who votes and who learns.
@@ -89,7 +89,7 @@ pub(crate) struct Standing {
 }
 
 /// What a query got: an answer, or none for good; or why it has to be asked again.
-pub(crate) type Answered = Result<Result<Answer, Unanswered>, Failed>;
+pub(crate) type Answered = Result<Result<Answer, Unanswered>, SubmitError>;
 
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,4 +19,4 @@ mod pinned_charter;
 
 pub(crate) use connected::{Connected, close};
 pub(crate) use connector::{Connector, Remote};
-pub(crate) use message::{Answer, Answered, End, Standing, Unanswered, Version, proof};
+pub(crate) use message::{Answer, Answered, End, GroupStatusUpdate, Unanswered, Version, proof};

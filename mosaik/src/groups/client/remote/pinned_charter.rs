@@ -6,24 +6,24 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    groups::proto::founding::{charter::Epoch, verdict::KEEPS_CHARTER},
+    groups::proto::founding::{charter::CharterId, verdict::KEEPS_CHARTER},
     id::PeerId,
     rt::Instant,
 };
 
 /// The charter that served a client last.
 #[derive(Debug)]
-pub(crate) struct Kept {
-    charter: Epoch,
+pub(crate) struct PinnedCharter {
+    charter: CharterId,
     /// Since when it has no leader, if it has none.
     lost: Option<Instant>,
     /// The nodes that held it last.
     holders: BTreeSet<PeerId>,
 }
 
-impl Kept {
+impl PinnedCharter {
     /// The client is served under this charter.
-    pub(crate) fn new(charter: Epoch) -> Self {
+    pub(crate) fn new(charter: CharterId) -> Self {
         Self {
             charter,
             lost: None,
@@ -32,7 +32,7 @@ impl Kept {
     }
 
     /// The charter.
-    pub(crate) fn charter(&self) -> Epoch {
+    pub(crate) fn charter(&self) -> CharterId {
         self.charter
     }
 
@@ -50,14 +50,14 @@ impl Kept {
     ///
     /// Once no node holds it, those that have taken its place as well: what a node holds that held this one before, and,
     /// if its log was in memory and is gone, whatever was founded later.
-    pub(crate) fn fit(&mut self, held: &[(PeerId, Epoch)]) -> BTreeSet<Epoch> {
+    pub(crate) fn fit(&mut self, held: &[(PeerId, CharterId)]) -> BTreeSet<CharterId> {
         let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
         let holders: BTreeSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
         if !holders.is_empty() {
             self.holders = holders;
             return BTreeSet::from([self.charter]);
         }
-        let follows = |(peer, charter): &&(PeerId, Epoch)| {
+        let follows = |(peer, charter): &&(PeerId, CharterId)| {
             self.holders.contains(peer) || (self.charter.is_in_memory() && *charter > self.charter)
         };
         let others = held.iter().filter(follows).map(|(_, charter)| *charter);
@@ -74,13 +74,13 @@ mod tests {
         PeerId::from_bytes([n; 32])
     }
 
-    fn on_disk(founded: u32) -> Epoch {
-        Epoch::founded_at(founded, [7; 12])
+    fn on_disk(founded: u32) -> CharterId {
+        CharterId::founded_at(founded, [7; 12])
     }
 
     #[tokio::test]
     async fn client_keeps_to_a_charter_without_a_leader_for_a_minute() {
-        let (began, mut kept) = (rt::now(), Kept::new(on_disk(5)));
+        let (began, mut kept) = (rt::now(), PinnedCharter::new(on_disk(5)));
         let until = began + KEEPS_CHARTER;
         assert_eq!(kept.is_lost(began), until);
         let later = began + KEEPS_CHARTER / 2;
@@ -98,7 +98,7 @@ mod tests {
             // What was in memory does not come back.
             (ours.in_memory(), vec![ours.in_memory(), young]),
         ] {
-            let mut kept = Kept::new(ours);
+            let mut kept = PinnedCharter::new(ours);
             let beside = [(peer(1), old), (peer(2), young)];
             let before = [beside[0], beside[1], (peer(3), ours), (peer(4), ours)];
             assert_eq!(kept.fit(&before), [ours].into());

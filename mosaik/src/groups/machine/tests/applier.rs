@@ -23,9 +23,9 @@ fn entry(now: u64, uptime: u64, items: Vec<Item>) -> Entry {
     }
 }
 
-fn charter(epoch: Epoch) -> Box<Charter> {
+fn charter(charter_id: CharterId) -> Box<Charter> {
     Box::new(Charter {
-        epoch,
+        charter_id,
         group: group(),
         founders: Default::default(),
         parent: None,
@@ -131,10 +131,10 @@ fn a_superseded_state_does_not_change() {
     let loser = |commands: &[Command]| {
         let (journal, mut replica) = (Journal::default(), fresh());
         let ours = Item::Verdict {
-            winner: charter(EPOCH),
+            winner: charter(CHARTER_ID),
         };
         let other = |n| Item::Verdict {
-            winner: charter(Epoch::from_bytes([n; 16])),
+            winner: charter(CharterId::from_bytes([n; 16])),
         };
         let first = vec![open(), batch(0, commands), ours];
         replica.apply(&journal.push(first)).unwrap();
@@ -161,7 +161,7 @@ fn a_superseded_state_does_not_change() {
         assert_eq!(again, [ItemReply::Superseded]);
         assert_eq!(replica.tally(), before);
         let superseded = replica.applier.superseded().unwrap();
-        assert_eq!(superseded.winner, *charter(Epoch::from_bytes([1; 16])));
+        assert_eq!(superseded.winner, *charter(CharterId::from_bytes([1; 16])));
         superseded.commands
     };
     assert!(loser(&[Add(1, 1)]));
@@ -171,7 +171,7 @@ fn a_superseded_state_does_not_change() {
 #[test]
 fn charter_ends_by_order_and_resumes_with_its_state() {
     let (journal, mut replica) = (Journal::default(), fresh());
-    let winner = || charter(Epoch::from_bytes([1; 16]));
+    let winner = || charter(CharterId::from_bytes([1; 16]));
     let end = |empty| Item::End {
         winner: winner(),
         empty,
@@ -193,7 +193,7 @@ fn charter_ends_by_order_and_resumes_with_its_state() {
 fn charter_stopped_by_the_first_release_resumes() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let mut apply = |items| replica.apply(&journal.push(items)).unwrap();
-    let winner = charter(Epoch::from_bytes([1; 16]));
+    let winner = charter(CharterId::from_bytes([1; 16]));
     apply(vec![
         open(),
         batch(0, &[Add(1, 1)]),
@@ -207,7 +207,7 @@ fn charter_stopped_by_the_first_release_resumes() {
 #[test]
 fn empty_charter_ends_and_can_dissolve() {
     let (journal, mut replica) = (Journal::default(), fresh());
-    let winner = charter(Epoch::from_bytes([1; 16]));
+    let winner = charter(CharterId::from_bytes([1; 16]));
     let end = Item::End {
         winner,
         empty: true,
@@ -282,11 +282,11 @@ fn what_is_not_known_stops_it() {
     let add = wire::encode(&Add(1, 1)).unwrap();
     let mut trailing = add.clone();
     trailing.push(0);
-    let is_unknown = |halt: &Halt| matches!(halt, Halt::Unknown { index: 0, .. });
-    let is_malformed = |halt: &Halt| matches!(halt, Halt::Malformed { index: 0, .. });
-    let is_format = |halt: &Halt| matches!(halt, Halt::Format { index: 0, found: 2 });
+    let is_unknown = |halt: &FatalError| matches!(halt, FatalError::Unknown { index: 0, .. });
+    let is_malformed = |halt: &FatalError| matches!(halt, FatalError::Malformed { index: 0, .. });
+    let is_format = |halt: &FatalError| matches!(halt, FatalError::Format { index: 0, found: 2 });
     let good = unknown(1, &add);
-    type Case<'a> = (&'a str, (u8, Bytes), &'a dyn Fn(&Halt) -> bool);
+    type Case<'a> = (&'a str, (u8, Bytes), &'a dyn Fn(&FatalError) -> bool);
     let table: [Case<'_>; 7] = [
         ("an unknown variant", unknown(1, &[99]), &is_unknown),
         ("one too few", unknown(2, &add), &is_unknown),
@@ -323,7 +323,7 @@ fn entries_are_applied_in_order() {
         let mut replica = fresh();
         replica.apply(&records[first]).unwrap();
         let halt = replica.apply(&records[second]).unwrap_err();
-        assert!(matches!(halt, Halt::Order { .. }), "{halt}");
+        assert!(matches!(halt, FatalError::Order { .. }), "{halt}");
     }
 }
 
@@ -354,7 +354,7 @@ fn replicas_that_differ_find_out() {
     leader.apply(&record).unwrap();
     same.apply(&record).unwrap();
     let halt = other.apply(&record).unwrap_err();
-    assert_eq!(halt, Halt::Diverged { at: DIGEST_EVERY });
+    assert_eq!(halt, FatalError::Diverged { at: DIGEST_EVERY });
     // What nobody remembers any more says nothing.
     let unknown = Check {
         at: 1,
@@ -365,7 +365,7 @@ fn replicas_that_differ_find_out() {
 
 #[test]
 fn batches_and_queries_are_checked_on_their_own() {
-    let mut hosted = Hosted::<Tally>::new();
+    let mut hosted = ErasedMachine::<Tally>::new();
     let add = wire::encode(&Add(1, 5)).unwrap();
     assert_eq!(hosted.check(1, &add, &mut |_| ()), Ok(()));
     assert!(matches!(
@@ -377,9 +377,9 @@ fn batches_and_queries_are_checked_on_their_own() {
         Err(CheckError::TooMany { .. })
     ));
     let record = Journal::default().push(vec![open(), batch(0, &[Add(1, 5)])]);
-    let mut applier = Applier::new(Box::new(hosted.clone()), EPOCH, None).unwrap();
+    let mut applier = Applier::new(Box::new(hosted.clone()), CHARTER_ID, None).unwrap();
     applier.apply(&record).unwrap();
-    let ask = |hosted: &Hosted<Tally>, query| hosted.query(&wire::encode(&query).unwrap());
+    let ask = |hosted: &ErasedMachine<Tally>, query| hosted.query(&wire::encode(&query).unwrap());
     let five = wire::encode(&5u64).unwrap();
     assert_eq!(ask(&hosted, Query::Sum(1)), Ok(five.clone()));
     let message = "no answer".into();
@@ -413,7 +413,7 @@ proptest! {
         let item = Item::Commands { request: request(session(0, 0), 0, 0), count, commands: commands.into() };
         let record = journal.push(vec![item]);
         let applied = replica.applier.apply(&record);
-        let named = matches!(applied, Ok(_) | Err(Interrupted::Panicked { .. } | Interrupted::Halt(Halt::Unknown { .. })));
+        let named = matches!(applied, Ok(_) | Err(ApplyError::Panicked { .. } | ApplyError::Halt(FatalError::Unknown { .. })));
         prop_assert!(named, "{:?}", applied);
     }
 

@@ -52,7 +52,7 @@ async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
     publish(5).await?;
     known.snapshot = Some(5);
     // One comes that is far ahead, and one that nobody asked for.
-    let memory = Store::memory(group(), EPOCH);
+    let memory = SnapshotStore::memory(group(), CHARTER_ID);
     for index in [20, 4] {
         let there = memory.write(frozen(index, LEN)).await?;
         let here = send(&there, &home.store).await?;

@@ -16,18 +16,18 @@ use rand::RngExt as _;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
-    Applier, Ctx, ENTRY_FORMAT, Entry, Frozen, Halt, Hosted, Interrupted, Item, ItemReply, Local,
-    StateMachine,
+    Applier, ApplyError, Ctx, ENTRY_FORMAT, Entry, ErasedMachine, FatalError, Item, ItemReply,
+    Local, StateImage, StateMachine,
     replay::{self, Records},
     state::State,
 };
 use crate::{
     groups::{
         proto::{
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             session::{Request, SessionId},
         },
-        snapshot::store::Store,
+        snapshot::store::SnapshotStore,
         storage::{Kind, LogId, Record},
     },
     id::{GroupId, PeerId},
@@ -35,7 +35,7 @@ use crate::{
 };
 
 const PEER: PeerId = PeerId::from_bytes([9; 32]);
-const EPOCH: Epoch = Epoch::from_bytes([5; 16]);
+const CHARTER_ID: CharterId = CharterId::from_bytes([5; 16]);
 
 thread_local! {
     /// Whether commands that depend on what they must not depend on panic.
@@ -200,7 +200,7 @@ impl Journal {
 
 impl Records for Journal {
     /// A few at a time, as logs do.
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, Halt> {
+    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         let all = self.all();
         let wanted = all
             .into_iter()
@@ -214,31 +214,31 @@ impl Records for Journal {
 struct Replica<const SKEW: u64 = 0> {
     applier: Applier,
     local: Local<Tally<SKEW>>,
-    store: Store,
+    store: SnapshotStore,
 }
 
 impl<const SKEW: u64> Replica<SKEW> {
     /// One that has applied nothing, with snapshots in memory.
     fn new() -> Self {
-        Self::on(Store::memory(group(), EPOCH))
+        Self::on(SnapshotStore::memory(group(), CHARTER_ID))
     }
 
-    fn on(store: Store) -> Self {
-        let hosted = Hosted::<Tally<SKEW>>::new();
+    fn on(store: SnapshotStore) -> Self {
+        let hosted = ErasedMachine::<Tally<SKEW>>::new();
         Self {
             local: hosted.local(),
-            applier: Applier::new(Box::new(hosted), EPOCH, None).unwrap(),
+            applier: Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap(),
             store,
         }
     }
 
     /// Applies an entry in which nothing panics.
-    fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, Halt> {
+    fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, FatalError> {
         self.applier
             .apply(record)
             .map_err(|interrupted| match interrupted {
-                Interrupted::Halt(halt) => halt,
-                Interrupted::Panicked { index } => panic!("entry {index} panicked"),
+                ApplyError::Halt(halt) => halt,
+                ApplyError::Panicked { index } => panic!("entry {index} panicked"),
             })
     }
 
@@ -262,7 +262,7 @@ impl<const SKEW: u64> Replica<SKEW> {
         self.local.read(Clone::clone).unwrap()
     }
 
-    fn freeze(&self) -> Frozen {
+    fn freeze(&self) -> StateImage {
         self.applier.freeze().unwrap()
     }
 

@@ -313,7 +313,7 @@ impl<'a> Watched<'a> {
 }
 
 impl Records for Watched<'_> {
-    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, Halt> {
+    async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         assert_eq!(self.local.read(Clone::clone), None, "it is not whole");
         let first = range.start.max(self.purged.load(Ordering::Relaxed));
         let records = self.journal.read(first..range.end).await?;
@@ -371,7 +371,7 @@ async fn entries_that_are_gone_are_in_a_snapshot_or_missed() {
     };
     let record = journal.push(vec![batch(4, &[panic("no")])]);
     let applied = replay::apply(&mut replica.applier, &record, &replica.store, &log).await;
-    assert_eq!(applied, Err(Halt::Missing { index: 0 }));
+    assert_eq!(applied, Err(FatalError::Missing { index: 0 }));
     assert_eq!(replica.local.read(Clone::clone), None);
 
     let mut replica = fresh();

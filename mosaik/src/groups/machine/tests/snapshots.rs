@@ -14,14 +14,14 @@ use crate::{
             },
             receive::Receiving,
         },
-        storage::{GroupLog, Op, OpenError, Storage, log_metadata::SNAPSHOT_NOTE},
+        storage::{GroupLog, Op, OpenError, Storage, log_metadata::SNAPSHOT_KEY},
     },
     rt::{Tasks, fs, simulated},
 };
 
 /// Snapshots and the log that they belong to; clones of the log go on with its storage.
 pub(super) struct Home {
-    pub(super) store: Store,
+    pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
     dir: Option<PathBuf>,
     storage: Storage,
@@ -38,10 +38,10 @@ impl Home {
         let log = storage.open_group(group()).await;
         let log = log.map_err(io::Error::other)?;
         let store = match dir {
-            Some(dir) => Store::open(dir, EPOCH, &log)
+            Some(dir) => SnapshotStore::open(dir, CHARTER_ID, &log)
                 .await
                 .map_err(io::Error::other)?,
-            None => Store::memory(group(), EPOCH),
+            None => SnapshotStore::memory(group(), CHARTER_ID),
         };
         Ok(Self {
             store,
@@ -76,8 +76,8 @@ pub(super) fn content(index: u64, len: usize) -> Vec<u8> {
     bytes.collect()
 }
 
-pub(super) fn frozen(index: u64, len: usize) -> Frozen {
-    Frozen {
+pub(super) fn frozen(index: u64, len: usize) -> StateImage {
+    StateImage {
         last: id(index),
         membership: Bytes::new(),
         membership_at: None,
@@ -99,7 +99,7 @@ async fn chunks(snapshot: &Snapshot) -> Vec<Bytes> {
     chunks
 }
 
-pub(super) async fn send(snapshot: &Snapshot, to: &Store) -> io::Result<Snapshot> {
+pub(super) async fn send(snapshot: &Snapshot, to: &SnapshotStore) -> io::Result<Snapshot> {
     let mut receiving = to.receive(snapshot.header().clone()).await?;
     while let Some(chunk) = snapshot.chunk(receiving.next()).await? {
         receiving.push(chunk).await?;
@@ -165,7 +165,7 @@ async fn with_snapshot(dir: &Path, len: usize) -> (Home, PathBuf, Vec<u8>) {
 
 /// The refusal to open the snapshots, which names the file.
 async fn refusal(home: &Home, file: &Path) -> Option<OpenError> {
-    let error = Store::open(file.parent().unwrap(), EPOCH, &home.log).await;
+    let error = SnapshotStore::open(file.parent().unwrap(), CHARTER_ID, &home.log).await;
     let error = error.err()?;
     assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
     let name = file.file_name().unwrap().to_str().unwrap();
@@ -195,8 +195,8 @@ async fn a_file_that_was_altered_anywhere_is_refused() {
     assert!(refusal(&home, &file).await.is_some());
     std::fs::write(&file, &bytes).unwrap();
     assert!(refusal(&home, &file).await.is_none());
-    let other = Epoch::from_bytes([6; 16]);
-    let refused = Store::open(dir.path(), other, &home.log).await;
+    let other = CharterId::from_bytes([6; 16]);
+    let refused = SnapshotStore::open(dir.path(), other, &home.log).await;
     assert!(matches!(refused, Err(OpenError::Damaged { .. })));
 }
 
@@ -223,7 +223,9 @@ async fn only_headers_that_can_be_are_taken() {
     let table: [(&str, Change); 10] = [
         ("another version", |h| h.version += 1),
         ("another group", |h| h.group = GroupId::from_name("h")),
-        ("another epoch", |h| h.epoch = Epoch::from_bytes([0; 16])),
+        ("another epoch", |h| {
+            h.charter_id = CharterId::from_bytes([0; 16])
+        }),
         ("too large", |h| h.bytes = MAX_SNAPSHOT + 1),
         ("more chunks", |h| h.chunks += 1),
         ("no bytes", |h| (h.bytes, h.chunks) = (0, 0)),
@@ -251,7 +253,7 @@ async fn only_headers_that_can_be_are_taken() {
     home.store.receive(good).await.unwrap();
 }
 
-async fn begin(store: &Store, snapshot: &Snapshot) -> Receiving {
+async fn begin(store: &SnapshotStore, snapshot: &Snapshot) -> Receiving {
     store.receive(snapshot.header().clone()).await.unwrap()
 }
 
@@ -331,7 +333,7 @@ async fn replace(dir: Option<&Path>) {
     let (old, new) = (home.write(5, 300).await, home.write(9, 300).await);
     let current = home.store.publish(&home.log, new.clone()).await.unwrap();
     assert_eq!(current.header(), new.header());
-    let note = home.log.state().notes[&SNAPSHOT_NOTE].clone();
+    let note = home.log.state().notes[&SNAPSHOT_KEY].clone();
     assert_eq!(
         home.log.ends(),
         (None, None),
@@ -344,14 +346,14 @@ async fn replace(dir: Option<&Path>) {
         let current = home.store.install(&home.log, late).await.unwrap();
         assert_eq!(current.header(), new.header());
         assert_eq!(home.store.current().unwrap().header(), new.header());
-        assert_eq!(home.log.state().notes[&SNAPSHOT_NOTE], note);
+        assert_eq!(home.log.state().notes[&SNAPSHOT_KEY], note);
     }
     // Who sends it goes on while a newer one counts.
     let newest = home.write(12, 300).await;
     home.store.publish(&home.log, newest).await.unwrap();
     drop(current);
     assert_eq!(new.content().await.unwrap(), content(9, 300));
-    assert_ne!(home.log.state().notes[&SNAPSHOT_NOTE], note);
+    assert_ne!(home.log.state().notes[&SNAPSHOT_KEY], note);
     drop(new);
     drop(home.write(13, 1).await);
     home.write(14, 1).await;
@@ -381,7 +383,9 @@ async fn what_is_left_over_is_removed() {
     for name in left.iter().chain(&kept) {
         std::fs::write(dir.path().join(name), [0]).unwrap();
     }
-    Store::open(dir.path(), EPOCH, &home.log).await.unwrap();
+    SnapshotStore::open(dir.path(), CHARTER_ID, &home.log)
+        .await
+        .unwrap();
     assert!(file.exists());
     for name in &kept {
         assert!(dir.path().join(name).exists(), "{name}");
@@ -392,7 +396,9 @@ async fn what_is_left_over_is_removed() {
     // Without a log that points to it, it is left over too.
     let erased = Op::Erase { boot: 1 };
     home.log.write(vec![erased]).await.unwrap();
-    let store = Store::open(dir.path(), EPOCH, &home.log).await.unwrap();
+    let store = SnapshotStore::open(dir.path(), CHARTER_ID, &home.log)
+        .await
+        .unwrap();
     assert!(store.current().is_none());
     assert!(!file.exists());
 }
@@ -434,7 +440,7 @@ async fn what_cannot_be_encoded_is_an_error() {
         let home = Home::open(dir.as_ref().map(|dir| dir.path()))
             .await
             .unwrap();
-        let failing = Frozen {
+        let failing = StateImage {
             encode: Box::new(|write| {
                 write.write_all(&[0; 2 * CHUNK])?;
                 Err(io::Error::other("no more"))

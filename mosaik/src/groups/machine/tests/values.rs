@@ -4,16 +4,16 @@ use std::{any::type_name, io, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{EPOCH, Journal, open, request, session};
+use super::{CHARTER_ID, Journal, open, request, session};
 use crate::{
     declare::{Schema, SchemaSource},
     groups::{
         GroupError,
         api::caller::append,
         machine::{
-            Applier, Ctx, Hosted, Interface, Item, ItemReply, Machine, Program, StateMachine,
-            Unencodable,
-            erased_machine::{Apart, QueryError},
+            Applier, Ctx, ErasedMachine, Interface, Item, ItemReply, Machine, Program,
+            StateMachine, Unencodable,
+            erased_machine::{IndependentCalls, QueryError},
             number,
             state::State,
         },
@@ -68,7 +68,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         wire::write(side, rules, &mut bytes).map(|()| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
-    let mut hosted = Hosted::<Sides>::with(rules.clone());
+    let mut hosted = ErasedMachine::<Sides>::with(rules.clone());
     for side in &sides {
         let (command, mut output) = (encode(side).unwrap(), Vec::new());
         let applied = hosted.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
@@ -77,7 +77,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     }
     let mut snapshot = Vec::new();
     hosted.snapshot()(&mut snapshot).unwrap();
-    let mut restored = Hosted::<Sides>::with(rules.clone());
+    let mut restored = ErasedMachine::<Sides>::with(rules.clone());
     restored.restore()(&snapshot).unwrap();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
     let expected = [&sides[..], &[Side::Cancel]].concat();
@@ -87,8 +87,8 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
 
 /// What replicas compare of the answers to these sides.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
-    let hosted = Hosted::<Sides>::with(rules.clone());
-    let mut applier = Applier::new(Box::new(hosted), EPOCH, None).unwrap();
+    let hosted = ErasedMachine::<Sides>::with(rules.clone());
+    let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
     let (count, commands) = (sides.len() as u32, bytes::Bytes::copy_from_slice(sides));
@@ -127,8 +127,8 @@ fn answers_are_compared_in_released_encoding() {
 
 /// What commands return that are sent once, and then again.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
-    let hosted = Hosted::<Sides>::with(rules.clone());
-    let mut applier = Applier::new(Box::new(hosted), EPOCH, None).unwrap();
+    let hosted = ErasedMachine::<Sides>::with(rules.clone());
+    let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let item = Item::Commands {
         request: request(session(0, 0), 0, 0),
@@ -188,8 +188,8 @@ impl StateMachine for Timer {
 #[test]
 fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
-    let mut hosted = Hosted::<Timer>::with(program.rules().clone());
-    let mut apply = |commands: &[u8], apart: Option<&mut Apart>| {
+    let mut hosted = ErasedMachine::<Timer>::with(program.rules().clone());
+    let mut apply = |commands: &[u8], apart: Option<&mut IndependentCalls>| {
         let (count, mut output) = (commands.len() as u32, Vec::new());
         let ctx = Ctx::example();
         let applied = hosted.apply(&ctx, count, commands, &mut output, &mut |_| (), apart);
@@ -200,7 +200,7 @@ fn command_with_unsendable_answer_is_applied() {
     assert_eq!(apply(&[3], None), (vec![3, 0], None));
     // All outputs of a batch are lost: else one would be taken for another.
     assert_eq!(apply(&[3, 0, 5], None), (vec![], Some(vec![3, 0, 5, 0])));
-    let mut apart = Apart {
+    let mut apart = IndependentCalls {
         most: 3,
         ends: Vec::new(),
     };
@@ -219,7 +219,7 @@ fn state_that_cannot_be_encoded_says_why() {
     rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
-    let hosted = Hosted::<Sides>::with(Arc::new(rules));
+    let hosted = ErasedMachine::<Sides>::with(Arc::new(rules));
     let error = hosted.snapshot()(&mut Vec::new()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     assert!(error.get_ref().unwrap().is::<Unencodable>());

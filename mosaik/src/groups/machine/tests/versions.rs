@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::groups::machine::{
-    Application, Here, Interface, Program, Reply, Unencodable, Unknown, Used,
+    Application, Here, Interface, Program, Reply, Unencodable, Unknown, UsedCommands,
     application::AskError, number,
 };
 
@@ -80,8 +80,8 @@ pub(in crate::groups) fn calls(sequence: u64, calls: &[(&str, u64)]) -> Item {
 }
 
 fn applier<const VERSION: u8>() -> Applier {
-    let machine = Box::new(Hosted::<Sum<VERSION>>::new());
-    Applier::new(machine, EPOCH, None).unwrap()
+    let machine = Box::new(ErasedMachine::<Sum<VERSION>>::new());
+    Applier::new(machine, CHARTER_ID, None).unwrap()
 }
 
 fn knows(names: &[&str]) -> Vec<u64> {
@@ -127,10 +127,10 @@ fn a_version_that_does_not_know_a_command_stops_and_says_so() {
         assert_eq!(applier.used().missing_in(&knows(&["add"])), None);
     }
     new.apply(&records[1]).unwrap();
-    let Err(Interrupted::Halt(halt)) = old.apply(&records[1]) else {
+    let Err(ApplyError::Halt(halt)) = old.apply(&records[1]) else {
         panic!("it goes on");
     };
-    assert!(matches!(halt, Halt::Unknown { .. }), "{halt:?}");
+    assert!(matches!(halt, FatalError::Unknown { .. }), "{halt:?}");
     let text = halt.to_string();
     let number = format!("{:016x}", number("take"));
     for part in ["update this member", &number] {
@@ -149,7 +149,7 @@ fn what_was_used_is_remembered_in_snapshots_and_where_it_panicked() {
         journal.push(vec![calls(3, &[("fail", 0)])]),
     ];
     let used = |applier: &Applier| applier.used().clone();
-    let lacks = |used: &Used, names: &[&str]| used.missing_in(&knows(names));
+    let lacks = |used: &UsedCommands, names: &[&str]| used.missing_in(&knows(names));
     let mut replica = applier::<2>();
     for record in &records[..2] {
         replica.apply(record).unwrap();
@@ -168,7 +168,7 @@ fn what_was_used_is_remembered_in_snapshots_and_where_it_panicked() {
     for replica in [&mut replica, &mut other] {
         replica.keep();
         let panicked = replica.apply(&records[2]);
-        assert_eq!(panicked, Err(Interrupted::Panicked { index: 2 }));
+        assert_eq!(panicked, Err(ApplyError::Panicked { index: 2 }));
         assert!(replica.roll_back());
         let replies = replica.apply(&records[2]).unwrap();
         assert!(matches!(replies[..], [ItemReply::Panicked { .. }]));

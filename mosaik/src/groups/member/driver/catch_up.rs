@@ -14,8 +14,8 @@ use tracing::debug;
 use crate::{
     groups::{
         GroupError,
-        client::{group_inner::Shared, session::Client},
-        proto::founding::charter::Epoch,
+        client::{group_inner::GroupInner, session::ClientSession},
+        proto::founding::charter::CharterId,
     },
     id::MemberId,
     rt::{self, Tasks, watch},
@@ -33,7 +33,7 @@ pub(super) struct CatchUp {
 #[derive(Debug)]
 struct Asked {
     /// Which member joined which charter.
-    joined: (Epoch, MemberId),
+    joined: (CharterId, MemberId),
     /// The number of entries that were committed then, once they have been applied.
     committed: watch::Receiver<Option<u64>>,
     tasks: Tasks,
@@ -48,7 +48,12 @@ impl Drop for Asked {
 impl CatchUp {
     /// A replica of this member runs. Does nothing if the member has joined this charter before: a replica that is
     /// rebuilt has to get as far again, and no further.
-    pub(super) fn begin(&mut self, joined: (Epoch, MemberId), shared: &Arc<Shared>, tasks: &Tasks) {
+    pub(super) fn begin(
+        &mut self,
+        joined: (CharterId, MemberId),
+        shared: &Arc<GroupInner>,
+        tasks: &Tasks,
+    ) {
         if self
             .asked
             .as_ref()
@@ -61,7 +66,7 @@ impl CatchUp {
 
     /// The leader is lost: what is committed before there is one again has to be applied as well. Does nothing while the
     /// last question has no answer, as that is asked again anyway.
-    pub(super) fn begin_again(&mut self, shared: &Arc<Shared>, tasks: &Tasks) {
+    pub(super) fn begin_again(&mut self, shared: &Arc<GroupInner>, tasks: &Tasks) {
         let answered = self.asked.as_ref();
         let answered = answered.filter(|asked| asked.committed.borrow().is_some());
         if let Some(joined) = answered.map(|asked| asked.joined) {
@@ -69,7 +74,7 @@ impl CatchUp {
         }
     }
 
-    fn ask(&mut self, joined: (Epoch, MemberId), shared: &Arc<Shared>, tasks: &Tasks) {
+    fn ask(&mut self, joined: (CharterId, MemberId), shared: &Arc<GroupInner>, tasks: &Tasks) {
         let tasks = tasks.child();
         let (told, committed) = watch::channel(None);
         tasks.spawn(ask(shared.clone(), told));
@@ -100,9 +105,9 @@ impl CatchUp {
 }
 
 /// Asks how far the log is committed, until there is an answer, and tells it once this replica is as far.
-async fn ask(shared: Arc<Shared>, told: watch::Sender<Option<u64>>) {
+async fn ask(shared: Arc<GroupInner>, told: watch::Sender<Option<u64>>) {
     let count = loop {
-        match Client::catch_up(&shared).await {
+        match ClientSession::catch_up(&shared).await {
             Ok(count) => break count,
             // Such as a log that cannot be opened. Without a leader there is no error, only a longer wait.
             Err(error @ GroupError::Unavailable(_)) => {
@@ -123,7 +128,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::{groups::client::group_inner::Ended, id::PeerId};
+    use crate::{groups::client::group_inner::CloseReason, id::PeerId};
 
     fn catching_up(committed: Option<u64>) -> (CatchUp, watch::Sender<Option<u64>>) {
         let tasks = Tasks::new(tracing::Span::none());
@@ -133,7 +138,7 @@ mod tests {
             boot: 1,
         };
         let asked = Asked {
-            joined: (Epoch::from_bytes([1; 16]), member),
+            joined: (CharterId::from_bytes([1; 16]), member),
             committed: receiver,
             tasks,
         };
@@ -164,15 +169,19 @@ mod tests {
     #[tokio::test]
     async fn replica_joins_a_charter_once() {
         let tasks = Tasks::new(tracing::Span::none());
-        let shared = Shared::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
+        let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // Where the charter was superseded there is nobody to ask, and nothing to wait for.
-        shared.end(Ended::Superseded);
+        shared.end(CloseReason::Superseded);
         let (mut catch_up, _told) = catching_up(Some(8));
         let joined = catch_up.asked.as_ref().unwrap().joined;
         catch_up.begin(joined, &shared, &tasks);
         assert!(catch_up.is_done(Some(7)) && !catch_up.is_done(Some(6)));
-        let (epoch, member) = joined;
-        catch_up.begin((epoch, MemberId { boot: 2, ..member }), &shared, &tasks);
+        let (charter_id, member) = joined;
+        catch_up.begin(
+            (charter_id, MemberId { boot: 2, ..member }),
+            &shared,
+            &tasks,
+        );
         assert!(!catch_up.is_done(Some(7)), "another member has to ask");
         catch_up.changed().await;
         assert!(catch_up.is_done(None));

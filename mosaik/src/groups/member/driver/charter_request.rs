@@ -7,12 +7,12 @@ use tracing::warn;
 use super::{
     run::{Driver, Ending},
     running::Running,
-    split_brain::Conflicts,
+    split_brain::SplitBrain,
 };
 use crate::groups::{
     api::error::CharterError,
     machine::Item,
-    member::charter_requests::{CharterOrder, Ordered},
+    member::charter_requests::{CharterRequest, Ordered},
 };
 
 /// How long a charter has to have been without a quorum before a member gives its replica up: far longer than it takes to
@@ -49,7 +49,7 @@ impl Driver {
                 }
                 Outcome::GivesUp => {
                     warn!(%charter, "gives its replica up, as an operator ordered");
-                    self.conflicts = Conflicts::default();
+                    self.conflicts = SplitBrain::default();
                     self.replace_boot(None).await?;
                     Ok(())
                 }
@@ -65,7 +65,7 @@ impl Driver {
         let refuse = |why| Outcome::Done(Err(why));
         let running = self.running.as_ref();
         let runs = |running: &&Running| {
-            running.charter().epoch == ordered.charter && running.raft().is_some()
+            running.charter().charter_id == ordered.charter && running.raft().is_some()
         };
         let Some(running) = running.filter(runs) else {
             return refuse(CharterError::NotMember);
@@ -74,28 +74,28 @@ impl Driver {
         let ended = machine.superseded.is_some();
         let lacks_quorum = running.lacks_quorum_for();
         let item = match ordered.order {
-            CharterOrder::End if ended => return Outcome::Done(Ok(())),
-            CharterOrder::Resume if !ended => return Outcome::Done(Ok(())),
-            CharterOrder::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
+            CharterRequest::End if ended => return Outcome::Done(Ok(())),
+            CharterRequest::Resume if !ended => return Outcome::Done(Ok(())),
+            CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
                 return Outcome::GivesUp;
             }
             // The others may be electing a leader.
-            CharterOrder::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
-            CharterOrder::End => match self.conflicts.successor() {
+            CharterRequest::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
+            CharterRequest::End => match self.conflicts.successor() {
                 Some(other) => Item::End {
                     winner: Box::new(other.charter.clone()),
                     empty: false,
                 },
                 None => return refuse(CharterError::NoOther),
             },
-            CharterOrder::Resume
+            CharterRequest::Resume
                 if self
                     .gives_way_to(ordered.charter, machine.commands)
                     .is_some() =>
             {
                 return refuse(CharterError::EndsAgain);
             }
-            CharterOrder::Resume => Item::Resume,
+            CharterRequest::Resume => Item::Resume,
         };
         if self.leads() {
             Outcome::Commits(item)

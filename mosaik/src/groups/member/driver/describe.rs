@@ -8,7 +8,7 @@ use crate::{
             status::{GroupStatus, Phase},
         },
         proto::{
-            founding::{charter::Epoch, status::Status as Founding},
+            founding::{charter::CharterId, status::Status as Founding},
             membership::{Membership, quorum},
         },
     },
@@ -33,13 +33,19 @@ impl Driver {
         let applied = self.parts.shared.progress().get();
         let is_caught_up = applied.is_some() && self.catch_up.is_done(applied);
         // Who only follows has no part in founding.
-        let superseded = matches!(self.front.status(), Some(Founding::Superseded { .. }))
-            || self.follows_ended().is_some();
-        let me = self.front.me();
-        let mut refusals = self.front.refusals();
-        let refused = self.seats.refused.clone();
+        let superseded = matches!(
+            self.local_member.status(),
+            Some(Founding::Superseded { .. })
+        ) || self.follows_ended().is_some();
+        let me = self.local_member.me();
+        let mut refusals = self.local_member.refusals();
+        let refused = self.membership_changes.refused.clone();
         refusals.extend(refused.map(|why| (me.peer, why)));
-        let roster = self.seats.reasons.iter().map(ToString::to_string);
+        let roster = self
+            .membership_changes
+            .reasons
+            .iter()
+            .map(ToString::to_string);
         let roster = roster.chain(self.version_trouble()).collect();
         let status = GroupStatus {
             me: Some(me),
@@ -81,17 +87,17 @@ impl Driver {
                 .map(|running| self.measured.timing(running.charter())),
         };
         if let Some(running) = self.running.as_ref().filter(|_| status.online) {
-            self.kept = Some(running.charter().epoch);
+            self.kept = Some(running.charter().charter_id);
         }
         self.parts.shared.set_status(status);
     }
 
     /// The charter that a node outside the membership follows although it has ended.
-    fn follows_ended(&self) -> Option<Epoch> {
+    fn follows_ended(&self) -> Option<CharterId> {
         let running = self.running.as_ref()?;
-        let epoch = running.charter().epoch;
-        let ended = running.is_following(epoch) && running.machine().superseded.is_some();
-        ended.then_some(epoch)
+        let charter_id = running.charter().charter_id;
+        let ended = running.is_following(charter_id) && running.machine().superseded.is_some();
+        ended.then_some(charter_id)
     }
 
     /// What a node outside the membership can do about a charter that has ended, or has no quorum: while it is announced,
@@ -105,7 +111,7 @@ impl Driver {
         let running = self.running.as_ref()?;
         let followed = running.followed();
         followed.lacks?;
-        let (charter, source) = (running.charter().epoch, followed.source?);
+        let (charter, source) = (running.charter().charter_id, followed.source?);
         Some(format!(
             "charter {charter}, held by {source}, has no quorum. Start its other voters, found it anew with `mosaik group \
              recover`, or end it with `mosaik group end {} --charter {charter}`",
@@ -134,14 +140,14 @@ impl Driver {
     }
 
     fn phase(&self, membership: Option<&Membership>) -> Phase {
-        let me = self.front.me();
-        match self.front.status() {
+        let me = self.local_member.me();
+        match self.local_member.status() {
             Some(Founding::Superseded { .. }) => return Phase::Superseded,
             Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
             Some(status) => return Phase::Founding(status.to_string()),
         }
         match &self.running {
-            Some(running) if running.is_following(running.charter().epoch) => {
+            Some(running) if running.is_following(running.charter().charter_id) => {
                 let source = running.followed().source;
                 return Phase::Following { source };
             }
@@ -174,7 +180,7 @@ impl Driver {
         if let Some(lacks) = running.and_then(|running| running.followed().lacks) {
             return Some(lacks.into());
         }
-        let me = self.front.me();
+        let me = self.local_member.me();
         let follows = running.is_some_and(|running| running.raft().is_none());
         if let (Some(membership), false) = (membership, follows) {
             let quorum = quorum(membership, &self.live());
@@ -186,7 +192,8 @@ impl Driver {
                 });
             }
         }
-        let reachable = leader.filter(|leader| *leader == me || self.front.bond(leader).is_some());
+        let reachable = leader
+            .filter(|leader| *leader == me || self.local_member.peer_session(leader).is_some());
         reachable.is_none().then_some(Unavailable::NoLeader)
     }
 }

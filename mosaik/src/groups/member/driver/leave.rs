@@ -7,7 +7,7 @@ use tracing::{debug, info};
 use super::run::{Driver, Stop};
 use crate::{
     groups::{
-        member::peers::{Control, Farewell, Testament},
+        member::peers::{Control, LastMembership, LeaveReason},
         storage::{self, LogId},
     },
     rt,
@@ -23,7 +23,7 @@ impl Driver {
     pub(crate) fn leave(&mut self) -> bool {
         let stop = *self.parts.stop.borrow();
         let began = *self.leaving.get_or_insert_with(rt::now);
-        let me = self.front.me();
+        let me = self.local_member.me();
         let leads = self.running.as_ref().and_then(|running| running.leader()) == Some(me);
         let membership = self.membership();
         let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
@@ -36,8 +36,8 @@ impl Driver {
             let listed = membership.is_some_and(|m| m.members().contains(&me));
             let alone = !others;
             if listed && !alone && self.announced.is_some() {
-                let group = self.front.group();
-                self.parts.bonds.tell_all(
+                let group = self.local_member.group();
+                self.parts.peer_table.tell_all(
                     group,
                     &Control::Leaving {
                         group,
@@ -52,39 +52,45 @@ impl Driver {
     }
 
     /// The last membership that is known, and the last entry of the log behind which there may be others.
-    pub(crate) fn known_members(&self) -> Option<(Testament, LogId)> {
+    pub(crate) fn known_members(&self) -> Option<(LastMembership, LogId)> {
         let running = self.running.as_ref()?;
         let status = running.raft()?;
-        let testament = Testament {
-            epoch: running.charter().epoch,
+        let last_membership = LastMembership {
+            charter_id: running.charter().charter_id,
             membership: status.membership?.log_id,
         };
-        Some((testament, status.last?))
+        Some((last_membership, status.last?))
     }
 
     /// Says good-bye, now that Raft is stopped.
-    pub(crate) async fn say_goodbye(&mut self, known: Option<(Testament, LogId)>) {
-        let testament = match known {
-            Some((known, last)) if !self.parts.settled.durable => self.testament(known, last).await,
+    pub(crate) async fn say_goodbye(&mut self, known: Option<(LastMembership, LogId)>) {
+        let last_membership = match known {
+            Some((known, last)) if !self.parts.settled.durable => {
+                self.last_membership(known, last).await
+            }
             _ => None,
         };
-        let group = self.front.group();
+        let group = self.local_member.group();
         let farewell = match *self.parts.stop.borrow() {
-            Stop::Leave => Farewell::Left,
-            Stop::No | Stop::Shutdown => Farewell::Shutdown,
+            Stop::Leave => LeaveReason::Left,
+            Stop::No | Stop::Shutdown => LeaveReason::Shutdown,
         };
         let goodbye = Control::Absent {
             group,
-            boot: self.front.me().boot,
+            boot: self.local_member.me().boot,
             farewell: Some(farewell),
-            testament,
+            last_membership,
         };
-        self.parts.bonds.tell_all(group, &goodbye);
+        self.parts.peer_table.tell_all(group, &goodbye);
     }
 
     /// The last membership in the log, of which `known` is the last up to `last`. Nothing if the log was cut since, or
     /// cannot be read: then it is not known.
-    async fn testament(&mut self, known: Testament, last: LogId) -> Option<Testament> {
+    async fn last_membership(
+        &mut self,
+        known: LastMembership,
+        last: LogId,
+    ) -> Option<LastMembership> {
         let records = self.log.read_all(last.index..u64::MAX).await;
         let records = records
             .inspect_err(|error| debug!(%error, "no testament"))
@@ -94,7 +100,7 @@ impl Driver {
         let later = later.filter(|record| record.kind == storage::Kind::Membership);
         let later = later.map(|record| record.id).next();
         let membership = later.unwrap_or(known.membership);
-        (!cut).then_some(Testament {
+        (!cut).then_some(LastMembership {
             membership,
             ..known
         })

@@ -14,9 +14,9 @@ use super::{run::Driver, versions::Programs};
 use crate::{
     groups::{
         api::error::Refusal,
-        member::{local_member::Bond, peers::Control},
+        member::{local_member::PeerSession, peers::Control},
         proto::membership::{
-            self, Facts, Membership, Preference, Program, Role, Silence, View, quorum,
+            self, Facts, FailureDetector, Membership, Preference, Program, Role, View, quorum,
         },
         raft::{self, ChangeError, Status},
     },
@@ -26,10 +26,10 @@ use crate::{
 
 /// What is kept of the roster while this member leads.
 #[derive(Default)]
-pub(in crate::groups) struct Seats {
+pub(in crate::groups) struct MembershipChanges {
     /// The leadership that this belongs to: its term, and when it began.
     term: Option<(u64, Instant)>,
-    silence: Option<Silence>,
+    silence: Option<FailureDetector>,
     members: BTreeSet<MemberId>,
     last_eviction: Option<u64>,
     last_hand_over: Option<u64>,
@@ -45,7 +45,7 @@ pub(in crate::groups) struct Seats {
 
 pub(crate) type Change = BoxFuture<'static, Result<(), ChangeError>>;
 
-impl Seats {
+impl MembershipChanges {
     /// Forgets everything: another replica runs.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
@@ -90,7 +90,7 @@ impl Seats {
         let members = membership.members();
         if self.term.is_none_or(|(term, _)| term != status.term) {
             self.term = Some((status.term, now));
-            self.silence = Some(Silence::new(0, gap, members.clone()));
+            self.silence = Some(FailureDetector::new(0, gap, members.clone()));
             self.members = members;
             self.last_eviction = None;
             self.last_hand_over = None;
@@ -134,41 +134,42 @@ impl Driver {
             // What it was content with has not changed.
             return;
         }
-        self.seats.content = false;
+        self.membership_changes.content = false;
         let Some((status, running)) = self.leading() else {
             return;
         };
-        if self.seats.change.is_some() {
+        if self.membership_changes.change.is_some() {
             return;
         }
         let Some(membership) = status.membership.clone() else {
             return;
         };
         if let (Some(commit), true) = (status.committed, self.parts.settled.durable) {
-            let leads = (running.epoch(), status.term);
-            self.front.acknowledged(leads, commit, &status.replication);
+            let leads = (running.charter_id(), status.term);
+            self.local_member
+                .acknowledged(leads, commit, &status.replication);
         }
         let programs = self.programs(&membership);
         let view = self.view(&status, membership, &programs);
         self.evict(&view);
-        self.seats.reasons = membership::explain(&view);
+        self.membership_changes.reasons = membership::explain(&view);
         let Some(change) = membership::plan(&view) else {
-            self.seats.content = view.confirmed;
+            self.membership_changes.content = view.confirmed;
             return;
         };
         info!(step = ?change.step, "changes the members");
         if change.evicts() {
-            self.seats.last_eviction = Some(view.now);
+            self.membership_changes.last_eviction = Some(view.now);
         }
         if matches!(change.step, membership::Step::HandOver(_)) {
-            self.seats.last_hand_over = Some(view.now);
+            self.membership_changes.last_hand_over = Some(view.now);
         }
         if let membership::Step::Voters { promote, .. } = &change.step {
-            self.seats.promoted.clone_from(promote);
+            self.membership_changes.promoted.clone_from(promote);
             // They must know what is proposed from now on.
             self.set_gate();
         }
-        self.seats.change = Some(self.make(change, running));
+        self.membership_changes.change = Some(self.make(change, running));
     }
 
     /// How Raft is doing, and the replica, if this member leads.
@@ -181,35 +182,45 @@ impl Driver {
         let running = self.running.as_ref()?;
         let status = running.raft()?;
         let replica = running.replica().clone();
-        let me = self.front.me();
+        let me = self.local_member.me();
         let timing = running.charter().timing;
         let gap = timing.election_max.max(timing.heartbeat * 4);
-        self.seats
+        self.membership_changes
             .lead(&status, me, gap)
             .then_some((status, replica))
     }
 
     fn view(&self, status: &Status, membership: Membership, programs: &Programs) -> View {
-        let now = self.seats.millis(rt::now());
-        let silence = self.seats.silence.as_ref();
-        let me = self.front.me();
+        let now = self.membership_changes.millis(rt::now());
+        let silence = self.membership_changes.silence.as_ref();
+        let me = self.local_member.me();
         let mut facts = BTreeMap::new();
         let members = membership.members();
-        let epoch = self.running.as_ref().map(|running| running.charter().epoch);
+        let charter_id = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id);
         // Who holds another charter takes no part in this one.
-        let apart = |bond: &Bond| bond.announces().is_some() && bond.announces() != epoch;
-        let bonds = self.front.bonds().into_iter();
-        let bonds = bonds.filter(|bond| members.contains(&bond.member) || !apart(bond));
-        let bonded: BTreeMap<MemberId, _> = bonds.map(|bond| (bond.member, bond)).collect();
+        let apart = |peer_session: &PeerSession| {
+            peer_session.announces().is_some() && peer_session.announces() != charter_id
+        };
+        let peer_table = self.local_member.peer_table().into_iter();
+        let peer_table = peer_table
+            .filter(|peer_session| members.contains(&peer_session.member) || !apart(peer_session));
+        let bonded: BTreeMap<MemberId, _> = peer_table
+            .map(|peer_session| (peer_session.member, peer_session))
+            .collect();
         for member in members.iter().chain(bonded.keys()) {
-            let bond = bonded.get(member);
-            let (lost, death, left) = self.front.fate(member);
+            let peer_session = bonded.get(member);
+            let (lost, death, left) = self.local_member.fate(member);
             let silent_for = match silence {
                 Some(silence) if members.contains(member) => silence.silent_for(member),
                 _ => lost.map_or(Duration::ZERO, |at| rt::now().duration_since(at)),
             };
-            let writer = bond.is_none_or(|bond| bond.writer);
-            let durable = bond.map_or(self.parts.settled.durable, |bond| bond.durable);
+            let writer = peer_session.is_none_or(|peer_session| peer_session.writer);
+            let durable = peer_session.map_or(self.parts.settled.durable, |peer_session| {
+                peer_session.durable
+            });
             let known = Facts {
                 role: if writer { Role::Writer } else { Role::Observer },
                 durable,
@@ -218,7 +229,8 @@ impl Driver {
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
                 leaving: left,
-                preference: bond.map_or(Preference::Neutral, |bond| bond.preference),
+                preference: peer_session
+                    .map_or(Preference::Neutral, |peer_session| peer_session.preference),
                 program: programs.get(member).copied().unwrap_or(Program::Unheard),
             };
             facts.insert(*member, known);
@@ -245,8 +257,8 @@ impl Driver {
             commit: status.committed.map_or(0, |at| at.index),
             membership,
             facts,
-            last_eviction: self.seats.last_eviction,
-            last_hand_over: self.seats.last_hand_over,
+            last_eviction: self.membership_changes.last_eviction,
+            last_hand_over: self.membership_changes.last_hand_over,
             options: self.parts.settled.roster.clone(),
         }
     }
@@ -258,8 +270,12 @@ impl Driver {
             return;
         }
         let members = view.membership.members();
-        let group = self.front.group();
-        let Some(epoch) = self.running.as_ref().map(|running| running.charter().epoch) else {
+        let group = self.local_member.group();
+        let Some(charter_id) = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id)
+        else {
             return;
         };
         let removed = |to: MemberId| Control::Removed {
@@ -269,13 +285,15 @@ impl Driver {
         };
         // Whose disk went back holds more than nothing: it is given up only where the others are a quorum.
         if quorum(&view.membership, &self.live()).reached() {
-            for (member, line) in self.front.went_back() {
+            for (member, line) in self.local_member.went_back() {
                 line.tell(removed(member));
             }
         }
-        for bond in self.front.bonds() {
-            if bond.announces() == Some(epoch) && !members.contains(&bond.member) {
-                bond.line.tell(removed(bond.member));
+        for peer_session in self.local_member.peer_table() {
+            if peer_session.announces() == Some(charter_id)
+                && !members.contains(&peer_session.member)
+            {
+                peer_session.line.tell(removed(peer_session.member));
             }
         }
     }

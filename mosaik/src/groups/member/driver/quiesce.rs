@@ -8,11 +8,11 @@ use super::run::{Driver, Stop};
 use crate::{
     groups::{
         member::{
-            peers::{Awake, Bonds, Control, Watched},
+            peers::{Awake, Control, PeerTable, WatchGuard},
             replica::Replica,
         },
         proto::{
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             quiesce::{self, Event, Facts, Message, Output, Quiesce, Watch, millis},
             timing::Timing,
         },
@@ -27,7 +27,7 @@ use crate::{
 const SOON: u32 = 2;
 
 /// The part in resting of a replica that runs Raft.
-pub(in crate::groups) struct Rest {
+pub(in crate::groups) struct QuiesceState {
     quiesce: Quiesce,
     /// How long nothing has to happen before the group rests, unless it is one of many.
     after: Duration,
@@ -39,7 +39,7 @@ pub(in crate::groups) struct Rest {
     watch: Watch,
 }
 
-impl Rest {
+impl QuiesceState {
     /// The part of a replica that begins to run.
     pub(crate) fn new(after: Duration, raft: Timing) -> Self {
         let timing = quiesce::Timing {
@@ -68,14 +68,14 @@ impl Rest {
     }
 
     /// Counts the group as awake while it is, and decides when it rests.
-    fn count(&mut self, bonds: &Bonds) {
+    fn count(&mut self, peer_table: &PeerTable) {
         if self.rests() {
             self.awake = None;
             return;
         }
         let awake = self
             .awake
-            .get_or_insert_with(|| bonds.awake(self.heartbeat));
+            .get_or_insert_with(|| peer_table.awake(self.heartbeat));
         let soon = self.heartbeat.saturating_mul(SOON);
         let after = if awake.is_one_of_many() {
             self.after.min(soon)
@@ -114,9 +114,12 @@ impl Driver {
     }
 
     /// A member has said something about resting.
-    pub(crate) fn told_of_rest(&mut self, epoch: Epoch, from: MemberId, message: Message) {
-        let ours = self.running.as_ref().map(|running| running.charter().epoch);
-        if ours == Some(epoch) {
+    pub(crate) fn told_of_rest(&mut self, charter_id: CharterId, from: MemberId, message: Message) {
+        let ours = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id);
+        if ours == Some(charter_id) {
             self.quiesce(Event::Said(from, message));
         }
     }
@@ -137,7 +140,7 @@ impl Driver {
         let rest = running.rest_mut();
         let now = rest.now();
         let outputs = rest.quiesce.handle(now, &facts, event);
-        rest.count(&self.parts.bonds);
+        rest.count(&self.parts.peer_table);
         for output in outputs {
             match output {
                 Output::Tell(member, message) => self.tell_of_rest(&replica, member, message),
@@ -156,7 +159,7 @@ impl Driver {
     }
 
     fn facts(&self, status: &Status, node: &Node) -> Facts {
-        let me = self.front.me();
+        let me = self.local_member.me();
         let membership = status.membership.as_ref();
         let mut others = membership.map(|known| known.members()).unwrap_or_default();
         others.remove(&me);
@@ -176,7 +179,7 @@ impl Driver {
     fn is_settled(&self, status: &Status, others: &BTreeSet<MemberId>) -> bool {
         let last = status.last.map(|last| last.index);
         let holds = |member: &MemberId| {
-            self.front.bond(member).is_some()
+            self.local_member.peer_session(member).is_some()
                 && status.replication.get(member).copied().flatten() == last
         };
         let is_final = status
@@ -186,16 +189,16 @@ impl Driver {
         is_final
             && self.announced.is_some()
             && *self.parts.stop.borrow() == Stop::No
-            && self.seats.is_content()
+            && self.membership_changes.is_content()
             && status.applied == status.last
             && others.iter().all(holds)
     }
 
     fn tell_of_rest(&self, replica: &Arc<Replica>, to: MemberId, message: Message) {
-        if let Some(bond) = self.front.bond(&to) {
-            bond.line.tell(Control::Quiesce {
-                group: self.front.group(),
-                epoch: replica.epoch(),
+        if let Some(peer_session) = self.local_member.peer_session(&to) {
+            peer_session.line.tell(Control::Quiesce {
+                group: self.local_member.group(),
+                charter_id: replica.charter_id(),
                 from: replica.me().boot,
                 to: to.boot,
                 message,
@@ -215,8 +218,8 @@ impl Driver {
             return;
         }
         let (min, max) = (timing.election_min, timing.election_max);
-        let watched = (!watch.show.is_empty()).then(|| Watched {
-            front: self.front.clone(),
+        let watched = (!watch.show.is_empty()).then(|| WatchGuard {
+            local_member: self.local_member.clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),
             every: timing.heartbeat,
             // As long as a follower waits for heartbeats before it stands: the lease and a timeout.
@@ -224,6 +227,8 @@ impl Driver {
             since: rt::now(),
         });
         rest.watch = watch;
-        self.parts.bonds.watch(self.front.group(), watched);
+        self.parts
+            .peer_table
+            .watch(self.local_member.group(), watched);
     }
 }

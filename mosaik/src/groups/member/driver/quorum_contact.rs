@@ -9,14 +9,14 @@ const JUST_NOW: Duration = Duration::from_nanos(1);
 
 /// Whether a member is connected to a quorum of its charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Served {
+pub(crate) enum QuorumContact {
     /// It was at this moment. By then the charter had had one for so long, without a break.
     Yes(Instant, Duration),
     /// It has not been since then.
     No(Instant),
 }
 
-impl Served {
+impl QuorumContact {
     /// How it is now. `known` is for how long the charter has had a quorum by what other members claim: one that was
     /// restarted goes on from there.
     pub(crate) fn look(self, now: Instant, reached: bool, known: Duration) -> Self {
@@ -59,7 +59,7 @@ mod tests {
     #[tokio::test]
     async fn restarted_member_goes_on_from_what_the_others_saw() {
         let began = rt::now();
-        let started = Served::No(began);
+        let started = QuorumContact::No(began);
         // Alone, it knows of no time before.
         let alone = started.look(began, true, Duration::ZERO);
         assert_eq!(alone.duration(), JUST_NOW);
@@ -75,7 +75,7 @@ mod tests {
     #[tokio::test]
     async fn lack_of_a_quorum_lasts_from_its_loss_on() {
         let began = rt::now();
-        let served = Served::No(began).look(began, true, DAY);
+        let served = QuorumContact::No(began).look(began, true, DAY);
         assert_eq!(served.lacking(began + MINUTE), None);
         let lost = served.look(began + MINUTE, false, DAY);
         let lost = lost.look(began + 2 * MINUTE, false, DAY);

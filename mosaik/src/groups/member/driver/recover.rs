@@ -23,8 +23,8 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
-    run::{Driver, Ending, founding_note, new_epoch},
-    split_brain::Conflicts,
+    run::{Driver, Ending, founding_note, new_charter_id},
+    split_brain::SplitBrain,
 };
 use crate::{
     groups::{
@@ -32,7 +32,7 @@ use crate::{
         member::peers::{Control, Report},
         proto::{
             founding::{
-                charter::{Charter, Epoch},
+                charter::{Charter, CharterId},
                 message::{Binding, Input, Record},
                 verdict::Rival,
             },
@@ -68,13 +68,13 @@ pub(in crate::groups) struct Recovery {
     refounded: u32,
     unfenced: BTreeSet<MemberId>,
     /// The charter that has yielded, and to which one.
-    yielded: Option<(Epoch, Epoch)>,
+    yielded: Option<(CharterId, CharterId)>,
 }
 
 /// A loss, since it was noticed.
 #[derive(Debug)]
 struct Lasting {
-    epoch: Epoch,
+    charter_id: CharterId,
     since: Instant,
     /// Who may found, and since when that is so.
     names: Option<(MemberId, Instant)>,
@@ -90,7 +90,7 @@ enum Known {
     /// It takes the place of this member's replica.
     Joins(Box<Charter>),
     /// It prevails, or did when it was met, and does not descend from this one: an operator decides between the two.
-    Yields(Epoch),
+    Yields(CharterId),
     /// It lives on, or may, so this member founds no other; and why it does not join it.
     Waits(String),
 }
@@ -131,7 +131,7 @@ impl Recovery {
     }
 
     /// The charter that this one has yielded to.
-    fn yielded_to(&self, ours: Epoch) -> Option<Epoch> {
+    fn yielded_to(&self, ours: CharterId) -> Option<CharterId> {
         let (yielded, other) = self.yielded?;
         (yielded == ours).then_some(other)
     }
@@ -157,8 +157,10 @@ impl Recovery {
     }
 
     /// The charter whose Raft is stopped.
-    pub(super) fn bound_to(&self) -> Option<Epoch> {
-        self.bound.as_ref().map(|bound| bound.lost.charter.epoch)
+    pub(super) fn bound_to(&self) -> Option<CharterId> {
+        self.bound
+            .as_ref()
+            .map(|bound| bound.lost.charter.charter_id)
     }
 
     /// The time after which the group re-forms by itself begins anew.
@@ -184,10 +186,13 @@ impl Recovery {
     }
 
     /// The loss that lasts, which began now if none did.
-    fn lasting(&mut self, epoch: Epoch) -> &mut Lasting {
-        let lasting = self.loss.take().filter(|loss| loss.epoch == epoch);
+    fn lasting(&mut self, charter_id: CharterId) -> &mut Lasting {
+        let lasting = self
+            .loss
+            .take()
+            .filter(|loss| loss.charter_id == charter_id);
         self.loss.insert(lasting.unwrap_or_else(|| Lasting {
-            epoch,
+            charter_id,
             since: rt::now(),
             names: None,
             stopped_for: None,
@@ -197,7 +202,7 @@ impl Recovery {
     /// Notes who may found, and tells for how long it is the same.
     fn name(&mut self, lost: &Lost, names: Option<MemberId>) -> Duration {
         let now = rt::now();
-        let lasting = self.lasting(lost.charter.epoch);
+        let lasting = self.lasting(lost.charter.charter_id);
         let before = lasting.names.filter(|(name, _)| Some(*name) == names);
         lasting.names = before.or(names.map(|name| (name, now)));
         lasting
@@ -241,7 +246,7 @@ impl Driver {
                 return Ok(());
             }
         };
-        let lasting = self.recovery.lasting(lost.charter.epoch);
+        let lasting = self.recovery.lasting(lost.charter.charter_id);
         let (since, stopped_for) = (lasting.since, lasting.stopped_for);
         let reports = self.reports(&lost);
         let loss = self.loss(&lost, since, &reports);
@@ -254,11 +259,11 @@ impl Driver {
             },
             Known::Yields(other) => {
                 self.recovery.postpone();
-                self.remember_yield(Some((lost.charter.epoch, other)))
+                self.remember_yield(Some((lost.charter.charter_id, other)))
                     .await?;
                 Step {
                     names: None,
-                    waits: Some(self.why_yields(lost.charter.epoch, other)),
+                    waits: Some(self.why_yields(lost.charter.charter_id, other)),
                 }
             }
         };
@@ -267,7 +272,7 @@ impl Driver {
         self.recovery.waits = step.waits;
         match step.names {
             Some(founder) if self.recovery.waits.is_none() => {
-                if founder != self.front.me() {
+                if founder != self.local_member.me() {
                     self.bind(lost, founder, loss.unfenced()).await
                 } else if named_for >= NAMED_FOR {
                     self.refound(lost, loss.unfenced()).await
@@ -283,22 +288,27 @@ impl Driver {
 
     /// The members that are connected and do not run another charter, this one among them.
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
-        let running = self.running.as_ref().map(|running| running.charter().epoch);
+        let running = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id);
         let bound = self.recovery.bound.as_ref();
-        let epoch = running.or(bound.map(|bound| bound.lost.charter.epoch));
-        let bonds = self.front.bonds();
-        let live = bonds
+        let charter_id = running.or(bound.map(|bound| bound.lost.charter.charter_id));
+        let peer_table = self.local_member.peer_table();
+        let live = peer_table
             .iter()
-            .filter(|bond| bond.announces().is_none() || bond.announces() == epoch)
-            .map(|bond| bond.member);
-        live.chain([self.front.me()]).collect()
+            .filter(|peer_session| {
+                peer_session.announces().is_none() || peer_session.announces() == charter_id
+            })
+            .map(|peer_session| peer_session.member);
+        live.chain([self.local_member.me()]).collect()
     }
 
     /// Whether the charter whose quorum was lost last is still the one that runs here.
     fn is_losing(&self) -> bool {
-        let epoch = self.recovery.loss.as_ref().map(|loss| loss.epoch);
+        let charter_id = self.recovery.loss.as_ref().map(|loss| loss.charter_id);
         let running = self.running.as_ref();
-        running.is_some_and(|r| r.raft().is_some() && Some(r.charter().epoch) == epoch)
+        running.is_some_and(|r| r.raft().is_some() && Some(r.charter().charter_id) == charter_id)
     }
 
     /// What this member holds of a charter whose quorum is lost, or why that is not so.
@@ -314,7 +324,7 @@ impl Driver {
         }
         // Who keeps its log less well than the charter asks for must not be its only copy.
         let durable = self.parts.settled.durable;
-        let member = membership.members().contains(&self.front.me());
+        let member = membership.members().contains(&self.local_member.me());
         if !member || self.leaving.is_some() || charter.terms.durable != durable {
             return Err(RecoverError::NotMember);
         }
@@ -337,13 +347,13 @@ impl Driver {
     /// What other members of the charter report that are connected.
     fn reports(&self, lost: &Lost) -> BTreeMap<MemberId, Report> {
         let (now, members) = (rt::now(), lost.membership.members());
-        let bonds = self.front.bonds();
-        let reports = bonds.iter().filter_map(|bond| {
-            let (at, report) = bond.report?;
-            let counts = report.epoch == lost.charter.epoch
-                && members.contains(&bond.member)
+        let peer_table = self.local_member.peer_table();
+        let reports = peer_table.iter().filter_map(|peer_session| {
+            let (at, report) = peer_session.report?;
+            let counts = report.charter_id == lost.charter.charter_id
+                && members.contains(&peer_session.member)
                 && now.duration_since(at) < REPORT_VALID;
-            counts.then_some((bond.member, report))
+            counts.then_some((peer_session.member, report))
         });
         reports.collect()
     }
@@ -360,16 +370,19 @@ impl Driver {
             (*member, replica)
         });
         let voters = lost.membership.configs().flatten();
-        let dead = voters.filter_map(|voter| Some((*voter, self.front.fate(voter).1?)));
+        let dead = voters.filter_map(|voter| Some((*voter, self.local_member.fate(voter).1?)));
         let dead: BTreeMap<MemberId, _> = dead.collect();
-        let testament = |(member, _): (&MemberId, _)| {
-            let testament = self.front.testament(member)?;
-            (testament.epoch == lost.charter.epoch).then_some((*member, testament.membership))
+        let last_membership = |(member, _): (&MemberId, _)| {
+            let last_membership = self.local_member.last_membership(member)?;
+            (last_membership.charter_id == lost.charter.charter_id)
+                .then_some((*member, last_membership.membership))
         };
         Loss {
             membership: lost.membership.clone(),
-            survivors: others.chain([(self.front.me(), lost.replica)]).collect(),
-            testaments: dead.iter().filter_map(testament).collect(),
+            survivors: others
+                .chain([(self.local_member.me(), lost.replica)])
+                .collect(),
+            last_memberships: dead.iter().filter_map(last_membership).collect(),
             evidence: dead,
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),
@@ -384,7 +397,7 @@ impl Driver {
 
     /// Who may found now, and whether this member is to act.
     fn step(&self, lost: &Lost, loss: &Loss, reports: &BTreeMap<MemberId, Report>) -> Step {
-        let me = self.front.me();
+        let me = self.local_member.me();
         let wait = |names, waits| Step {
             names,
             waits: Some(waits),
@@ -437,16 +450,16 @@ impl Driver {
 
     /// Tells the other members what this one holds, and what it is about to do.
     fn report(&mut self, lost: &Lost, names: Option<MemberId>, bound: bool) {
-        let (me, group, now) = (self.front.me(), self.front.group(), rt::now());
+        let (me, group, now) = (self.local_member.me(), self.local_member.group(), rt::now());
         let report = Report {
-            epoch: lost.charter.epoch,
+            charter_id: lost.charter.charter_id,
             last: lost.replica.last,
             membership: lost.replica.membership,
             names,
             bound,
             operator: self.is_asked(),
         };
-        let says = |r: &Report| (r.epoch, r.names, r.bound, r.operator);
+        let says = |r: &Report| (r.charter_id, r.names, r.bound, r.operator);
         if let Some((at, before)) = &self.recovery.reported
             && says(before) == says(&report)
             && now.duration_since(*at) < REPORT_EVERY
@@ -455,12 +468,12 @@ impl Driver {
         }
         self.recovery.reported = Some((now, report));
         let members = lost.membership.members();
-        for bond in self.front.bonds() {
-            if members.contains(&bond.member) {
-                bond.line.tell(Control::Survivor {
+        for peer_session in self.local_member.peer_table() {
+            if members.contains(&peer_session.member) {
+                peer_session.line.tell(Control::Survivor {
                     group,
                     from: me.boot,
-                    to: bond.member.boot,
+                    to: peer_session.member.boot,
                     report,
                 });
             }
@@ -481,7 +494,7 @@ impl Driver {
             return self.start_raft(lost.charter, None).await;
         }
         info!(%founder, "stops, so that a descendant of the charter can be founded");
-        self.recovery.lasting(lost.charter.epoch).stopped_for = Some(founder);
+        self.recovery.lasting(lost.charter.charter_id).stopped_for = Some(founder);
         self.report(&lost, Some(founder), true);
         self.recovery.bound = Some(Bound {
             lost,
@@ -524,46 +537,50 @@ impl Driver {
         }
         if !loss.operator && !self.is_unattended() {
             let durable = self.parts.settled.durable;
-            let other = self.conflicts.prevails(of.epoch, durable);
-            let other = other.map(|other| other.charter.epoch);
-            if let Some(other) = other.or(self.recovery.yielded_to(of.epoch)) {
+            let other = self.conflicts.prevails(of.charter_id, durable);
+            let other = other.map(|other| other.charter.charter_id);
+            if let Some(other) = other.or(self.recovery.yielded_to(of.charter_id)) {
                 return Known::Yields(other);
             }
         }
-        let mut descendants = self.conflicts.descendants(of.epoch);
-        let counts = |c: &&Charter| !loss.ends_in_time() || self.front.is_announced(c.epoch);
+        let mut descendants = self.conflicts.descendants(of.charter_id);
+        let counts =
+            |c: &&Charter| !loss.ends_in_time() || self.local_member.is_announced(c.charter_id);
         match descendants.find(counts) {
             None => Known::None,
-            Some(Charter { epoch, .. }) if self.front.is_announced(*epoch) => {
+            Some(Charter { charter_id, .. }) if self.local_member.is_announced(*charter_id) => {
                 let how = "`recover()` gives the replica here up, and joins it";
                 Known::Waits(format!(
-                    "a descendant of the charter lives on, {epoch}: {how}"
+                    "a descendant of the charter lives on, {charter_id}: {how}"
                 ))
             }
-            Some(Charter { epoch, .. }) => {
+            Some(Charter { charter_id, .. }) => {
                 let why = "and may live on where it cannot be reached";
                 Known::Waits(format!(
-                    "a descendant of the charter was met, {epoch}, {why}"
+                    "a descendant of the charter was met, {charter_id}, {why}"
                 ))
             }
         }
     }
 
     /// Remembers which charter has yielded to which one, or that the quorum is back.
-    async fn remember_yield(&mut self, yielded: Option<(Epoch, Epoch)>) -> Result<(), Ending> {
+    async fn remember_yield(
+        &mut self,
+        yielded: Option<(CharterId, CharterId)>,
+    ) -> Result<(), Ending> {
         let before = std::mem::replace(&mut self.recovery.yielded, yielded);
         match yielded {
             _ if before == yielded => Ok(()),
             Some((ours, other)) => self.write(vec![log_metadata::yields(ours, other)]).await,
             None => {
-                self.write(vec![Op::Note(log_metadata::YIELD_NOTE, None)])
+                self.write(vec![Op::SetMetadata(log_metadata::YIELD_KEY, None)])
                     .await
             }
         }
     }
 
     /// What an operator can do about a charter without a quorum, next to one that has a quorum, or had one.
-    fn why_yields(&self, ours: Epoch, other: Epoch) -> String {
+    fn why_yields(&self, ours: CharterId, other: CharterId) -> String {
         let name = self.parts.shared.name();
         let has = match self.conflicts.serves(other) {
             true => "has a quorum",
@@ -590,7 +607,7 @@ impl Driver {
             (any || founder.as_ref() == Some(&other.charter.founders))
                 && (other.serves() || self.is_asked())
         };
-        let mut descendants = self.conflicts.announced_descendants(of.epoch);
+        let mut descendants = self.conflicts.announced_descendants(of.charter_id);
         descendants.find(takes).map(|other| other.charter.clone())
     }
 
@@ -600,23 +617,25 @@ impl Driver {
         descendant: Charter,
         unfenced: BTreeSet<MemberId>,
     ) -> Result<(), Ending> {
-        warn!(epoch = %descendant.epoch, "gives its replica up for a descendant of its charter");
+        warn!(charter_id = %descendant.charter_id, "gives its replica up for a descendant of its charter");
         self.recovery.succeed(unfenced);
-        self.conflicts = Conflicts::default();
-        self.replace_boot(Some(descendant.epoch)).await?;
+        self.conflicts = SplitBrain::default();
+        self.replace_boot(Some(descendant.charter_id)).await?;
         self.answer(None);
         Ok(())
     }
 
     /// Founds a descendant from this replica.
     async fn refound(&mut self, lost: Lost, unfenced: BTreeSet<MemberId>) -> Result<(), Ending> {
-        let me = self.front.me();
-        let round = self.front.record().round.max(lost.charter.round);
-        let epoch = new_epoch(lost.charter.terms.durable);
-        let charter = lost.charter.descendant(epoch, me, round.saturating_add(1));
+        let me = self.local_member.me();
+        let round = self.local_member.record().round.max(lost.charter.round);
+        let charter_id = new_charter_id(lost.charter.terms.durable);
+        let charter = lost
+            .charter
+            .descendant(charter_id, me, round.saturating_add(1));
         warn!(
-            %epoch,
-            ancestor = %lost.charter.epoch,
+            %charter_id,
+            ancestor = %lost.charter.charter_id,
             ?unfenced,
             "the quorum is lost: founds a descendant of the charter"
         );
@@ -637,11 +656,11 @@ impl Driver {
             })?);
         }
         self.descend(&charter, also).await?;
-        self.front.set_claim(None);
-        self.front.forgive();
+        self.local_member.set_claim(None);
+        self.local_member.forgive();
         self.recovery.succeed(unfenced);
-        self.conflicts = Conflicts::default();
-        self.front.tell(Input::Refounded(charter));
+        self.conflicts = SplitBrain::default();
+        self.local_member.tell(Input::Refounded(charter));
         self.answer(None);
         Ok(())
     }

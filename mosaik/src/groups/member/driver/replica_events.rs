@@ -16,7 +16,7 @@ use crate::{
 const PACE: Duration = Duration::from_millis(25);
 
 /// What is known of a replica, as it changes.
-pub(crate) struct News {
+pub(crate) struct ReplicaEvents {
     raft: Option<Raft>,
     machine: watch::Receiver<MachineStatus>,
     followed: watch::Receiver<Followed>,
@@ -32,7 +32,7 @@ struct Raft {
     awake: watch::Receiver<bool>,
 }
 
-impl News {
+impl ReplicaEvents {
     /// The news of Raft and whether it is awake, of the state machine, and of whom is followed.
     pub(crate) fn new(
         raft: Option<(watch::Receiver<Status>, watch::Receiver<bool>)>,
@@ -152,7 +152,7 @@ mod tests {
         awake: watch::Sender<bool>,
         machine: watch::Sender<MachineStatus>,
         followed: watch::Sender<Followed>,
-        news: News,
+        news: ReplicaEvents,
     }
 
     impl Told {
@@ -166,7 +166,7 @@ mod tests {
                 awake,
                 machine,
                 followed,
-                news: News::new(Some((status, is_awake)), applied, follows),
+                news: ReplicaEvents::new(Some((status, is_awake)), applied, follows),
             }
         }
 

@@ -10,28 +10,28 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
-    catch_up::CatchUp, membership::Seats, quiesce::Rest, recover::Recovery, running::Running,
-    split_brain::Conflicts, timing::Measured, types, versions::Versions,
+    catch_up::CatchUp, membership::MembershipChanges, quiesce::QuiesceState, recover::Recovery,
+    running::Running, split_brain::SplitBrain, timing::Measured, types, versions::Versions,
 };
 use crate::{
     groups::{
-        api::{error::Refusal, options::Settled},
-        client::group_inner::{Asked, Ended, Shared},
+        api::{error::Refusal, options::ResolvedOptions},
+        client::group_inner::{CloseReason, GroupInner, RecoveryRequests},
         machine::Machine,
         member::{
-            local_member::{Front, Notice},
-            peers::{Bonds, Control, Farewell},
+            local_member::{LocalMember, Notice},
+            peers::{Control, LeaveReason, PeerTable},
         },
         proto::{
             founding::{
-                charter::{Charter, Epoch},
+                charter::{Charter, CharterId},
                 message::{Awaited, Input, Output, Record, Timer},
             },
             quiesce::Event,
-            rollback::{Extent, Found, Rollback},
+            rollback::{DiskState, Extent, Rollback},
         },
         raft::Slots,
-        snapshot::store::Store,
+        snapshot::store::SnapshotStore,
         storage::{Failure, GroupLog, GroupState, LogId, Op, Storage, WriteError, log_metadata},
     },
     id::{GroupId, MemberId, PeerId},
@@ -55,11 +55,11 @@ pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
 
 /// What a driver is made of.
 pub(crate) struct Parts {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) settled: Settled,
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) settled: ResolvedOptions,
     pub(crate) writer: bool,
     pub(crate) machine: MakeMachine,
-    pub(crate) bonds: Bonds,
+    pub(crate) peer_table: PeerTable,
     pub(crate) storage: Storage,
     /// The storage in memory: for a log that may not be on the disk.
     pub(crate) volatile: Storage,
@@ -76,7 +76,7 @@ impl Parts {
         let opened = self.storage.open_group(self.shared.id()).await;
         let log = opened.map_err(|error| Ending::Storage(error.to_string()))?;
         let state = log.state();
-        let record = state.notes.get(&log_metadata::FOUNDING_NOTE);
+        let record = state.notes.get(&log_metadata::FOUNDING_KEY);
         let record = record.map(|bytes| wire::decode::<Record>(bytes));
         let record = record.transpose().map_err(|error| {
             let why = format!("what was kept of the founding cannot be read: {error}");
@@ -122,14 +122,14 @@ pub(crate) enum Ending {
 
 /// The snapshots of a group in memory, of one charter.
 #[derive(Debug, Default)]
-pub(super) struct InMemory(Mutex<Option<Store>>);
+pub(super) struct InMemory(Mutex<Option<SnapshotStore>>);
 
 impl InMemory {
     /// Those of this charter; those of another are dropped.
-    pub(super) fn in_memory(&self, group: GroupId, epoch: Epoch) -> Store {
+    pub(super) fn in_memory(&self, group: GroupId, charter_id: CharterId) -> SnapshotStore {
         let mut held = lock(&self.0);
-        let store = held.take().filter(|store| store.epoch() == epoch);
-        let store = store.unwrap_or_else(|| Store::memory(group, epoch));
+        let store = held.take().filter(|store| store.charter_id() == charter_id);
+        let store = store.unwrap_or_else(|| SnapshotStore::memory(group, charter_id));
         *held = Some(store.clone());
         store
     }
@@ -143,26 +143,26 @@ impl InMemory {
 /// Drives one group on one node.
 pub(crate) struct Driver {
     pub(super) parts: Parts,
-    pub(super) front: Arc<Front>,
+    pub(super) local_member: Arc<LocalMember>,
     pub(super) log: GroupLog,
     pub(super) running: Option<Running>,
     pub(super) catch_up: CatchUp,
-    pub(super) seats: Seats,
+    pub(super) membership_changes: MembershipChanges,
     pub(super) versions: Versions,
-    pub(super) conflicts: Conflicts,
+    pub(super) conflicts: SplitBrain,
     /// The charter that this node keeps to: the one under which it was online last, unless that is gone.
-    pub(super) kept: Option<Epoch>,
+    pub(super) kept: Option<CharterId>,
     pub(super) recovery: Recovery,
     pub(super) measured: Measured,
     /// What an operator asks for.
-    pub(super) asked: watch::Receiver<Asked>,
+    pub(super) asked: watch::Receiver<RecoveryRequests>,
     timers: BTreeMap<(Instant, u64), Timer>,
     timers_set: u64,
     /// Rebuilds of the replica since it last got further, and up to where it was then.
     pub(super) rebuilds: (u32, Option<u64>),
     /// All rebuilds.
     pub(super) all_rebuilds: u32,
-    pub(super) announced: Option<Epoch>,
+    pub(super) announced: Option<CharterId>,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
     /// Snapshots in memory: they outlive the replica that made them, as the log does.
@@ -210,18 +210,18 @@ impl Driver {
         };
         let (shared, settled) = (parts.shared.clone(), parts.settled.clone());
         let found = settled.durable.then(|| found(&state));
-        let front = Front::new(shared, settled, parts.writer, me, record, found);
-        parts.bonds.add(&front);
+        let local_member = LocalMember::new(shared, settled, parts.writer, me, record, found);
+        parts.peer_table.add(&local_member);
         Ok(Self {
             awaited: parts.shared.awaited(),
             asked: parts.shared.asked().subscribe(),
-            front,
+            local_member,
             log,
             running: None,
             catch_up: CatchUp::default(),
-            seats: Seats::default(),
+            membership_changes: MembershipChanges::default(),
             versions: Versions::restore(&state),
-            conflicts: Conflicts::default(),
+            conflicts: SplitBrain::default(),
             kept: None,
             recovery: Recovery::restore(&state),
             measured: Measured::new(),
@@ -256,8 +256,8 @@ impl Driver {
 
     /// Takes part no longer, as far as others and the handles can see.
     fn withdraw(&self) {
-        self.parts.bonds.remove(&self.front.group());
-        self.front.serving().send_replace(None);
+        self.parts.peer_table.remove(&self.local_member.group());
+        self.local_member.serving().send_replace(None);
         self.parts.shared.set_route(None);
         let mut status = self.parts.shared.status().borrow().clone();
         (status.online, status.leader) = (false, None);
@@ -265,10 +265,10 @@ impl Driver {
     }
 
     async fn turn(&mut self) -> Result<(), Ending> {
-        while let Some(output) = self.front.next_output() {
+        while let Some(output) = self.local_member.next_output() {
             self.execute(output).await?;
         }
-        while let Some(notice) = self.front.next_notice() {
+        while let Some(notice) = self.local_member.next_notice() {
             self.notice(notice).await?;
         }
         self.answer_awaited();
@@ -301,14 +301,14 @@ impl Driver {
             _ => TICK,
         };
         let tick = rt::now() + tick;
-        let look = rest.and_then(Rest::deadline);
+        let look = rest.and_then(QuiesceState::deadline);
         let until = timer.into_iter().chain(look).fold(tick, Instant::min);
         let mut failure = self.parts.storage.failure();
         let Self {
-            front,
+            local_member,
             running,
             catch_up,
-            seats,
+            membership_changes,
             conflicts,
             parts,
             asked,
@@ -323,10 +323,10 @@ impl Driver {
                 }
             }
             // Before the news, of which a busy group always has some.
-            () = seats.settled() => rt::sleep(PACE).await,
+            () = membership_changes.settled() => rt::sleep(PACE).await,
             () = conflicts.settled() => rt::sleep(PACE).await,
             () = catch_up.changed() => {}
-            () = front.news() => {}
+            () = local_member.news() => {}
             () = parts.shared.charter_orders().news() => {}
             // The sender lives as long as the group's handles.
             Ok(()) = asked.changed() => {}
@@ -343,11 +343,11 @@ impl Driver {
             && entry.key().0 <= now
         {
             let timer = entry.remove();
-            let epoch = new_epoch(self.parts.settled.durable);
-            let timing = self.front.timing();
-            self.front.tell(Input::TimerFired {
+            let charter_id = new_charter_id(self.parts.settled.durable);
+            let timing = self.local_member.timing();
+            self.local_member.tell(Input::TimerFired {
                 timer,
-                epoch,
+                charter_id,
                 timing,
             });
         }
@@ -363,40 +363,40 @@ impl Driver {
             }
             Output::Persist(record) => {
                 self.write(vec![founding_note(&record)?]).await?;
-                self.front.tell(Input::Persisted);
+                self.local_member.tell(Input::Persisted);
             }
             Output::Send { to, message } => {
-                if let Some(bond) = self.front.bond(&to) {
-                    bond.line.tell(Control::Founding {
-                        group: self.front.group(),
-                        from: self.front.me().boot,
+                if let Some(peer_session) = self.local_member.peer_session(&to) {
+                    peer_session.line.tell(Control::Founding {
+                        group: self.local_member.group(),
+                        from: self.local_member.me().boot,
                         to: to.boot,
                         message,
                     });
                 }
             }
-            Output::Announce { to } => self.front.announce(&to),
+            Output::Announce { to } => self.local_member.announce(&to),
             Output::StartRaft { charter, recovers } => {
-                info!(epoch = %charter.epoch, "starts Raft");
+                info!(charter_id = %charter.charter_id, "starts Raft");
                 self.start_raft(charter, recovers).await?;
             }
-            Output::StopRaft(epoch) => {
-                info!(%epoch, "stops Raft: the charter was left");
-                self.stop_epoch(epoch).await;
+            Output::StopRaft(charter_id) => {
+                info!(%charter_id, "stops Raft: the charter was left");
+                self.stop_charter(charter_id).await;
                 self.erase_keeping_boot().await?;
             }
             Output::Join {
                 charter,
                 fresh_boot,
             } => self.join(charter, fresh_boot).await?,
-            Output::Leave(epoch) => {
-                info!(%epoch, "joins the charter no longer");
-                self.stop_epoch(epoch).await;
+            Output::Leave(charter_id) => {
+                info!(%charter_id, "joins the charter no longer");
+                self.stop_charter(charter_id).await;
                 self.replace_boot(self.kept).await?;
             }
             Output::Supersede { winner } => {
-                warn!(winner = %winner.epoch, "the charter is superseded: no more commands");
-                self.parts.shared.end(Ended::Superseded);
+                warn!(winner = %winner.charter_id, "the charter is superseded: no more commands");
+                self.parts.shared.end(CloseReason::Superseded);
             }
         }
         Ok(())
@@ -406,12 +406,12 @@ impl Driver {
         match notice {
             Notice::Bonds => self.stir(),
             Notice::Quiesce {
-                epoch,
+                charter_id,
                 from,
                 message,
-            } => self.told_of_rest(epoch, from, message),
+            } => self.told_of_rest(charter_id, from, message),
             Notice::Silent => self.quiesce(Event::Silent),
-            Notice::Bonded(member) => {
+            Notice::PeerConnected(member) => {
                 self.stir();
                 let node = self
                     .running
@@ -421,8 +421,8 @@ impl Driver {
                     node.reachable(member).await;
                 }
             }
-            Notice::RaftCalled(epoch) => {
-                let follows = |running: &&Running| running.is_following(epoch);
+            Notice::RaftCalled(charter_id) => {
+                let follows = |running: &&Running| running.is_following(charter_id);
                 if let Some(running) = self.running.as_ref().filter(follows) {
                     let charter = running.charter().clone();
                     self.follow_to_raft(charter).await?;
@@ -431,12 +431,12 @@ impl Driver {
             // Whether another one is followed instead is looked at in every turn.
             Notice::Announced(_) if self.running.is_some() => {}
             Notice::Announced(charter) => {
-                let first = self.front.joins_first(self.held());
+                let first = self.local_member.joins_first(self.held());
                 self.observe(first.unwrap_or(charter)).await?;
             }
             // What was said of an earlier boot is done.
             Notice::Removed { boot } | Notice::RolledBack { boot, .. }
-                if boot != self.front.me().boot => {}
+                if boot != self.local_member.me().boot => {}
             Notice::Removed { .. } => {
                 info!("no longer a member: joins anew");
                 self.replace_boot(self.held()).await?;
@@ -452,9 +452,9 @@ impl Driver {
         if self.rolled_back.is_none() {
             warn!(why, "takes no part until the leader takes it in anew");
             self.stop_running().await;
-            self.front.set_claim(None);
-            self.front.set_rolled_back();
-            self.parts.bonds.present_again(&self.front);
+            self.local_member.set_claim(None);
+            self.local_member.set_rolled_back();
+            self.parts.peer_table.present_again(&self.local_member);
             self.rollbacks = (self.rollbacks.0.saturating_add(1), why.clone());
         }
         self.rolled_back = Some(why);
@@ -466,22 +466,22 @@ impl Driver {
             return self.replace_boot(self.kept).await;
         }
         if let Err(why) = self.parts.settled.joins(&charter.terms) {
-            warn!(epoch = %charter.epoch, %why, "does not join the charter");
-            self.seats.refused = Some(why);
+            warn!(charter_id = %charter.charter_id, %why, "does not join the charter");
+            self.membership_changes.refused = Some(why);
             return Ok(());
         }
         self.follow(charter).await
     }
 
     /// The charter whose log is here.
-    fn held(&self) -> Option<Epoch> {
-        log_metadata::epoch(&self.log.state().notes)
+    fn held(&self) -> Option<CharterId> {
+        log_metadata::charter_id(&self.log.state().notes)
     }
 
     /// Becomes another member, with nothing. It joins the charter that is `kept`, or a descendant of it, before any other.
-    pub(super) async fn replace_boot(&mut self, kept: Option<Epoch>) -> Result<(), Ending> {
+    pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), Ending> {
         self.stop_running().await;
-        let before = self.front.me();
+        let before = self.local_member.me();
         let me = MemberId {
             boot: rt::random_u64(),
             ..before
@@ -490,33 +490,33 @@ impl Driver {
         self.snapshots.clear();
         self.timers.clear();
         self.rolled_back = None;
-        self.front.set_claim(None);
-        self.front.forgive();
+        self.local_member.set_claim(None);
+        self.local_member.forgive();
         self.kept = kept;
-        self.front.begin(me, None, kept);
-        let group = self.front.group();
-        self.parts.bonds.tell_all(
+        self.local_member.begin(me, None, kept);
+        let group = self.local_member.group();
+        self.parts.peer_table.tell_all(
             group,
             &Control::Absent {
                 group,
                 boot: before.boot,
-                farewell: Some(Farewell::Replaced),
-                testament: None,
+                farewell: Some(LeaveReason::Replaced),
+                last_membership: None,
             },
         );
-        self.parts.bonds.present_again(&self.front);
+        self.parts.peer_table.present_again(&self.local_member);
         Ok(())
     }
 
     /// Forgets a charter's log, and stays the member that it is.
     async fn erase_keeping_boot(&mut self) -> Result<(), Ending> {
-        let boot = self.front.me().boot;
+        let boot = self.local_member.me().boot;
         self.snapshots.clear();
-        self.front.erased();
-        self.front.forgive();
+        self.local_member.erased();
+        self.local_member.forgive();
         let mut ops = vec![Op::Erase { boot }];
         if self.parts.settled.durable {
-            ops.push(founding_note(&self.front.record())?);
+            ops.push(founding_note(&self.local_member.record())?);
         }
         self.write(ops).await
     }
@@ -531,24 +531,24 @@ impl Driver {
         if self.awaited.is_empty() {
             return;
         }
-        let (bonds, front) = (&self.parts.bonds, &self.front);
-        let catalog = bonds.catalog();
-        let refused = front.refusals();
+        let (peer_table, local_member) = (&self.parts.peer_table, &self.local_member);
+        let catalog = peer_table.catalog();
+        let refused = local_member.refusals();
         let answered = |awaited: &Awaited| match awaited {
             Awaited::Peer(peer) => {
                 let elsewhere = catalog
                     .get(peer)
-                    .is_some_and(|entry| entry.group(front.group()).is_none());
+                    .is_some_and(|entry| entry.group(local_member.group()).is_none());
                 elsewhere
-                    || front.has_spoken(peer)
+                    || local_member.has_spoken(peer)
                     || refused.iter().any(|(other, _)| other == peer)
             }
-            Awaited::Rendezvous(_) => bonds.has_looked_up(),
+            Awaited::Rendezvous(_) => peer_table.has_looked_up(),
         };
         self.awaited.retain(|awaited| {
             let done = answered(awaited);
             if done {
-                front.tell(Input::Answered(awaited.clone()));
+                local_member.tell(Input::Answered(awaited.clone()));
             }
             !done
         });
@@ -576,17 +576,21 @@ impl Driver {
         let charter = running.charter().clone();
         self.stop_running().await;
         let failed = |error: WriteError| Ending::Storage(error.to_string());
-        let group = self.front.group();
+        let group = self.local_member.group();
         self.log = self.parts.storage.open_group(group).await.map_err(failed)?;
         self.start_raft(charter, None).await
     }
 }
 
 /// The epoch of a charter that is founded now, with the log on disk or in memory.
-pub(super) fn new_epoch(durable: bool) -> Epoch {
+pub(super) fn new_charter_id(durable: bool) -> CharterId {
     let now = u32::try_from(rt::unix_millis() / 1000).unwrap_or(u32::MAX);
-    let epoch = Epoch::founded_at(now, rt::random_bytes());
-    if durable { epoch } else { epoch.in_memory() }
+    let charter_id = CharterId::founded_at(now, rt::random_bytes());
+    if durable {
+        charter_id
+    } else {
+        charter_id.in_memory()
+    }
 }
 
 /// Waits until the storage has failed, and says of what.
@@ -599,15 +603,18 @@ async fn failed(failure: &mut watch::Receiver<Option<Failure>>) -> String {
 
 pub(super) fn founding_note(record: &Record) -> Result<Op, Ending> {
     let bytes = wire::encode(record).map_err(|error| Ending::Halted(error.to_string()))?;
-    Ok(Op::Note(log_metadata::FOUNDING_NOTE, Some(bytes.into())))
+    Ok(Op::SetMetadata(
+        log_metadata::FOUNDING_KEY,
+        Some(bytes.into()),
+    ))
 }
 
 /// What a log that was just opened holds.
-fn found(state: &GroupState) -> Found {
+fn found(state: &GroupState) -> DiskState {
     let last = state.last.max(state.purged);
-    Found {
+    DiskState {
         process: rt::random_u64(),
-        epoch: log_metadata::epoch(&state.notes),
+        charter_id: log_metadata::charter_id(&state.notes),
         extent: Extent {
             term: state.vote.map_or(0, |vote| vote.term),
             entries: LogId::behind(last),
@@ -619,7 +626,7 @@ fn found(state: &GroupState) -> Found {
 /// Whether a log is that of a charter which the record does not name.
 fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
     let state = log.state();
-    let Some(epoch) = state.notes.get(&log_metadata::EPOCH_NOTE) else {
+    let Some(charter_id) = state.notes.get(&log_metadata::CHARTER_KEY) else {
         return state.last.is_some();
     };
     let named = |record: &Record| {
@@ -628,7 +635,7 @@ fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
         [bound, established]
             .into_iter()
             .flatten()
-            .any(|charter| charter.epoch.as_bytes() == &epoch[..])
+            .any(|charter| charter.charter_id.as_bytes() == &charter_id[..])
     };
     !record.is_some_and(named)
 }

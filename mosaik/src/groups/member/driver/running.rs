@@ -5,26 +5,26 @@ use std::{future::pending, sync::Arc, time::Duration};
 use tracing::{info, warn};
 
 use super::{
-    quiesce::Rest,
-    quorum_contact::Served,
-    replica_events::News,
+    quiesce::QuiesceState,
+    quorum_contact::QuorumContact,
+    replica_events::ReplicaEvents,
     run::{Driver, Ending},
 };
 use crate::{
     groups::{
-        client::route::Route,
+        client::route::LeaderRoute,
         leader::clock::Clock,
         machine::Superseded,
         member::{
             follow::{self, Followed},
-            local_member::Front,
+            local_member::LocalMember,
             peers::{GroupHeader, Kind},
             replica::{self, Replica},
         },
         proto::{
             clock::Verdict,
             founding::{
-                charter::{Charter, Epoch},
+                charter::{Charter, CharterId},
                 message::Input,
                 verdict::Claim,
             },
@@ -34,7 +34,7 @@ use crate::{
         raft::{
             Config, LineError, Lines, MachineStatus, Node, Purpose, RaftLog, RaftMachine, Status,
         },
-        snapshot::store::Store,
+        snapshot::store::SnapshotStore,
         storage::{Op, log_metadata},
     },
     id::MemberId,
@@ -49,16 +49,16 @@ const LEAVES_LAST: Duration = Duration::from_secs(1);
 pub(in crate::groups) struct Running {
     charter: Charter,
     replica: Arc<Replica>,
-    news: News,
+    news: ReplicaEvents,
     tasks: Tasks,
     committed: bool,
     verdict: bool,
     /// When it was seen that the charter has ended.
     ended: Option<Instant>,
-    served: Served,
+    served: QuorumContact,
     /// When a connected member last announced the charter.
     announced: Instant,
-    rest: Rest,
+    rest: QuiesceState,
     /// What its clock is, by those of the voters.
     clock_verdict: Verdict,
 }
@@ -75,8 +75,8 @@ impl Running {
     }
 
     /// Whether it follows the log of this charter.
-    pub(super) fn is_following(&self, epoch: Epoch) -> bool {
-        self.charter.epoch == epoch && self.news.raft().is_none()
+    pub(super) fn is_following(&self, charter_id: CharterId) -> bool {
+        self.charter.charter_id == charter_id && self.news.raft().is_none()
     }
 
     /// How Raft is doing, if it runs.
@@ -85,12 +85,12 @@ impl Running {
     }
 
     /// Its part in resting.
-    pub(super) fn rest(&self) -> &Rest {
+    pub(super) fn rest(&self) -> &QuiesceState {
         &self.rest
     }
 
     /// The same, to be changed.
-    pub(super) fn rest_mut(&mut self) -> &mut Rest {
+    pub(super) fn rest_mut(&mut self) -> &mut QuiesceState {
         &mut self.rest
     }
 
@@ -176,15 +176,15 @@ impl Driver {
     pub(super) async fn start_raft(
         &mut self,
         charter: Charter,
-        recovers: Option<Epoch>,
+        recovers: Option<CharterId>,
     ) -> Result<(), Ending> {
         self.stop_running().await;
         if recovers.is_some() {
             self.descend(&charter, Vec::new()).await?;
         }
-        self.name_log(charter.epoch).await?;
+        self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(charter.epoch).await?;
+        let (machine, parts) = self.open_machine(charter.charter_id).await?;
         let is_new = self.log.ends() == (None, None);
         let node = self
             .start_node(self.measured.timing(&charter), machine, &parts, &tasks)
@@ -202,28 +202,33 @@ impl Driver {
 
     /// Follows the log of an established charter.
     pub(super) async fn follow(&mut self, charter: Charter) -> Result<(), Ending> {
-        info!(epoch = %charter.epoch, "joins the charter");
+        info!(charter_id = %charter.charter_id, "joins the charter");
         self.stop_running().await;
-        self.name_log(charter.epoch).await?;
+        self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(charter.epoch).await?;
+        let (machine, parts) = self.open_machine(charter.charter_id).await?;
         let (told, followed) = watch::channel(Followed::default());
         let spawning = tasks.clone();
         let replica = self.runs(charter, parts, None, followed, tasks);
-        spawning.spawn(follow::run(self.front.clone(), replica, machine, told));
+        spawning.spawn(follow::run(
+            self.local_member.clone(),
+            replica,
+            machine,
+            told,
+        ));
         Ok(())
     }
 
     /// Goes from following a charter to running its Raft, on the log that was followed.
     pub(super) async fn follow_to_raft(&mut self, charter: Charter) -> Result<(), Ending> {
-        info!(epoch = %charter.epoch, "becomes a member");
+        info!(charter_id = %charter.charter_id, "becomes a member");
         self.start_raft(charter, None).await
     }
 
     /// Stops what runs, and waits until nothing of it is left.
     pub(super) async fn stop_running(&mut self) {
         self.recovery.release();
-        self.front.serving().send_replace(None);
+        self.local_member.serving().send_replace(None);
         self.parts.shared.set_route(None);
         // Whoever rests with it has to find another leader.
         self.stir();
@@ -237,8 +242,8 @@ impl Driver {
         running.tasks.wait().await;
     }
 
-    pub(super) async fn stop_epoch(&mut self, epoch: Epoch) {
-        let runs = |running: &Running| running.charter.epoch == epoch;
+    pub(super) async fn stop_charter(&mut self, charter_id: CharterId) {
+        let runs = |running: &Running| running.charter.charter_id == charter_id;
         if self.running.as_ref().is_some_and(runs) {
             self.stop_running().await;
         }
@@ -251,10 +256,10 @@ impl Driver {
         mut also: Vec<Op>,
     ) -> Result<(), Ending> {
         let halted = |error: &dyn std::fmt::Display| Ending::Halted(error.to_string());
-        let Some(ancestor) = log_metadata::epoch(&self.log.state().notes) else {
+        let Some(ancestor) = log_metadata::charter_id(&self.log.state().notes) else {
             return Err(halted(&"the log does not say which charter it is of"));
         };
-        if ancestor == charter.epoch {
+        if ancestor == charter.charter_id {
             return Ok(());
         }
         let store = self.open_store(ancestor).await?;
@@ -263,48 +268,57 @@ impl Driver {
         let opened = RaftMachine::new(machine, store, self.log.clone(), progress);
         let (machine, _) = opened.map_err(|halt| halted(&halt))?;
         let store = match &self.parts.dir {
-            Some(dir) => Store::fresh(Some(dir), self.front.group(), charter.epoch),
-            None => self.snapshots.in_memory(self.front.group(), charter.epoch),
+            Some(dir) => {
+                SnapshotStore::fresh(Some(dir), self.local_member.group(), charter.charter_id)
+            }
+            None => self
+                .snapshots
+                .in_memory(self.local_member.group(), charter.charter_id),
         };
-        let name = charter.epoch.as_bytes().to_vec().into();
-        also.push(Op::Note(log_metadata::EPOCH_NOTE, Some(name)));
+        let name = charter.charter_id.as_bytes().to_vec().into();
+        also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
         let descended = machine.descend(&charter.founders, &store, also).await;
         descended.map_err(|error| halted(&error))
     }
 
-    async fn name_log(&mut self, epoch: Epoch) -> Result<(), Ending> {
-        let name = epoch.as_bytes().to_vec().into();
-        self.write(vec![Op::Note(log_metadata::EPOCH_NOTE, Some(name))])
+    async fn name_log(&mut self, charter_id: CharterId) -> Result<(), Ending> {
+        let name = charter_id.as_bytes().to_vec().into();
+        self.write(vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))])
             .await
     }
 
-    pub(super) async fn open_store(&mut self, epoch: Epoch) -> Result<Store, Ending> {
+    pub(super) async fn open_store(
+        &mut self,
+        charter_id: CharterId,
+    ) -> Result<SnapshotStore, Ending> {
         match &self.parts.dir {
-            Some(dir) => Store::open(dir, epoch, &self.log)
+            Some(dir) => SnapshotStore::open(dir, charter_id, &self.log)
                 .await
                 .map_err(|error| Ending::Halted(error.to_string())),
-            None => Ok(self.snapshots.in_memory(self.front.group(), epoch)),
+            None => Ok(self
+                .snapshots
+                .in_memory(self.local_member.group(), charter_id)),
         }
     }
 
     async fn open_machine(
         &mut self,
-        epoch: Epoch,
+        charter_id: CharterId,
     ) -> Result<(RaftMachine, replica::Parts), Ending> {
-        let store = self.open_store(epoch).await?;
+        let store = self.open_store(charter_id).await?;
         let progress = self.parts.shared.progress().clone();
         let machine = (self.parts.machine)();
         let opened = RaftMachine::new(machine, store.clone(), self.log.clone(), progress.clone());
         let (machine, applied) = opened.map_err(|halt| Ending::Halted(halt.to_string()))?;
         let parts = replica::Parts {
-            epoch,
-            me: self.front.me(),
+            charter_id,
+            me: self.local_member.me(),
             log: self.log.clone(),
             store,
             applied,
             progress,
             checker: (self.parts.machine)().into(),
-            clocks: self.parts.bonds.clocks().clone(),
+            clocks: self.parts.peer_table.clocks().clone(),
         };
         Ok((machine, parts))
     }
@@ -316,15 +330,15 @@ impl Driver {
         parts: &replica::Parts,
         tasks: &Tasks,
     ) -> Result<Node, Ending> {
-        let mut config = Config::new(parts.me, self.front.group(), parts.epoch);
+        let mut config = Config::new(parts.me, self.local_member.group(), parts.charter_id);
         config.timing = timing;
-        let (front, epoch) = (self.front.clone(), parts.epoch);
+        let (local_member, charter_id) = (self.local_member.clone(), parts.charter_id);
         // Told before the entry is acknowledged to anybody.
-        let led = move || front.appended(epoch);
+        let led = move || local_member.appended(charter_id);
         let log = RaftLog::new(self.log.clone()).when_led(led);
-        let lines = Arc::new(FrontLines {
-            front: self.front.clone(),
-            epoch,
+        let lines = Arc::new(PeerStreams {
+            local_member: self.local_member.clone(),
+            charter_id,
         });
         let store = parts.store.clone();
         let slots = self.parts.slots.clone();
@@ -343,7 +357,7 @@ impl Driver {
     ) -> Arc<Replica> {
         let timing = self.measured.timing(&charter);
         let raft = node.as_ref().map(|node| (node.status(), node.awake()));
-        let news = News::new(raft, parts.applied.watch(), followed);
+        let news = ReplicaEvents::new(raft, parts.applied.watch(), followed);
         let replica = Replica::new(parts, node, &tasks);
         self.running = Some(Running {
             charter,
@@ -353,25 +367,27 @@ impl Driver {
             committed: false,
             verdict: false,
             ended: None,
-            served: Served::No(rt::now()),
+            served: QuorumContact::No(rt::now()),
             announced: rt::now(),
-            rest: Rest::new(self.parts.settled.options.quiesce_after, timing),
+            rest: QuiesceState::new(self.parts.settled.options.quiesce_after, timing),
             clock_verdict: Verdict::default(),
         });
-        let joined = (replica.epoch(), replica.me());
+        let joined = (replica.charter_id(), replica.me());
         self.catch_up
             .begin(joined, &self.parts.shared, &self.parts.tasks);
-        self.seats.reset();
+        self.membership_changes.reset();
         self.versions.reset();
         // Before anybody can propose something.
         self.set_gate();
-        self.front.serving().send_replace(Some(replica.clone()));
+        self.local_member
+            .serving()
+            .send_replace(Some(replica.clone()));
         replica
     }
 
     /// Looks at what the replica did, and tells founding and the handles.
     pub(super) async fn look(&mut self) -> Result<(), Ending> {
-        let me = self.front.me();
+        let me = self.local_member.me();
         let served = self.served();
         let Some(running) = &mut self.running else {
             if !self.recovery.is_bound() {
@@ -386,26 +402,26 @@ impl Driver {
         if let Some(reason) = raft.as_ref().and_then(|raft| raft.stopped.clone()) {
             return self.rebuild(&reason).await;
         }
-        let epoch = running.charter.epoch;
+        let charter_id = running.charter.charter_id;
         let listed = machine.lists(&me);
         if !running.committed && raft.is_some() && machine.is_established() && listed {
             running.committed = true;
-            self.front.tell(Input::Committed(epoch));
+            self.local_member.tell(Input::Committed(charter_id));
         }
         if let Some(Superseded { winner, commands }) = running.verdict() {
-            let next = winner.epoch;
-            self.front
+            let next = winner.charter_id;
+            self.local_member
                 .tell(Input::VerdictCommitted { winner, commands });
             // Those who announce the other one have said so before.
             self.kept = None;
-            self.front.tell_of_charters(next);
+            self.local_member.tell_of_charters(next);
         }
         let lives = machine.superseded.is_none();
         let is_shown = self.parts.shared.progress().get().is_some();
-        if running.committed && lives && is_shown && self.front.is_superseded() {
-            info!(%epoch, "the charter goes on");
+        if running.committed && lives && is_shown && self.local_member.is_superseded() {
+            info!(%charter_id, "the charter goes on");
             (running.verdict, running.ended) = (false, None);
-            self.front.tell(Input::Resumed);
+            self.local_member.tell(Input::Resumed);
             self.parts.shared.resume();
         }
         // A newcomer does not join a charter that has ended if there is any other.
@@ -435,78 +451,84 @@ impl Driver {
         let Some(running) = &mut self.running else {
             return Duration::ZERO;
         };
-        let known = self.front.served(running.charter.epoch);
+        let known = self.local_member.served(running.charter.charter_id);
         running.served = running.served.look(rt::now(), reached, known);
         running.served.duration()
     }
 
     fn route(&self, replica: Arc<Replica>, leader: Option<MemberId>) {
         let shared = &self.parts.shared;
-        let epoch = replica.epoch();
-        let reachable =
-            leader.filter(|leader| *leader == replica.me() || self.front.bond(leader).is_some());
+        let charter_id = replica.charter_id();
+        let reachable = leader.filter(|leader| {
+            *leader == replica.me() || self.local_member.peer_session(leader).is_some()
+        });
         let current = shared.routes().borrow().clone();
         let known = current.as_ref().ok().and_then(Option::as_ref);
-        let known = known.map(|route| (route.epoch(), route.leader()));
-        if known == reachable.map(|leader| (epoch, leader)) {
+        let known = known.map(|route| (route.charter_id(), route.leader()));
+        if known == reachable.map(|leader| (charter_id, leader)) {
             return;
         }
         shared.set_route(reachable.map(|leader| {
             if leader == replica.me() {
-                Route::Here(replica)
+                LeaderRoute::Here(replica)
             } else {
-                Route::there(self.front.clone(), epoch, leader, &self.parts.tasks)
+                LeaderRoute::there(
+                    self.local_member.clone(),
+                    charter_id,
+                    leader,
+                    &self.parts.tasks,
+                )
             }
         }));
     }
 
     /// Announces the charter that this member is listed in, to members and in the catalog.
     fn announce(&mut self, claim: Option<Claim>) {
-        let epoch = claim.as_ref().map(|claim| claim.charter.epoch);
-        self.front.set_claim(claim);
-        if self.announced != epoch {
-            self.announced = epoch;
-            self.parts.bonds.announce();
+        let charter_id = claim.as_ref().map(|claim| claim.charter.charter_id);
+        self.local_member.set_claim(claim);
+        if self.announced != charter_id {
+            self.announced = charter_id;
+            self.parts.peer_table.announce();
         }
     }
 }
 
 /// Raft's way to the other members.
 #[derive(Debug)]
-struct FrontLines {
-    front: Arc<Front>,
-    epoch: Epoch,
+struct PeerStreams {
+    local_member: Arc<LocalMember>,
+    charter_id: CharterId,
 }
 
-impl Lines for FrontLines {
+impl Lines for PeerStreams {
     fn open(
         &self,
         to: MemberId,
         purpose: Purpose,
     ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), LineError>> {
-        let front = self.front.clone();
+        let local_member = self.local_member.clone();
         let header = GroupHeader {
-            group: front.group(),
-            epoch: self.epoch,
-            from: front.me(),
+            group: local_member.group(),
+            charter_id: self.charter_id,
+            from: local_member.me(),
             to,
             kind: Kind::Raft(purpose),
         };
         Box::pin(async move {
-            if front.bond(&to).is_none() {
+            if local_member.peer_session(&to).is_none() {
                 return Err(LineError::Down);
             }
-            let (send, (recv, ahead)) = front.open(header).await?;
+            let (send, (recv, ahead)) = local_member.open(header).await?;
             debug_assert!(ahead.is_empty(), "nothing was read yet");
             Ok((send, recv))
         })
     }
 
     fn rtt(&self, to: MemberId) -> Option<Duration> {
-        self.front.bond(&to)?.line.connection.rtt()
+        self.local_member.peer_session(&to)?.line.connection.rtt()
     }
 
     fn heard(&self, from: MemberId) -> Option<Instant> {
-        Some(self.front.bond(&from)?.line.heard())
+        Some(self.local_member.peer_session(&from)?.line.heard())
     }
 }

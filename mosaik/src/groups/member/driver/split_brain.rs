@@ -13,10 +13,10 @@ use super::run::{Driver, Ending};
 use crate::{
     groups::{
         api::{error::CharterError, status::OtherCharter},
-        leader::proposer::Fate,
+        leader::proposer::SubmitResult,
         machine::Item,
         proto::founding::{
-            charter::{Charter, Epoch},
+            charter::{Charter, CharterId},
             message::Input,
             verdict::{KEEPS_CHARTER, Rival, ends_for, joins_instead, may_end_for, waits_next_to},
         },
@@ -34,20 +34,20 @@ const CONFIRMED: Duration = Duration::from_secs(3);
 
 /// Other established charters that were met.
 #[derive(Default)]
-pub(in crate::groups) struct Conflicts {
+pub(in crate::groups) struct SplitBrain {
     /// Those that are announced now.
     rivals: Vec<Rival>,
     /// Since when those with a quorum have said so without a break.
-    serving: BTreeMap<Epoch, Instant>,
+    serving: BTreeMap<CharterId, Instant>,
     /// Descendants of ours that were met, connected or not.
-    descendants: BTreeMap<Epoch, Charter>,
+    descendants: BTreeMap<CharterId, Charter>,
     /// An entry that ends our charter, or has it go on.
     committing: Option<Committing>,
 }
 
 /// An entry on its way into the log.
 struct Committing {
-    fate: BoxFuture<'static, Fate>,
+    fate: BoxFuture<'static, SubmitResult>,
     /// The operator who waits for it.
     operator: Option<Operator>,
 }
@@ -55,7 +55,7 @@ struct Committing {
 /// Who is told what came of an order.
 pub(crate) type Operator = oneshot::Sender<Result<(), CharterError>>;
 
-impl Conflicts {
+impl SplitBrain {
     /// Waits until the entry that is being committed is.
     pub(crate) async fn settled(&mut self) {
         let Some(committing) = &mut self.committing else {
@@ -75,7 +75,7 @@ impl Conflicts {
 
     /// Whether another charter has said for long enough that it has a quorum.
     fn is_confirmed(&self, other: &Rival) -> bool {
-        let since = self.serving.get(&other.charter.epoch);
+        let since = self.serving.get(&other.charter.charter_id);
         since.is_some_and(|since| since.elapsed() >= CONFIRMED)
     }
 
@@ -85,7 +85,7 @@ impl Conflicts {
     }
 
     /// Another charter, no descendant of ours, next to which ours is not founded anew without an operator.
-    pub(crate) fn prevails(&self, ours: Epoch, durable: bool) -> Option<&Rival> {
+    pub(crate) fn prevails(&self, ours: CharterId, durable: bool) -> Option<&Rival> {
         let others = self.rivals.iter();
         let others = others.filter(|other| !other.charter.succeeds(ours));
         let others = others.filter(|other| waits_next_to(other, durable));
@@ -93,7 +93,7 @@ impl Conflicts {
     }
 
     /// Whether this one is announced, and has a quorum.
-    pub(crate) fn serves(&self, other: Epoch) -> bool {
+    pub(crate) fn serves(&self, other: CharterId) -> bool {
         self.serving.contains_key(&other)
     }
 
@@ -104,13 +104,13 @@ impl Conflicts {
     }
 
     /// The descendants of this charter that are announced.
-    pub(crate) fn announced_descendants(&self, of: Epoch) -> impl Iterator<Item = &Rival> {
+    pub(crate) fn announced_descendants(&self, of: CharterId) -> impl Iterator<Item = &Rival> {
         let rivals = self.rivals.iter();
         rivals.filter(move |rival| rival.charter.succeeds(of))
     }
 
     /// The descendants of this charter that were ever met.
-    pub(crate) fn descendants(&self, of: Epoch) -> impl Iterator<Item = &Charter> {
+    pub(crate) fn descendants(&self, of: CharterId) -> impl Iterator<Item = &Charter> {
         let descendants = self.descendants.values();
         descendants.filter(move |charter| charter.succeeds(of))
     }
@@ -122,24 +122,28 @@ impl Conflicts {
     }
 
     /// Takes in which others are announced besides ours.
-    fn meet(&mut self, ours: Epoch, rivals: Vec<Rival>) {
+    fn meet(&mut self, ours: CharterId, rivals: Vec<Rival>) {
         for Rival {
             charter, members, ..
         } in &rivals
         {
-            let epoch = charter.epoch;
-            if !self.rivals.iter().any(|known| known.charter.epoch == epoch) {
-                warn!(%epoch, by = ?members, "another charter of the group was met");
+            let charter_id = charter.charter_id;
+            if !self
+                .rivals
+                .iter()
+                .any(|known| known.charter.charter_id == charter_id)
+            {
+                warn!(%charter_id, by = ?members, "another charter of the group was met");
             }
             if charter.succeeds(ours) && self.descendants.len() < MAX_DESCENDANTS {
-                self.descendants.insert(epoch, charter.clone());
+                self.descendants.insert(charter_id, charter.clone());
             }
         }
         let serving = rivals.iter().filter(|rival| rival.serves());
         let since = |rival: &Rival| {
-            let epoch = rival.charter.epoch;
-            let since = self.serving.get(&epoch).copied();
-            (epoch, since.unwrap_or_else(rt::now))
+            let charter_id = rival.charter.charter_id;
+            let since = self.serving.get(&charter_id).copied();
+            (charter_id, since.unwrap_or_else(rt::now))
         };
         self.serving = serving.map(since).collect();
         self.rivals = rivals;
@@ -150,28 +154,31 @@ impl Driver {
     /// Looks at the other charters that are announced, and joins one of them if this node is in no membership and that
     /// one suits it better.
     pub(crate) async fn meet(&mut self) -> Result<(), Ending> {
-        let running = self.running.as_ref().map(|running| running.charter().epoch);
+        let running = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id);
         let Some(ours) = running.or(self.recovery.bound_to()) else {
             self.conflicts.rivals.clear();
             self.conflicts.serving.clear();
-            if self.seats.refused.is_some() {
-                self.front.pass_over();
+            if self.membership_changes.refused.is_some() {
+                self.local_member.pass_over();
             }
             return Ok(());
         };
-        self.conflicts.meet(ours, self.front.rivals(ours));
+        self.conflicts.meet(ours, self.local_member.rivals(ours));
         let keeps = self.keeps_to(ours);
         let running = self.running.as_ref();
         let follows = running.filter(|running| running.is_following(ours));
         let Some(follows) = follows.filter(|_| !self.conflicts.rivals.is_empty()) else {
             return Ok(());
         };
-        let joined = self.front.described(follows.charter());
+        let joined = self.local_member.described(follows.charter());
         // What was in memory does not come back. Then a charter that was founded later takes its place.
         let is_gone =
             !follows.charter().terms.durable && joined.members.is_empty() && !self.is_held(ours);
         let mut rivals = self.conflicts.rivals.clone();
-        rivals.retain(|rival| !(keeps && is_gone) || rival.charter.epoch > ours);
+        rivals.retain(|rival| !(keeps && is_gone) || rival.charter.charter_id > ours);
         rivals.retain(|rival| self.may_join(rival));
         let keeps = keeps && !is_gone;
         let better = joins_instead(&joined, keeps, &rivals);
@@ -181,9 +188,9 @@ impl Driver {
         if !keeps {
             self.kept = None;
         }
-        info!(epoch = %claim.charter.epoch, instead_of = %ours, "joins another charter");
-        if self.front.writer() {
-            self.front.tell(Input::Prefers { from, claim });
+        info!(charter_id = %claim.charter.charter_id, instead_of = %ours, "joins another charter");
+        if self.local_member.writer() {
+            self.local_member.tell(Input::Prefers { from, claim });
             return Ok(());
         }
         self.observe(claim.charter).await
@@ -191,22 +198,22 @@ impl Driver {
 
     /// Whether this node keeps to the charter that it follows: it was online there or under its parent, and it has not
     /// ended. Where nobody announces it any more, those who hold it may be cut off or restarted for a moment.
-    fn keeps_to(&mut self, ours: Epoch) -> bool {
-        let is_announced = self.front.is_announced(ours);
+    fn keeps_to(&mut self, ours: CharterId) -> bool {
+        let is_announced = self.local_member.is_announced(ours);
         let Some(running) = &mut self.running else {
             return false;
         };
         let away = running.unannounced_for(is_announced);
         let charter = running.charter();
-        let is_kept = |kept: Epoch| kept == ours || charter.succeeds(kept);
+        let is_kept = |kept: CharterId| kept == ours || charter.succeeds(kept);
         self.kept.is_some_and(is_kept)
             && running.machine().superseded.is_none()
             && (is_announced || away < KEEPS_CHARTER)
     }
 
     /// Whether a node holds the charter, as the catalog has it.
-    fn is_held(&self, charter: Epoch) -> bool {
-        let (catalog, group) = (self.parts.bonds.catalog(), self.front.group());
+    fn is_held(&self, charter: CharterId) -> bool {
+        let (catalog, group) = (self.parts.peer_table.catalog(), self.local_member.group());
         let mut entries = catalog.iter();
         entries.any(|entry| {
             let info = entry.group(group);
@@ -216,8 +223,11 @@ impl Driver {
 
     /// Follows a charter as a node that only observes.
     pub(crate) async fn observe(&mut self, charter: Charter) -> Result<(), Ending> {
-        let before = self.running.as_ref().map(|running| running.charter().epoch);
-        if before.is_some_and(|before| before != charter.epoch) {
+        let before = self
+            .running
+            .as_ref()
+            .map(|running| running.charter().charter_id);
+        if before.is_some_and(|before| before != charter.charter_id) {
             // The log here is that of another charter. That of a descendant begins anew, with what its founder had.
             self.replace_boot(self.kept).await?;
         }
@@ -230,24 +240,28 @@ impl Driver {
         if self.conflicts.rivals.is_empty() || self.conflicts.is_settling() {
             return;
         }
-        let Some(ours) = self.front.claim().filter(|ours| !ours.served.is_zero()) else {
+        let Some(ours) = self
+            .local_member
+            .claim()
+            .filter(|ours| !ours.served.is_zero())
+        else {
             return;
         };
         if !self.leads() {
             return;
         }
-        let other = self.gives_way_to(ours.charter.epoch, ours.commands);
+        let other = self.gives_way_to(ours.charter.charter_id, ours.commands);
         let other = other.filter(|other| self.conflicts.is_confirmed(other));
         let Some(winner) = other.map(|other| Box::new(other.charter.clone())) else {
             return;
         };
-        warn!(winner = %winner.epoch, "ends the charter, as another one goes on");
+        warn!(winner = %winner.charter_id, "ends the charter, as another one goes on");
         let empty = !ours.commands;
         self.commit(Item::End { winner, empty }, None);
     }
 
     /// The charter for which ours ends by itself, if there is one.
-    pub(crate) fn gives_way_to(&self, ours: Epoch, commands: bool) -> Option<&Rival> {
+    pub(crate) fn gives_way_to(&self, ours: CharterId, commands: bool) -> Option<&Rival> {
         let unattended = self.is_unattended();
         let mut rivals = self.conflicts.rivals.iter();
         rivals.find(|other| ends_for(ours, commands, other, unattended) && self.may_join(other))
@@ -265,7 +279,7 @@ impl Driver {
 
     /// Whether this member leads its charter.
     pub(crate) fn leads(&self) -> bool {
-        self.leader() == Some(self.front.me())
+        self.leader() == Some(self.local_member.me())
     }
 
     /// Who leads the charter that runs here.

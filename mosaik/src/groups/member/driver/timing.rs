@@ -12,7 +12,7 @@ use super::run::{Driver, Ending, Stop};
 use crate::{
     groups::{
         proto::{
-            founding::charter::{Charter, Epoch},
+            founding::charter::{Charter, CharterId},
             timing::{Remeasure, Timing},
         },
         raft::Role,
@@ -25,7 +25,7 @@ pub(super) struct Measured {
     began: Instant,
     remeasure: Remeasure,
     /// The timing that a charter's members can go by in place of its own.
-    faster: Option<(Epoch, Timing)>,
+    faster: Option<(CharterId, Timing)>,
 }
 
 impl Measured {
@@ -39,7 +39,9 @@ impl Measured {
 
     /// The timing to go by.
     pub(super) fn timing(&self, charter: &Charter) -> Timing {
-        let faster = self.faster.filter(|(epoch, _)| *epoch == charter.epoch);
+        let faster = self
+            .faster
+            .filter(|(charter_id, _)| *charter_id == charter.charter_id);
         faster.map_or(charter.timing, |(_, timing)| timing)
     }
 }
@@ -55,7 +57,7 @@ impl Driver {
         };
         let charter = running.charter().clone();
         info!(%timing, "the members are nearer than they seemed");
-        self.measured.faster = Some((charter.epoch, timing));
+        self.measured.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
             return self.start_raft(charter, None).await;
         }
@@ -86,7 +88,8 @@ impl Driver {
             return None;
         }
         let others = membership.configs().flatten().filter(|other| **other != me);
-        let round_trips = others.map(|other| self.front.bond(other)?.line.round_trip());
+        let round_trips =
+            others.map(|other| self.local_member.peer_session(other)?.line.round_trip());
         let round_trips: Option<Vec<Duration>> = round_trips.collect();
         let measured = round_trips.map(Timing::measured);
         if leads {

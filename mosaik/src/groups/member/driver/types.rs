@@ -83,11 +83,11 @@ async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
 
 /// Compares the fingerprint in the charter whose log it is.
 fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -> Option<String> {
-    let epoch = log_metadata::epoch(&log.state().notes)?;
+    let charter_id = log_metadata::charter_id(&log.state().notes)?;
     let record = record?;
     let bound = record.bound.as_ref().map(|binding| &binding.charter);
     let mut charters = bound.into_iter().chain(&record.established);
-    let charter = charters.find(|charter| charter.epoch == epoch)?;
+    let charter = charters.find(|charter| charter.charter_id == charter_id)?;
     let is_same = parts
         .shared
         .program()
@@ -102,7 +102,7 @@ fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
 async fn holds_values(log: &GroupLog) -> Result<bool, Ending> {
     let state = log.state();
-    if state.purged.is_some() || state.notes.contains_key(&log_metadata::SNAPSHOT_NOTE) {
+    if state.purged.is_some() || state.notes.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);
     }
     let mut next = state.first;

@@ -14,12 +14,12 @@ use super::{
 };
 use crate::{
     groups::{
-        machine::Used,
-        member::{local_member::Bond, replica::Replica},
+        machine::UsedCommands,
+        member::{local_member::PeerSession, replica::Replica},
         proto::{
             log_id::LogId,
             membership::{self, Membership, Program},
-            versions::{Gaps, Heard, Kept},
+            versions::{Gaps, Kept, MemberVersions},
         },
         raft::ChangeError,
         storage::{GroupState, Op, log_metadata},
@@ -37,7 +37,7 @@ pub(super) type Programs = BTreeMap<MemberId, Program>;
 /// What is known of the programs of the members.
 #[derive(Default)]
 pub(in crate::groups) struct Versions {
-    heard: Heard,
+    heard: MemberVersions,
     /// How often somebody had said what it knows when that was heard.
     announcements: u64,
     /// What the gate was set by last.
@@ -57,13 +57,13 @@ struct Seen {
     /// Who is about to vote.
     promoted: BTreeSet<MemberId>,
     /// Which commands were used.
-    used: Arc<Used>,
+    used: Arc<UsedCommands>,
 }
 
 impl Versions {
     /// What was kept when this member last ran.
     pub(super) fn restore(state: &GroupState) -> Self {
-        let kept = state.notes.get(&log_metadata::VERSIONS_NOTE);
+        let kept = state.notes.get(&log_metadata::VERSIONS_KEY);
         let kept = match kept.map(|bytes| wire::decode::<Kept>(bytes)) {
             Some(Ok(kept)) => kept,
             Some(Err(error)) => {
@@ -79,9 +79,9 @@ impl Versions {
         }
     }
 
-    fn hear(&mut self, bonds: &[Bond], members: Option<&BTreeSet<MemberId>>) {
-        let said = bonds.iter();
-        let said = said.map(|bond| (bond.member, &*bond.announced));
+    fn hear(&mut self, peer_table: &[PeerSession], members: Option<&BTreeSet<MemberId>>) {
+        let said = peer_table.iter();
+        let said = said.map(|peer_session| (peer_session.member, &*peer_session.announced));
         match members {
             Some(members) => self.heard.hear_members(said, members),
             None => self.heard.hear_anybody(said),
@@ -96,7 +96,7 @@ impl Versions {
 }
 
 /// What is known of a member's program, which knows these commands, if it was heard.
-fn judge(used: &Used, knows: Option<&Arc<[u64]>>) -> Program {
+fn judge(used: &UsedCommands, knows: Option<&Arc<[u64]>>) -> Program {
     match knows {
         Some(knows) if used.missing_in(knows).is_some() => Program::Outdated,
         None if !used.is_empty() => Program::Unheard,
@@ -120,10 +120,10 @@ impl Driver {
         let kept = wire::encode(&self.versions.heard.kept());
         let kept = kept.map_err(|error| Ending::Halted(error.to_string()))?;
         let held = self.log.state().notes;
-        if held.get(&log_metadata::VERSIONS_NOTE).map(|held| &held[..]) == Some(&kept[..]) {
+        if held.get(&log_metadata::VERSIONS_KEY).map(|held| &held[..]) == Some(&kept[..]) {
             return Ok(());
         }
-        let note = Op::Note(log_metadata::VERSIONS_NOTE, Some(kept.into()));
+        let note = Op::SetMetadata(log_metadata::VERSIONS_KEY, Some(kept.into()));
         self.write(vec![note]).await
     }
 
@@ -134,7 +134,7 @@ impl Driver {
         if !program.is_named() {
             return;
         }
-        let announcements = self.front.announcements();
+        let announcements = self.local_member.announcements();
         let running = self.running.as_ref();
         let running = running.and_then(|running| Some((running, running.raft()?)));
         let membership = running
@@ -146,22 +146,22 @@ impl Driver {
             versions.announcements = announcements;
             versions.seen = None;
             // Before there is a membership too: a founder may be gone by then.
-            versions.hear(&self.front.bonds(), members().as_ref());
+            versions.hear(&self.local_member.peer_table(), members().as_ref());
         }
         let Some((running, status)) = &running else {
             return;
         };
         let seen = Seen {
             membership: status.membership.as_ref().map(|known| known.log_id),
-            promoted: self.seats.promoted().clone(),
+            promoted: self.membership_changes.promoted().clone(),
             used: running.machine().used,
         };
         if versions.seen.as_ref() == Some(&seen) {
             return;
         }
         // Those who are members only now were forgotten.
-        versions.hear(&self.front.bonds(), members().as_ref());
-        let me = self.front.me();
+        versions.hear(&self.local_member.peer_table(), members().as_ref());
+        let me = self.local_member.me();
         let mut voters: BTreeSet<MemberId> = match &status.membership {
             Some(membership) => {
                 let voters = membership.configs().flatten();
@@ -205,11 +205,14 @@ impl Driver {
         for member in membership.members() {
             programs.insert(member, judge(&used, heard.commands(&member)));
         }
-        for bond in self.front.bonds() {
-            let (member, commands) = (bond.member, bond.announced.commands.numbers());
+        for peer_session in self.local_member.peer_table() {
+            let (member, commands) = (
+                peer_session.member,
+                peer_session.announced.commands.numbers(),
+            );
             programs.insert(member, judge(&used, Some(commands)));
             let lacks = used.missing_in(commands);
-            let lacks = lacks.filter(|_| bond.writer && !membership.votes(&member));
+            let lacks = lacks.filter(|_| peer_session.writer && !membership.votes(&member));
             let Some(lacks) = lacks else {
                 known.remove(&member.peer);
                 continue;
@@ -231,7 +234,7 @@ impl Driver {
     pub(super) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
         let own = self.parts.shared.program().announced().commands.numbers();
         let heard = |member| self.versions.heard.commands(member).cloned();
-        let promoted = self.seats.promoted().iter().map(heard);
+        let promoted = self.membership_changes.promoted().iter().map(heard);
         let promoted: Vec<_> = promoted
             .filter(|knows| !covers(knows.as_ref(), own))
             .collect();
@@ -254,7 +257,7 @@ impl Driver {
     /// What stands in the way of members that are of other versions, as people are told.
     pub(super) fn version_trouble(&self) -> Vec<String> {
         let running = self.running.as_ref();
-        if running.and_then(|running| running.leader()) != Some(self.front.me()) {
+        if running.and_then(|running| running.leader()) != Some(self.local_member.me()) {
             return Vec::new();
         }
         let program = self.parts.shared.program();

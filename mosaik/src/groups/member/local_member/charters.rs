@@ -2,12 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Core, Front};
+use super::{Core, LocalMember};
 use crate::{
     groups::{
-        api::options::Settled,
+        api::options::ResolvedOptions,
         proto::founding::{
-            charter::{Charter, Epoch},
+            charter::{Charter, CharterId},
             message::{Input, Message},
             verdict::{Claim, Rival, joins_first, rivals},
         },
@@ -38,29 +38,34 @@ impl Claimed {
     }
 }
 
-impl Front {
+impl LocalMember {
     /// The charters that bonded members announce, except for this one.
-    pub(crate) fn rivals(&self, except: Epoch) -> Vec<Rival> {
-        self.core().announced(|epoch| epoch != except)
+    pub(crate) fn rivals(&self, except: CharterId) -> Vec<Rival> {
+        self.core().announced(|charter_id| charter_id != except)
     }
 
     /// A charter as the bonded members describe it that announce it.
     pub(crate) fn described(&self, charter: &Charter) -> Rival {
-        let described = self.core().announced(|epoch| epoch == charter.epoch);
+        let described = self
+            .core()
+            .announced(|charter_id| charter_id == charter.charter_id);
         let described = described.into_iter().next();
         described.unwrap_or_else(|| Rival::silent(charter.clone()))
     }
 
     /// For how long this charter has had a quorum, by what bonded members claim; zero if none claims that it has one.
-    pub(crate) fn served(&self, charter: Epoch) -> Duration {
+    pub(crate) fn served(&self, charter: CharterId) -> Duration {
         let core = self.core();
-        let claims = core.bonds.values().filter_map(|bond| bond.claim.as_deref());
-        let of_charter = claims.filter(|said| said.claim.charter.epoch == charter);
+        let claims = core
+            .peer_table
+            .values()
+            .filter_map(|peer_session| peer_session.claim.as_deref());
+        let of_charter = claims.filter(|said| said.claim.charter.charter_id == charter);
         of_charter.map(Claimed::served).max().unwrap_or_default()
     }
 
     /// Tells founding, which has left its charter, who announces the one that it joins instead.
-    pub(crate) fn tell_of_charters(&self, next: Epoch) {
+    pub(crate) fn tell_of_charters(&self, next: CharterId) {
         self.core().tell_of_charters(&self.settled, Some(next));
         self.news.notify_one();
     }
@@ -79,7 +84,7 @@ impl Front {
     }
 
     /// Of the charters that are announced, the one that a node joins which begins anew, and keeps to `kept` if it can.
-    pub(crate) fn joins_first(&self, kept: Option<Epoch>) -> Option<Charter> {
+    pub(crate) fn joins_first(&self, kept: Option<CharterId>) -> Option<Charter> {
         let candidates = self.core().candidates(&self.settled);
         joins_first(&candidates, kept).map(|first| first.charter.clone())
     }
@@ -87,17 +92,17 @@ impl Front {
 
 impl Core {
     /// The charters that bonded members announce, of those that are `wanted`.
-    fn announced(&self, wanted: impl Fn(Epoch) -> bool) -> Vec<Rival> {
-        let claims = self.bonds.values().filter_map(|bond| {
-            let said = bond.claim.as_deref()?;
-            Some((bond.member, &said.claim, said.served()))
+    fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
+        let claims = self.peer_table.values().filter_map(|peer_session| {
+            let said = peer_session.claim.as_deref()?;
+            Some((peer_session.member, &said.claim, said.served()))
         });
-        rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.epoch)))
+        rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)))
     }
 
     /// The charters that bonded members announce and that this node may join. If it may join none of them, all: it waits
     /// for them, rather than found another.
-    fn candidates(&self, settled: &Settled) -> Vec<Rival> {
+    fn candidates(&self, settled: &ResolvedOptions) -> Vec<Rival> {
         let announced = self.announced(|_| true).into_iter();
         let (fit, others): (Vec<Rival>, Vec<Rival>) =
             announced.partition(|rival| settled.joins(&rival.charter.terms).is_ok());
@@ -105,7 +110,7 @@ impl Core {
     }
 
     /// Tells founding, which begins anew, of the charter that this node joins, and keeps to `kept` if it can.
-    pub(super) fn tell_of_charters(&mut self, settled: &Settled, kept: Option<Epoch>) {
+    pub(super) fn tell_of_charters(&mut self, settled: &ResolvedOptions, kept: Option<CharterId>) {
         let candidates = self.candidates(settled);
         if let Some((from, claim)) = joins_first(&candidates, kept).and_then(Rival::claim) {
             let message = Message::Established(claim);

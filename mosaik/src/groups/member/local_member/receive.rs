@@ -2,14 +2,14 @@
 
 use tracing::warn;
 
-use super::{Bond, Claimed, Core, Front, MAX_REMEMBERED, Notice};
+use super::{Claimed, Core, LocalMember, MAX_REMEMBERED, Notice, PeerSession};
 use crate::{
     groups::{
         api::error::Refusal,
-        member::peers::{Control, Farewell, Line, Presence, Report, Testament},
+        member::peers::{Control, LastMembership, LeaveReason, PeerConnection, Presence, Report},
         proto::{
             founding::{
-                charter::Epoch,
+                charter::CharterId,
                 message::{Input, Message},
             },
             membership::Death,
@@ -22,18 +22,18 @@ use crate::{
     transport::Connection,
 };
 
-impl Front {
+impl LocalMember {
     /// A peer has sent a control message.
-    pub(crate) fn received(&self, line: &Line, message: Control) {
+    pub(crate) fn received(&self, line: &PeerConnection, message: Control) {
         let peer = line.connection.peer();
         match message {
             Control::Present(presence) => self.present(line, &presence),
             Control::Absent {
                 boot,
                 farewell,
-                testament,
+                last_membership,
                 ..
-            } => self.absent(peer, boot, farewell, testament),
+            } => self.absent(peer, boot, farewell, last_membership),
             Control::Refused { why, .. } => self.refused(peer, why),
             Control::Admitted { to, .. } => self.admitted(line, to),
             Control::Founding {
@@ -47,12 +47,12 @@ impl Front {
                 from, to, report, ..
             } => self.reported(line, from, to, report),
             Control::Quiesce {
-                epoch,
+                charter_id,
                 from,
                 to,
                 message,
                 ..
-            } => self.quiesce(line, epoch, (from, to), message),
+            } => self.quiesce(line, charter_id, (from, to), message),
             // They are about no group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {}
             // Said by the first release. Each charter decides for itself.
@@ -61,7 +61,7 @@ impl Front {
     }
 
     /// A peer says that it takes part.
-    pub(crate) fn present(&self, line: &Line, presence: &Presence) {
+    pub(crate) fn present(&self, line: &PeerConnection, presence: &Presence) {
         let peer = line.connection.peer();
         if let Err(why) = self.compare(line, presence) {
             self.core().remember_refusal(peer, why.clone());
@@ -78,7 +78,7 @@ impl Front {
     }
 
     /// Is bonded to a peer that may take part, unless its disk went back.
-    pub(super) fn take_in(&self, core: &mut Core, line: &Line, presence: &Presence) {
+    pub(super) fn take_in(&self, core: &mut Core, line: &PeerConnection, presence: &Presence) {
         let member = MemberId {
             peer: line.connection.peer(),
             boot: presence.boot,
@@ -101,7 +101,7 @@ impl Front {
             return;
         }
         core.went_back.remove(&member.peer);
-        let bond = Bond {
+        let peer_session = PeerSession {
             member,
             writer: presence.writer,
             durable: presence.terms.durable,
@@ -111,10 +111,10 @@ impl Front {
             report: None,
             line: line.clone(),
         };
-        if let Some(before) = core.bonds.insert(member.peer, bond)
+        if let Some(before) = core.peer_table.insert(member.peer, peer_session)
             && before.member != member
         {
-            core.tell(Input::Unbonded(before.member));
+            core.tell(Input::PeerDisconnected(before.member));
             core.died(before.member, Death::Superseded);
         }
         core.announcements += 1;
@@ -123,11 +123,11 @@ impl Front {
             core.latest.insert(member.peer, member.boot);
         }
         core.bonded(member, self.writer, self.settled.durable);
-        core.notices.push_back(Notice::Bonded(member));
+        core.notices.push_back(Notice::PeerConnected(member));
     }
 
     /// Why a peer may not take part as it describes itself, if so.
-    fn compare(&self, line: &Line, presence: &Presence) -> Result<(), Refusal> {
+    fn compare(&self, line: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
         self.settled.compare(&presence.terms)?;
         if line.expected_proof(self.key(), self.group(), presence.boot) != presence.proof {
             return Err(Refusal::Key);
@@ -140,8 +140,8 @@ impl Front {
         &self,
         peer: PeerId,
         boot: u64,
-        farewell: Option<Farewell>,
-        testament: Option<Testament>,
+        farewell: Option<LeaveReason>,
+        last_membership: Option<LastMembership>,
     ) {
         let member = MemberId { peer, boot };
         let mut core = self.core();
@@ -149,28 +149,31 @@ impl Front {
         let went_back = core.went_back.get(&peer);
         if went_back.is_some_and(|(known, _)| *known == member) {
             core.went_back.remove(&peer);
-            if farewell == Some(Farewell::Left) {
+            if farewell == Some(LeaveReason::Left) {
                 core.left.insert(member);
             }
         }
         if core
-            .bonds
+            .peer_table
             .get(&peer)
-            .is_some_and(|bond| bond.member == member)
+            .is_some_and(|peer_session| peer_session.member == member)
         {
-            let durable = core.bonds.remove(&peer).is_some_and(|bond| bond.durable);
+            let durable = core
+                .peer_table
+                .remove(&peer)
+                .is_some_and(|peer_session| peer_session.durable);
             core.lose(member);
-            core.bury(member, testament);
+            core.bury(member, last_membership);
             match farewell {
                 None => {}
                 // Its log is on its disk, and it comes back with it.
-                Some(Farewell::Shutdown) if durable => {}
-                Some(Farewell::Shutdown) => core.died(member, Death::Departed),
-                Some(Farewell::Left) => {
+                Some(LeaveReason::Shutdown) if durable => {}
+                Some(LeaveReason::Shutdown) => core.died(member, Death::Departed),
+                Some(LeaveReason::Left) => {
                     core.left.insert(member);
                     core.died(member, Death::Departed);
                 }
-                Some(Farewell::Replaced) => core.died(member, Death::Superseded),
+                Some(LeaveReason::Replaced) => core.died(member, Death::Superseded),
             }
         }
         drop(core);
@@ -190,29 +193,34 @@ impl Front {
     pub(crate) fn lost(&self, connection: &Connection) {
         let mut core = self.core();
         let peer = connection.peer();
-        let on = |line: &Line| line.is_on(connection);
+        let on = |line: &PeerConnection| line.is_on(connection);
         if core.went_back.get(&peer).is_some_and(|(_, line)| on(line)) {
             core.went_back.remove(&peer);
         }
         core.applicants.retain(|_, applicant| !on(&applicant.line));
-        if core.bonds.get(&peer).is_some_and(|bond| on(&bond.line))
-            && let Some(bond) = core.bonds.remove(&peer)
+        if core
+            .peer_table
+            .get(&peer)
+            .is_some_and(|peer_session| on(&peer_session.line))
+            && let Some(peer_session) = core.peer_table.remove(&peer)
         {
-            core.lose(bond.member);
+            core.lose(peer_session.member);
         }
         drop(core);
         self.news.notify_one();
     }
 
     /// A peer has sent a founding message.
-    fn founding_message(&self, line: &Line, from: u64, to: u64, message: Message) {
+    fn founding_message(&self, line: &PeerConnection, from: u64, to: u64, message: Message) {
         let mut core = self.core();
         let Some(from) = core.sender(line, from, to) else {
             return;
         };
         let peer = from.peer;
-        if let (Message::Established(claim), Some(bond)) = (&message, core.bonds.get_mut(&peer)) {
-            bond.claim = Some(Claimed::new(claim));
+        if let (Message::Established(claim), Some(peer_session)) =
+            (&message, core.peer_table.get_mut(&peer))
+        {
+            peer_session.claim = Some(Claimed::new(claim));
             if !self.writer {
                 let charter = claim.charter.clone();
                 core.notices.push_back(Notice::Announced(charter));
@@ -230,10 +238,10 @@ impl Front {
     fn withdrawn(&self, peer: PeerId, boot: u64) {
         let member = MemberId { peer, boot };
         let mut core = self.core();
-        if let Some(bond) = core.bonds.get_mut(&peer)
-            && bond.member == member
+        if let Some(peer_session) = core.peer_table.get_mut(&peer)
+            && peer_session.member == member
         {
-            bond.claim = None;
+            peer_session.claim = None;
         }
         core.tell(Input::Withdrawn(member));
         core.notices.push_back(Notice::Bonds);
@@ -246,9 +254,9 @@ impl Front {
         let mut core = self.core();
         let member = MemberId { peer, boot };
         if core
-            .bonds
+            .peer_table
             .get(&peer)
-            .is_some_and(|bond| bond.member == member)
+            .is_some_and(|peer_session| peer_session.member == member)
         {
             core.left.insert(member);
             core.notices.push_back(Notice::Bonds);
@@ -258,7 +266,7 @@ impl Front {
     }
 
     /// A leader says that this member is none any more.
-    fn removed(&self, line: &Line, from: u64, to: u64) {
+    fn removed(&self, line: &PeerConnection, from: u64, to: u64) {
         let mut core = self.core();
         if core.sender(line, from, to).is_some() {
             core.notices.push_back(Notice::Removed { boot: to });
@@ -268,11 +276,11 @@ impl Front {
     }
 
     /// A member remembers more of this one than its disk held when it started.
-    fn rolled_back(&self, line: &Line, to: u64, rollback: Rollback) {
+    fn rolled_back(&self, line: &PeerConnection, to: u64, rollback: Rollback) {
         let mut core = self.core();
         let from = line.connection.peer();
         // It has proved to be of the group.
-        if core.bonds.contains_key(&from) && core.me.boot == to {
+        if core.peer_table.contains_key(&from) && core.me.boot == to {
             let notice = Notice::RolledBack {
                 boot: to,
                 from,
@@ -285,12 +293,12 @@ impl Front {
     }
 
     /// A member reports that the quorum of its charter is lost.
-    fn reported(&self, line: &Line, from: u64, to: u64, report: Report) {
+    fn reported(&self, line: &PeerConnection, from: u64, to: u64, report: Report) {
         let mut core = self.core();
         if let Some(from) = core.sender(line, from, to)
-            && let Some(bond) = core.bonds.get_mut(&from.peer)
+            && let Some(peer_session) = core.peer_table.get_mut(&from.peer)
         {
-            bond.report = Some((rt::now(), report));
+            peer_session.report = Some((rt::now(), report));
         }
         drop(core);
         self.news.notify_one();
@@ -299,15 +307,15 @@ impl Front {
     /// A member says something about resting.
     fn quiesce(
         &self,
-        line: &Line,
-        epoch: Epoch,
+        line: &PeerConnection,
+        charter_id: CharterId,
         (from, to): (u64, u64),
         message: quiesce::Message,
     ) {
         let mut core = self.core();
         if let Some(from) = core.sender(line, from, to) {
             core.notices.push_back(Notice::Quiesce {
-                epoch,
+                charter_id,
                 from,
                 message,
             });

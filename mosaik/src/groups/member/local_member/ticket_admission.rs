@@ -7,11 +7,11 @@
 
 use std::time::SystemTime;
 
-use super::{Core, Front, Notice};
+use super::{Core, LocalMember, Notice};
 use crate::{
     groups::{
         api::error::Refusal,
-        member::peers::{Control, Line, Presence},
+        member::peers::{Control, PeerConnection, Presence},
     },
     id::PeerId,
     tickets::{Denial, NotAdmitted},
@@ -19,8 +19,8 @@ use crate::{
 
 /// A peer that wants to take part.
 #[derive(Debug)]
-pub(crate) struct Applicant {
-    pub(crate) line: Line,
+pub(crate) struct JoinRequest {
+    pub(crate) line: PeerConnection,
     presence: Presence,
     /// Whether its tickets were found valid.
     admitted: bool,
@@ -32,19 +32,19 @@ pub(crate) struct Applicant {
     admits: Option<u64>,
 }
 
-impl Front {
+impl LocalMember {
     /// Whether all may take part who know the key.
     pub(crate) fn is_open(&self) -> bool {
         self.tickets().is_empty()
     }
 
     /// A peer asks to take part as it describes itself, by which it may.
-    pub(crate) fn apply(&self, line: &Line, presence: &Presence) {
+    pub(crate) fn apply(&self, line: &PeerConnection, presence: &Presence) {
         let mut core = self.core();
         let peer = line.connection.peer();
         let before = core.applicants.remove(&peer);
         let before = before.filter(|before| before.line.is_on(&line.connection));
-        let applicant = Applicant {
+        let applicant = JoinRequest {
             line: line.clone(),
             presence: presence.clone(),
             admitted: false,
@@ -110,11 +110,11 @@ impl Front {
         let me = core.me.boot;
         let applicant = core.applicants.get(&peer);
         let applicant = applicant.filter(|a| a.admitted && a.admits == Some(me));
-        let Some(Applicant { line, presence, .. }) = applicant else {
+        let Some(JoinRequest { line, presence, .. }) = applicant else {
             return;
         };
-        let bond = core.bonds.get(&peer);
-        if bond.is_some_and(|bond| bond.is(line, presence)) {
+        let peer_session = core.peer_table.get(&peer);
+        if peer_session.is_some_and(|peer_session| peer_session.is(line, presence)) {
             return;
         }
         let (line, presence) = (line.clone(), presence.clone());
@@ -122,7 +122,7 @@ impl Front {
     }
 
     /// A peer admits this member, as this boot.
-    pub(crate) fn admitted(&self, line: &Line, to: u64) {
+    pub(crate) fn admitted(&self, line: &PeerConnection, to: u64) {
         let mut core = self.core();
         let peer = line.connection.peer();
         if let Some(applicant) = core.applicants.get_mut(&peer)

@@ -12,13 +12,13 @@ use std::{
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::Bonds;
+use super::PeerTable;
 use crate::{
     discovery::{Catalog, Discovery},
     groups::api::error::Refusal,
     id::{GroupId, PeerId},
     rt::lock,
-    tickets::{Denial, NotAdmitted, RequiredTickets, Right, look_at},
+    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, look_at},
     transport::CloseCode,
 };
 
@@ -28,7 +28,7 @@ pub(crate) struct Admissions {
     peer: PeerId,
     discovery: Discovery,
     news: Arc<Notify>,
-    held: Mutex<BTreeMap<GroupId, Right>>,
+    held: Mutex<BTreeMap<GroupId, Authorization>>,
 }
 
 impl Admissions {
@@ -51,7 +51,10 @@ impl Admissions {
         if required.is_empty() {
             return Ok(());
         }
-        self.hold(group, Right::of(&self.peer, required, &self.discovery)?);
+        self.hold(
+            group,
+            Authorization::of(&self.peer, required, &self.discovery)?,
+        );
         Ok(())
     }
 
@@ -62,13 +65,13 @@ impl Admissions {
         required: &RequiredTickets,
     ) -> Result<(), NotAdmitted> {
         if !required.is_empty() {
-            let right = Right::soon(&self.peer, required, &self.discovery).await?;
+            let right = Authorization::soon(&self.peer, required, &self.discovery).await?;
             self.hold(group, right);
         }
         Ok(())
     }
 
-    fn hold(&self, group: GroupId, right: Right) {
+    fn hold(&self, group: GroupId, right: Authorization) {
         lock(&self.held).insert(group, right);
         self.news.notify_one();
     }
@@ -94,7 +97,7 @@ impl Admissions {
         });
         match denied {
             Some(denial) => Err(denial),
-            None => Ok(held.values().filter_map(Right::until).min()),
+            None => Ok(held.values().filter_map(Authorization::until).min()),
         }
     }
 }
@@ -107,11 +110,11 @@ impl From<Denial> for Refusal {
 }
 
 /// Cuts off whose tickets end, and lets in who carries valid ones now, as long as the network.
-pub(super) async fn run(bonds: Bonds) {
-    let mut catalogs = bonds.catalogs();
+pub(super) async fn run(peer_table: PeerTable) {
+    let mut catalogs = peer_table.catalogs();
     loop {
         let catalog = catalogs.borrow_and_update().clone();
-        let next = review(&bonds, &catalog);
+        let next = review(&peer_table, &catalog);
         tokio::select! {
             biased;
             changed = catalogs.changed() => {
@@ -119,15 +122,15 @@ pub(super) async fn run(bonds: Bonds) {
                     return;
                 }
             }
-            () = bonds.admitted() => {}
+            () = peer_table.admitted() => {}
             () = look_at(next) => {}
         }
     }
 }
 
-fn review(bonds: &Bonds, catalog: &Catalog) -> Option<SystemTime> {
+fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
     let mut next = None;
-    for line in bonds.lines() {
+    for line in peer_table.lines() {
         match line.admissions.review(catalog) {
             Ok(end) => next = next.into_iter().chain(end).min(),
             Err(denial) => {
@@ -138,7 +141,9 @@ fn review(bonds: &Bonds, catalog: &Catalog) -> Option<SystemTime> {
             }
         }
     }
-    let applicants = bonds.fronts();
-    let applicants = applicants.iter().filter_map(|front| front.examine_all());
+    let applicants = peer_table.local_members();
+    let applicants = applicants
+        .iter()
+        .filter_map(|local_member| local_member.examine_all());
     next.into_iter().chain(applicants).min()
 }

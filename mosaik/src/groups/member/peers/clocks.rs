@@ -17,7 +17,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Bonds, Control};
+use super::{Control, PeerTable};
 use crate::{
     groups::proto::clock::{Offset, Reading},
     id::PeerId,
@@ -158,11 +158,11 @@ impl Clocks {
 }
 
 /// Asks the peers that matter again and again, as long as the network.
-pub(super) async fn run(bonds: Bonds) {
+pub(super) async fn run(peer_table: PeerTable) {
     loop {
         rt::sleep(EVERY).await;
-        for line in bonds.writers() {
-            line.tell(bonds.clocks().ask(line.connection.peer()));
+        for line in peer_table.writers() {
+            line.tell(peer_table.clocks().ask(line.connection.peer()));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use tracing::debug;
 
-use super::{Bonds, Header, Line, serve::MAX_HEADER};
+use super::{Header, PeerConnection, PeerTable, serve::MAX_HEADER};
 use crate::{
     discovery::{Catalog, Entry},
     id::PeerId,
@@ -20,23 +20,23 @@ use crate::{
 const REDIAL: Duration = Duration::from_millis(500);
 
 /// Keeps a connection to every peer that is wanted, as long as the network.
-pub(super) async fn run(bonds: Bonds) {
+pub(super) async fn run(peer_table: PeerTable) {
     let dialing = Arc::new(Mutex::new(BTreeSet::new()));
-    let mut catalog = bonds.discovery().snapshots();
-    let mut groups = bonds.group_changes();
+    let mut catalog = peer_table.discovery().snapshots();
+    let mut groups = peer_table.group_changes();
     loop {
         groups.mark_unchanged();
         let wanted: Vec<PeerId> = {
             let catalog = catalog.borrow_and_update();
             let entries = catalog.iter();
-            let wanted = entries.filter(|entry| is_wanted(&bonds, entry));
+            let wanted = entries.filter(|entry| is_wanted(&peer_table, entry));
             wanted.map(|entry| entry.peer()).collect()
         };
         for peer in wanted {
             if lock(&dialing).insert(peer) {
-                let (bonds, dialing) = (bonds.clone(), dialing.clone());
-                let tasks = bonds.tasks().clone();
-                tasks.spawn(keep(bonds, peer, dialing));
+                let (peer_table, dialing) = (peer_table.clone(), dialing.clone());
+                let tasks = peer_table.tasks().clone();
+                tasks.spawn(keep(peer_table, peer, dialing));
             }
         }
         tokio::select! {
@@ -56,15 +56,21 @@ pub(super) async fn run(bonds: Bonds) {
 }
 
 /// Whether a peer takes part in a group of this node.
-fn is_wanted(bonds: &Bonds, entry: &Entry) -> bool {
-    let fronts = bonds.fronts();
-    fronts.iter().any(|front| front.wants(entry))
+fn is_wanted(peer_table: &PeerTable, entry: &Entry) -> bool {
+    let local_members = peer_table.local_members();
+    local_members
+        .iter()
+        .any(|local_member| local_member.wants(entry))
 }
 
 /// Keeps a connection to a peer until it is wanted no longer.
-async fn keep(bonds: Bonds, peer: PeerId, dialing: Arc<Mutex<BTreeSet<PeerId>>>) {
-    let catalog = bonds.discovery().snapshots();
-    let entry = |catalog: &Catalog| catalog.get(&peer).filter(|entry| is_wanted(&bonds, entry));
+async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<PeerId>>>) {
+    let catalog = peer_table.discovery().snapshots();
+    let entry = |catalog: &Catalog| {
+        catalog
+            .get(&peer)
+            .filter(|entry| is_wanted(&peer_table, entry))
+    };
     loop {
         let found = entry(&catalog.borrow());
         let Some(found) = found else {
@@ -75,7 +81,7 @@ async fn keep(bonds: Bonds, peer: PeerId, dialing: Arc<Mutex<BTreeSet<PeerId>>>)
             }
             return;
         };
-        match bonds.pool().connect(found.addr()).await {
+        match peer_table.pool().connect(found.addr()).await {
             Ok(connection) => {
                 let closed = connection.closed().await;
                 debug!(peer = %peer.short(), %closed, "a bond is gone");
@@ -106,14 +112,14 @@ pub(crate) enum OpenError {
     Link(#[from] LinkError),
 }
 
-impl Bonds {
+impl PeerTable {
     /// Opens a stream to a peer with which this node need share no group, connecting to it if need be; returns its
     /// control stream too, by which the two prove things to each other, and which keeps the connection open.
     pub(crate) async fn open_to(
         &self,
         peer: PeerId,
         header: &Header,
-    ) -> Result<(Line, Halves), OpenError> {
+    ) -> Result<(PeerConnection, Halves), OpenError> {
         let entry = self.catalog().get(&peer).ok_or(OpenError::Unknown)?;
         let connection = self.pool().connect(entry.addr()).await?;
         let line = self.line_of(&connection).await?.in_use();

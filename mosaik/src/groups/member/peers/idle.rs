@@ -12,7 +12,7 @@ use std::{
 
 use tracing::debug;
 
-use super::Bonds;
+use super::PeerTable;
 use crate::{id::PeerId, rt, transport::CloseCode};
 
 /// How often it is looked for connections that nobody uses. One that was not used in between is closed.
@@ -55,11 +55,11 @@ impl Drop for Use {
 
 /// Closes what this node has dialed for clients and operators once they have gone, as long as the network. What
 /// another has dialed is that one's to close: it may want to keep it.
-pub(super) async fn run(bonds: Bonds) {
+pub(super) async fn run(peer_table: PeerTable) {
     let mut before = BTreeMap::new();
     loop {
         rt::sleep(LOOK).await;
-        before = look(&bonds, &before);
+        before = look(&peer_table, &before);
     }
 }
 
@@ -67,9 +67,9 @@ pub(super) async fn run(bonds: Bonds) {
 type Seen = (u64, u64);
 
 /// Closes the connections that are as they were before; returns the others that are not in use.
-fn look(bonds: &Bonds, before: &BTreeMap<PeerId, Seen>) -> BTreeMap<PeerId, Seen> {
+fn look(peer_table: &PeerTable, before: &BTreeMap<PeerId, Seen>) -> BTreeMap<PeerId, Seen> {
     let mut idle = BTreeMap::new();
-    for line in bonds.unshared() {
+    for line in peer_table.unshared() {
         let peer = line.connection.peer();
         let Some(begun) = line.uses.idle().filter(|_| line.connection.dialed()) else {
             continue;
@@ -100,18 +100,18 @@ mod tests {
     }
 
     fn lines(network: &Network) -> usize {
-        network.groups().bonds().lines().len()
+        network.groups().peer_table().lines().len()
     }
 
     /// Looks so often that what nobody uses is closed, and nothing else; how many connections there are then.
     async fn looked(world: &World, network: &Network) -> usize {
-        let bonds = network.groups().bonds();
+        let peer_table = network.groups().peer_table();
         let mut before = BTreeMap::new();
         for _ in 0..5 {
-            before = look(bonds, &before);
+            before = look(peer_table, &before);
             world.sleep(Duration::from_secs(1)).await;
         }
-        bonds.lines().len()
+        peer_table.lines().len()
     }
 
     #[test]

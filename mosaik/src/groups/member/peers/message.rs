@@ -10,13 +10,13 @@ use crate::{
         api::error::Refusal,
         proto::{
             founding::{
-                charter::{Charter, Epoch, Terms},
+                charter::{Charter, CharterId, Terms},
                 message::Message,
             },
             log_id::LogId,
             membership::Preference,
             quiesce,
-            rollback::{Found, Rollback},
+            rollback::{DiskState, Rollback},
             versions::Announced,
         },
         raft::Purpose,
@@ -54,7 +54,7 @@ pub(crate) struct GroupHeader {
     /// The group.
     pub(crate) group: GroupId,
     /// The charter's epoch.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// Who opens it.
     pub(crate) from: MemberId,
     /// Whom it is for.
@@ -89,9 +89,9 @@ pub(crate) enum Control {
         /// The boot that took part.
         boot: u64,
         /// How it went, if it went for good as this boot.
-        farewell: Option<Farewell>,
+        farewell: Option<LeaveReason>,
         /// What it leaves to those who may have to go on without a quorum, if its log is gone with it.
-        testament: Option<Testament>,
+        last_membership: Option<LastMembership>,
     },
     /// The sender does not let the receiver take part with it.
     Refused {
@@ -167,7 +167,7 @@ pub(crate) enum Control {
         /// The group.
         group: GroupId,
         /// The charter's epoch.
-        epoch: Epoch,
+        charter_id: CharterId,
         /// The sender's boot.
         from: u64,
         /// The receiver's boot.
@@ -182,9 +182,9 @@ pub(crate) enum Control {
         /// The group.
         group: GroupId,
         /// The charter that committed it.
-        by: Epoch,
+        by: CharterId,
         /// The other.
-        other: Epoch,
+        other: CharterId,
         /// The one that lives on.
         winner: Charter,
     },
@@ -227,7 +227,7 @@ impl Control {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// The charter.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// The last entry of the sender's log.
     pub(crate) last: LogId,
     /// The entry of the last membership in it.
@@ -256,7 +256,7 @@ pub(crate) struct Presence {
     /// What its program knows.
     pub(crate) announced: Arc<Announced>,
     /// What it found on its disk when it started; nothing if it keeps its log in memory.
-    pub(crate) found: Option<Found>,
+    pub(crate) found: Option<DiskState>,
     /// Whether it was told that its disk went back: it takes part no longer, and waits to be taken in anew.
     pub(crate) rolled_back: bool,
     /// Proves that it knows the group's key, in this session.
@@ -265,16 +265,16 @@ pub(crate) struct Presence {
 
 /// What a member that is gone with its log knew last of who votes. It has stopped, and will know of nothing later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Testament {
+pub(crate) struct LastMembership {
     /// The charter.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// The entry of the last membership in its log.
     pub(crate) membership: LogId,
 }
 
 /// How a member went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Farewell {
+pub(crate) enum LeaveReason {
     /// It was shut down, and its log with it if that was volatile.
     Shutdown,
     /// It left for good.

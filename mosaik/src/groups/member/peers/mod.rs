@@ -19,7 +19,7 @@ mod table;
 pub(crate) use clocks::Clocks;
 pub(crate) use dial::OpenError;
 pub(crate) use message::{
-    Control, Farewell, GroupHeader, Header, Kind, Presence, Report, Testament, proof,
+    Control, GroupHeader, Header, Kind, LastMembership, LeaveReason, Presence, Report, proof,
 };
-pub(crate) use node_heartbeat::{Awake, Watched};
-pub(crate) use table::{Bonds, Line};
+pub(crate) use node_heartbeat::{Awake, WatchGuard};
+pub(crate) use table::{PeerConnection, PeerTable};

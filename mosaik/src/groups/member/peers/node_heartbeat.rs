@@ -16,9 +16,9 @@ use std::{
 
 use tokio::sync::Notify;
 
-use super::{Bonds, Control};
+use super::{Control, PeerTable};
 use crate::{
-    groups::{member::local_member::Front, proto::quiesce::millis},
+    groups::{member::local_member::LocalMember, proto::quiesce::millis},
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };
@@ -29,9 +29,9 @@ const MANY: u64 = 200;
 
 /// What a group that rests wants of the nodes of its members.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchGuard {
     /// This node's part in the group.
-    pub(crate) front: Arc<Front>,
+    pub(crate) local_member: Arc<LocalMember>,
     /// To whom this node shows itself.
     pub(crate) peers: BTreeSet<PeerId>,
     /// How often.
@@ -44,8 +44,8 @@ pub(crate) struct Watched {
 
 /// The groups of a node that rest, and the heartbeats of those that do not.
 #[derive(Debug, Default)]
-pub(crate) struct Beats {
-    watched: Mutex<BTreeMap<GroupId, Watched>>,
+pub(crate) struct NodeHeartbeats {
+    watched: Mutex<BTreeMap<GroupId, WatchGuard>>,
     changed: Notify,
     /// Heartbeats a second of the groups that are awake.
     rate: Arc<AtomicU64>,
@@ -72,7 +72,7 @@ impl Drop for Awake {
     }
 }
 
-impl Beats {
+impl NodeHeartbeats {
     /// Counts the heartbeats of a group that is awake.
     pub(crate) fn awake(&self, heartbeat: Duration) -> Awake {
         let rate = 1000 / millis(heartbeat).max(1);
@@ -84,7 +84,7 @@ impl Beats {
     }
 
     /// What a group wants from now on.
-    pub(crate) fn watch(&self, group: GroupId, watched: Option<Watched>) {
+    pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
         let mut all = lock(&self.watched);
         let wakes = all.is_empty() && watched.is_some();
         match watched {
@@ -113,9 +113,9 @@ impl Beats {
     }
 
     /// The groups that miss somebody, as of `heard`; they are not told again.
-    fn missing(&self, heard: &BTreeMap<PeerId, Instant>) -> Vec<Arc<Front>> {
+    fn missing(&self, heard: &BTreeMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
         let now = rt::now();
-        let mut fronts = Vec::new();
+        let mut local_members = Vec::new();
         for watched in lock(&self.watched).values_mut() {
             let Some(limit) = watched.limit else {
                 continue;
@@ -125,16 +125,16 @@ impl Beats {
             let silent = oldest.map(|oldest| now.duration_since(oldest.max(watched.since)));
             if silent.is_some_and(|silent| silent >= limit) {
                 watched.limit = None;
-                fronts.push(watched.front.clone());
+                local_members.push(watched.local_member.clone());
             }
         }
-        fronts
+        local_members
     }
 }
 
 /// Shows this node to those who want it, and looks for who is missing, as long as the network.
-pub(crate) async fn run(bonds: Bonds) {
-    let beats = bonds.beats();
+pub(crate) async fn run(peer_table: PeerTable) {
+    let beats = peer_table.beats();
     loop {
         let Some(every) = beats.every() else {
             beats.changed.notified().await;
@@ -142,15 +142,15 @@ pub(crate) async fn run(bonds: Bonds) {
         };
         let peers = beats.peers();
         let mut heard = BTreeMap::new();
-        for line in bonds.lines() {
+        for line in peer_table.lines() {
             let peer = line.connection.peer();
             if peers.contains(&peer) {
                 line.tell(Control::Beat);
                 heard.insert(peer, line.heard());
             }
         }
-        for front in beats.missing(&heard) {
-            front.silent();
+        for local_member in beats.missing(&heard) {
+            local_member.silent();
         }
         rt::sleep(every).await;
     }
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn group_rests_early_only_next_to_many_that_are_awake() {
-        let beats = Beats::default();
+        let beats = NodeHeartbeats::default();
         let heartbeat = Duration::from_millis(60);
         let mut awake: Vec<Awake> = (0..12).map(|_| beats.awake(heartbeat)).collect();
         assert!(!awake[0].is_one_of_many());

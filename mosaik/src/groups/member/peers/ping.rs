@@ -10,17 +10,17 @@ use std::{
 
 use futures::future::join_all;
 
-use super::{Bonds, Control, Line};
+use super::{Control, PeerConnection, PeerTable};
 use crate::rt::{self, watch};
 
 /// What was asked and answered on one line.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Echoes {
+pub(crate) struct PingTracker {
     asked: Arc<AtomicU64>,
     heard: watch::Sender<u64>,
 }
 
-impl Echoes {
+impl PingTracker {
     /// The peer has heard everything up to this question.
     pub(crate) fn heard(&self, question: u64) {
         self.heard.send_if_modified(|heard| {
@@ -35,19 +35,19 @@ impl Echoes {
     }
 }
 
-impl Bonds {
+impl PeerTable {
     /// Waits until every peer has heard what was said to it before, or is gone; at most for `limit`. Messages arrive
     /// in order: who answers a question has heard all before it.
     pub(crate) async fn flush(&self, limit: Duration) {
         let lines = self.lines();
-        let flushed = rt::timeout(limit, join_all(lines.iter().map(Line::flush))).await;
+        let flushed = rt::timeout(limit, join_all(lines.iter().map(PeerConnection::flush))).await;
         if flushed.is_err() {
             tracing::debug!("not every peer has heard the last of the groups here");
         }
     }
 }
 
-impl Line {
+impl PeerConnection {
     /// Waits until the other end has heard what was said to it before, or is gone.
     pub(crate) async fn flush(&self) {
         let question = self.echoes.ask();

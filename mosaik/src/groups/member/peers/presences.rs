@@ -128,7 +128,7 @@ mod tests {
             group: group(n),
             boot: 1,
             farewell: None,
-            testament: None,
+            last_membership: None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{Bonds, Control, Header, table::Line};
+use super::{Control, Header, PeerTable, table::PeerConnection};
 use crate::{
     groups::admin,
     rt,
@@ -23,26 +23,26 @@ const MAX_BATCH: usize = 1024;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the connections, dialed and accepted alike, as long as the network.
-pub(super) async fn run(bonds: Bonds, mut connections: mpsc::Receiver<Connection>) {
+pub(super) async fn run(peer_table: PeerTable, mut connections: mpsc::Receiver<Connection>) {
     while let Some(connection) = connections.recv().await {
-        let (tasks, bonds) = (bonds.tasks().clone(), bonds.clone());
+        let (tasks, peer_table) = (peer_table.tasks().clone(), peer_table.clone());
         tasks.spawn(async move {
             let peer = connection.peer();
-            let ended = serve(&bonds, &connection).await;
+            let ended = serve(&peer_table, &connection).await;
             if let Err(error) = ended {
                 debug!(peer = %peer.short(), %error, "a bond ended");
             }
-            bonds.closed(&connection);
+            peer_table.closed(&connection);
         });
     }
 }
 
-async fn serve(bonds: &Bonds, connection: &Connection) -> Result<(), LinkError> {
+async fn serve(peer_table: &PeerTable, connection: &Connection) -> Result<(), LinkError> {
     if connection.dialed() {
         let mut link = Link::<Header, Control>::open(connection, MAX_CONTROL).await?;
         link.tx.send(&Header::Control).await?;
         let halves = link.into_halves();
-        start_control(bonds, connection, halves);
+        start_control(peer_table, connection, halves);
     }
     let mut controlled = connection.dialed();
     loop {
@@ -54,14 +54,14 @@ async fn serve(bonds: &Bonds, connection: &Connection) -> Result<(), LinkError> 
                 connection.close(CloseCode::Malformed, "the first stream is not for control");
                 return Ok(());
             }
-            start_control(bonds, connection, halves);
+            start_control(peer_table, connection, halves);
             controlled = true;
             continue;
         }
-        let (bonds, connection) = (bonds.clone(), connection.clone());
-        let tasks = bonds.tasks().clone();
+        let (peer_table, connection) = (peer_table.clone(), connection.clone());
+        let tasks = peer_table.tasks().clone();
         tasks.spawn(async move {
-            if let Err(error) = stream(&bonds, &connection, send, recv).await {
+            if let Err(error) = stream(&peer_table, &connection, send, recv).await {
                 debug!(peer = %connection.peer().short(), %error, "a stream of a group ended");
             }
         });
@@ -78,7 +78,7 @@ async fn header(send: SendHalf, recv: RecvHalf) -> Result<(Header, Halves), Link
 
 /// Serves a stream that the peer opened.
 async fn stream(
-    bonds: &Bonds,
+    peer_table: &PeerTable,
     connection: &Connection,
     send: SendHalf,
     recv: RecvHalf,
@@ -97,22 +97,22 @@ async fn stream(
         }
     };
     // Kept until this ends.
-    let line = bonds.line(connection).map(Line::in_use);
-    if let Some(front) = bonds.front(&group) {
+    let line = peer_table.line(connection).map(PeerConnection::in_use);
+    if let Some(local_member) = peer_table.local_member(&group) {
         match header {
             Header::Group(header)
                 if header.from.peer == connection.peer()
-                    && front.is_bonded(&header.from, connection) =>
+                    && local_member.has_session(&header.from, connection) =>
             {
-                return front.serve(header, halves).await;
+                return local_member.serve(header, halves).await;
             }
             Header::Client { .. } if let Some(line) = line.clone() => {
-                return front.serve_client(line, halves).await;
+                return local_member.serve_client(line, halves).await;
             }
             Header::Order { .. } if let Some(line) = line.clone() => {
-                return admin::obey(&front, &line, halves).await;
+                return admin::obey(&local_member, &line, halves).await;
             }
-            Header::Report { .. } => return admin::report(&front, halves).await,
+            Header::Report { .. } => return admin::report(&local_member, halves).await,
             _ => {}
         }
     }
@@ -121,7 +121,7 @@ async fn stream(
 }
 
 /// Starts to send and receive control messages.
-fn start_control(bonds: &Bonds, connection: &Connection, halves: Halves) {
+fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves) {
     let session = connection.keying_material();
     let session = match session {
         Ok(session) => session,
@@ -130,10 +130,10 @@ fn start_control(bonds: &Bonds, connection: &Connection, halves: Halves) {
             return;
         }
     };
-    let (line, messages) = bonds.open(connection.clone(), session);
+    let (line, messages) = peer_table.open(connection.clone(), session);
     let link = Link::<Control, Control>::resume(halves, MAX_CONTROL);
     let Link { tx, rx } = link;
-    let (tasks, receiving) = (bonds.tasks(), bonds.clone());
+    let (tasks, receiving) = (peer_table.tasks(), peer_table.clone());
     let sending = line.clone();
     tasks.spawn(async move {
         let mut tx = tx.into_half();
@@ -170,12 +170,12 @@ async fn send(tx: &mut SendHalf, mut messages: mpsc::Receiver<Control>) -> Resul
 }
 
 async fn receive(
-    bonds: &Bonds,
-    line: &Line,
+    peer_table: &PeerTable,
+    line: &PeerConnection,
     rx: &mut crate::transport::LinkReceiver<Control>,
 ) -> Result<(), LinkError> {
     while let Some(message) = rx.recv().await? {
-        bonds.received(line, message);
+        peer_table.received(line, message);
     }
     Ok(())
 }

@@ -15,14 +15,14 @@ use super::{
     clocks::{self, Clocks},
     dial,
     idle::{self, Use, Uses},
-    node_heartbeat::{self, Awake, Beats, Watched},
-    ping::Echoes,
+    node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
+    ping::PingTracker,
     presences::Presences,
     proof, serve,
 };
 use crate::{
     discovery::{Catalog, Discovery, GroupInfo},
-    groups::{client::remote, member::local_member::Front},
+    groups::{client::remote, member::local_member::LocalMember},
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, lock, watch},
     transport::{CloseCode, Connection, LinkError, Pool},
@@ -36,7 +36,7 @@ const ANNOUNCE_PACE: Duration = Duration::from_millis(20);
 
 /// The bonds of a node. Clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Bonds {
+pub(crate) struct PeerTable {
     inner: Arc<Inner>,
 }
 
@@ -50,7 +50,7 @@ struct Inner {
     groups: watch::Sender<u64>,
     /// Counts the control streams that were opened.
     opened: watch::Sender<u64>,
-    beats: Beats,
+    beats: NodeHeartbeats,
     clocks: Clocks,
     /// Something is to be said in the catalog.
     announces: Notify,
@@ -60,20 +60,20 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct State {
-    fronts: BTreeMap<GroupId, Arc<Front>>,
+    local_members: BTreeMap<GroupId, Arc<LocalMember>>,
     links: BTreeMap<PeerId, Link>,
 }
 
 /// The control stream of a connection.
 #[derive(Debug)]
 struct Link {
-    line: Line,
+    line: PeerConnection,
     presences: Presences,
 }
 
 /// A connection whose control stream is open. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Line {
+pub(crate) struct PeerConnection {
     pub(crate) connection: Connection,
     /// Keying material that only the two ends know.
     session: [u8; 32],
@@ -81,7 +81,7 @@ pub(crate) struct Line {
     clocks: Clocks,
     /// When something was last heard from the other end.
     heard: Arc<Mutex<Instant>>,
-    pub(super) echoes: Echoes,
+    pub(super) echoes: PingTracker,
     /// In which groups the other end may take part.
     pub(crate) admissions: Arc<Admissions>,
     pub(super) uses: Uses,
@@ -89,7 +89,7 @@ pub(crate) struct Line {
     in_use: Option<Arc<Use>>,
 }
 
-impl Line {
+impl PeerConnection {
     /// Whether it is that of this connection, and not of another to the same peer.
     pub(crate) fn is_on(&self, connection: &Connection) -> bool {
         self.connection.stable_id() == connection.stable_id()
@@ -140,7 +140,7 @@ impl Line {
     }
 }
 
-impl Bonds {
+impl PeerTable {
     /// Starts serving `connections` and dialing whoever shares a group.
     pub(crate) fn start(
         pool: Pool,
@@ -155,22 +155,22 @@ impl Bonds {
             state: Mutex::default(),
             groups: watch::Sender::new(0),
             opened: watch::Sender::new(0),
-            beats: Beats::default(),
+            beats: NodeHeartbeats::default(),
             clocks: Clocks::default(),
             announces: Notify::new(),
             admissions: Arc::default(),
         };
-        let bonds = Self {
+        let peer_table = Self {
             inner: Arc::new(inner),
         };
-        tasks.spawn(serve::run(bonds.clone(), connections));
-        tasks.spawn(dial::run(bonds.clone()));
-        tasks.spawn(node_heartbeat::run(bonds.clone()));
-        tasks.spawn(clocks::run(bonds.clone()));
-        tasks.spawn(admission::run(bonds.clone()));
-        tasks.spawn(idle::run(bonds.clone()));
-        tasks.spawn(bonds.clone().announce_changes());
-        bonds
+        tasks.spawn(serve::run(peer_table.clone(), connections));
+        tasks.spawn(dial::run(peer_table.clone()));
+        tasks.spawn(node_heartbeat::run(peer_table.clone()));
+        tasks.spawn(clocks::run(peer_table.clone()));
+        tasks.spawn(admission::run(peer_table.clone()));
+        tasks.spawn(idle::run(peer_table.clone()));
+        tasks.spawn(peer_table.clone().announce_changes());
+        peer_table
     }
 
     pub(super) fn pool(&self) -> &Pool {
@@ -185,7 +185,7 @@ impl Bonds {
         &self.inner.tasks
     }
 
-    pub(super) fn beats(&self) -> &Beats {
+    pub(super) fn beats(&self) -> &NodeHeartbeats {
         &self.inner.beats
     }
 
@@ -200,7 +200,7 @@ impl Bonds {
     }
 
     /// Shows this node to the peers of a group that rests, until told otherwise, and watches them.
-    pub(crate) fn watch(&self, group: GroupId, watched: Option<Watched>) {
+    pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
         self.inner.beats.watch(group, watched);
     }
 
@@ -210,19 +210,22 @@ impl Bonds {
     }
 
     /// The control streams that are open.
-    pub(super) fn lines(&self) -> Vec<Line> {
+    pub(super) fn lines(&self) -> Vec<PeerConnection> {
         let state = self.state();
         state.links.values().map(|link| link.line.clone()).collect()
     }
 
     /// Those of them whose peer shares no group with this node.
-    pub(super) fn unshared(&self) -> Vec<Line> {
+    pub(super) fn unshared(&self) -> Vec<PeerConnection> {
         let catalog = self.catalog();
         let state = self.state();
         let shares = |peer: &PeerId, link: &Link| {
             let entry = catalog.get(peer);
-            state.fronts.iter().any(|(group, front)| {
-                link.presences.has(group) || entry.as_ref().is_some_and(|entry| front.wants(entry))
+            state.local_members.iter().any(|(group, local_member)| {
+                link.presences.has(group)
+                    || entry
+                        .as_ref()
+                        .is_some_and(|entry| local_member.wants(entry))
             })
         };
         let links = state.links.iter();
@@ -231,7 +234,7 @@ impl Bonds {
     }
 
     /// Those of them whose peer is a writer of a group.
-    pub(super) fn writers(&self) -> Vec<Line> {
+    pub(super) fn writers(&self) -> Vec<PeerConnection> {
         let state = self.state();
         let writes = |link: &&Link| link.presences.writes();
         let links = state.links.values().filter(writes);
@@ -239,7 +242,7 @@ impl Bonds {
     }
 
     /// The control stream of a connection, if it is open.
-    pub(crate) fn line(&self, connection: &Connection) -> Option<Line> {
+    pub(crate) fn line(&self, connection: &Connection) -> Option<PeerConnection> {
         let state = self.state();
         let link = state.links.get(&connection.peer());
         let link = link.filter(|link| link.line.is_on(connection));
@@ -247,7 +250,10 @@ impl Bonds {
     }
 
     /// The same, once it is open: what this node opens first of all on a connection that it dials.
-    pub(super) async fn line_of(&self, connection: &Connection) -> Result<Line, LinkError> {
+    pub(super) async fn line_of(
+        &self,
+        connection: &Connection,
+    ) -> Result<PeerConnection, LinkError> {
         let mut opened = self.inner.opened.subscribe();
         loop {
             opened.mark_unchanged();
@@ -269,31 +275,37 @@ impl Bonds {
     }
 
     /// The groups of this node.
-    pub(crate) fn fronts(&self) -> Vec<Arc<Front>> {
-        self.state().fronts.values().cloned().collect()
+    pub(crate) fn local_members(&self) -> Vec<Arc<LocalMember>> {
+        self.state().local_members.values().cloned().collect()
     }
 
     /// This node's part in a group.
-    pub(crate) fn front(&self, group: &GroupId) -> Option<Arc<Front>> {
-        self.state().fronts.get(group).cloned()
+    pub(crate) fn local_member(&self, group: &GroupId) -> Option<Arc<LocalMember>> {
+        self.state().local_members.get(group).cloned()
     }
 
     /// Takes part in a group: says so to all who are connected, and hears of those who do.
-    pub(crate) fn add(&self, front: &Arc<Front>) {
+    pub(crate) fn add(&self, local_member: &Arc<LocalMember>) {
         let catalog = self.catalog();
-        let group = front.group();
+        let group = local_member.group();
         let takes_part = |peer| {
             catalog
                 .get(&peer)
                 .is_some_and(|entry| entry.group(group).is_some())
         };
         let mut state = self.state();
-        state.fronts.insert(front.group(), front.clone());
+        state
+            .local_members
+            .insert(local_member.group(), local_member.clone());
         for link in state.links.values_mut() {
-            link.line.tell(Control::Present(link.own_presence(front)));
-            if let Some(presence) = link.presences.get_mut(&front.group()) {
-                front.shared().program().share(&mut presence.announced);
-                front.present(&link.line, presence);
+            link.line
+                .tell(Control::Present(link.own_presence(local_member)));
+            if let Some(presence) = link.presences.get_mut(&local_member.group()) {
+                local_member
+                    .shared()
+                    .program()
+                    .share(&mut presence.announced);
+                local_member.present(&link.line, presence);
             } else if link.presences.forgot() && takes_part(link.line.connection.peer()) {
                 // It says all again that it said, and what is shared by now counts first.
                 debug!("a peer's part in a group was not remembered: connects anew");
@@ -309,7 +321,7 @@ impl Bonds {
     /// Takes part no longer.
     pub(crate) fn remove(&self, group: &GroupId) {
         let mut state = self.state();
-        state.fronts.remove(group);
+        state.local_members.remove(group);
         for link in state.links.values() {
             link.line.admissions.forget(group);
         }
@@ -319,9 +331,10 @@ impl Bonds {
     }
 
     /// Says again how this node takes part in a group: its boot has changed.
-    pub(crate) fn present_again(&self, front: &Front) {
+    pub(crate) fn present_again(&self, local_member: &LocalMember) {
         for link in self.state().links.values() {
-            link.line.tell(Control::Present(link.own_presence(front)));
+            link.line
+                .tell(Control::Present(link.own_presence(local_member)));
         }
     }
 
@@ -355,11 +368,13 @@ impl Bonds {
     }
 
     fn announce_now(&self) {
-        let fronts = self.fronts();
-        let groups = fronts.iter().map(|front| GroupInfo {
-            name: front.shared().name().into(),
-            writer: front.writer(),
-            charter: front.claim().map(|claim| *claim.charter.epoch.as_bytes()),
+        let local_members = self.local_members();
+        let groups = local_members.iter().map(|local_member| GroupInfo {
+            name: local_member.shared().name().into(),
+            writer: local_member.writer(),
+            charter: local_member
+                .claim()
+                .map(|claim| *claim.charter.charter_id.as_bytes()),
         });
         if let Err(error) = self.inner.discovery.set_groups(groups.collect()) {
             warn!(%error, "groups cannot be announced");
@@ -380,18 +395,18 @@ impl Bonds {
         &self,
         connection: Connection,
         session: [u8; 32],
-    ) -> (Line, mpsc::Receiver<Control>) {
+    ) -> (PeerConnection, mpsc::Receiver<Control>) {
         let (control, messages) = mpsc::channel(BACKLOG);
         let inner = &self.inner;
         let (discovery, news) = (inner.discovery.clone(), inner.admissions.clone());
         let admissions = Admissions::new(connection.peer(), discovery, news);
-        let line = Line {
+        let line = PeerConnection {
             connection,
             session,
             control,
             clocks: inner.clocks.clone(),
             heard: Arc::new(Mutex::new(rt::now())),
-            echoes: Echoes::default(),
+            echoes: PingTracker::default(),
             admissions: Arc::new(admissions),
             uses: Uses::default(),
             in_use: None,
@@ -403,13 +418,13 @@ impl Bonds {
         // First, so that who is bonded is known by its clock.
         line.tell(self.inner.clocks.meet(line.connection.peer()));
         let mut state = self.state();
-        for front in state.fronts.values() {
-            line.tell(Control::Present(link.own_presence(front)));
+        for local_member in state.local_members.values() {
+            line.tell(Control::Present(link.own_presence(local_member)));
         }
         let before = state.links.insert(line.connection.peer(), link);
-        for front in state.fronts.values() {
+        for local_member in state.local_members.values() {
             if let Some(before) = &before {
-                front.lost(&before.line.connection);
+                local_member.lost(&before.line.connection);
             }
         }
         drop(state);
@@ -425,28 +440,34 @@ impl Bonds {
         if state.links.get(&peer).is_some_and(current) {
             state.links.remove(&peer);
         }
-        for front in state.fronts.values() {
-            front.lost(connection);
+        for local_member in state.local_members.values() {
+            local_member.lost(connection);
         }
     }
 
     /// A peer has sent a control message.
-    pub(super) fn received(&self, line: &Line, mut message: Control) {
+    pub(super) fn received(&self, line: &PeerConnection, mut message: Control) {
         let mut state = self.state();
-        let State { fronts, links } = &mut *state;
+        let State {
+            local_members,
+            links,
+        } = &mut *state;
         let current = |link: &&mut Link| link.line.is_on(&line.connection);
         let link = links.get_mut(&line.connection.peer());
         let Some(link) = link.filter(current) else {
             return;
         };
         if let Control::Present(presence) = &mut message
-            && let Some(front) = fronts.get(&presence.group)
+            && let Some(local_member) = local_members.get(&presence.group)
         {
-            front.shared().program().share(&mut presence.announced);
+            local_member
+                .shared()
+                .program()
+                .share(&mut presence.announced);
         }
         let takes_part = message
             .group()
-            .is_some_and(|group| fronts.contains_key(&group));
+            .is_some_and(|group| local_members.contains_key(&group));
         link.presences.remember(&message, takes_part);
         line.hear();
         match message {
@@ -459,8 +480,10 @@ impl Bonds {
             Control::Echo { question } => line.tell(Control::Echoed { question }),
             Control::Echoed { question } => line.echoes.heard(question),
             message => {
-                if let Some(front) = message.group().and_then(|group| fronts.get(&group)) {
-                    front.received(line, message);
+                if let Some(local_member) =
+                    message.group().and_then(|group| local_members.get(&group))
+                {
+                    local_member.received(line, message);
                 }
             }
         }
@@ -472,8 +495,11 @@ impl Bonds {
 }
 
 impl Link {
-    fn own_presence(&self, front: &Front) -> Presence {
-        let prove = |boot| self.line.own_proof(front.key(), front.group(), boot);
-        front.presence(prove)
+    fn own_presence(&self, local_member: &LocalMember) -> Presence {
+        let prove = |boot| {
+            self.line
+                .own_proof(local_member.key(), local_member.group(), boot)
+        };
+        local_member.presence(prove)
     }
 }

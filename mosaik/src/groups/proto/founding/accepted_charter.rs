@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::{
-    charter::{Charter, Epoch},
+    charter::{Charter, CharterId},
     message::Binding,
 };
 use crate::id::MemberId;
 
 /// A charter that this member has accepted. Every set is a part of its founders.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Bound {
+pub(super) struct AcceptedCharter {
     /// The charter.
     pub(super) charter: Charter,
     /// Who has accepted it; of no interest once pledged.
@@ -30,7 +30,7 @@ pub(super) struct Bound {
     /// Whether a timer to recover from it is set.
     pub(super) recovering: bool,
     /// The charter that it recovers, on the member that does so.
-    pub(super) recovers: Option<Epoch>,
+    pub(super) recovers: Option<CharterId>,
 }
 
 /// What the knowledge of the others amounts to.
@@ -44,7 +44,7 @@ pub(super) enum Release {
     Recover,
 }
 
-impl Bound {
+impl AcceptedCharter {
     /// A fresh acceptance by `me`.
     pub(super) fn new(charter: Charter, me: MemberId) -> Self {
         let binding = Binding {

@@ -17,9 +17,9 @@ const IN_MEMORY: (usize, u8) = (4, 0xff);
 /// An incarnation of a group: the id of its charter. It begins with the time of founding, so that older ones are smaller,
 /// and says whether the log is in memory; those of the first release are random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Epoch([u8; 16]);
+pub(crate) struct CharterId([u8; 16]);
 
-impl Epoch {
+impl CharterId {
     /// The epoch whose id is `bytes`.
     pub(crate) const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
@@ -54,13 +54,13 @@ impl Epoch {
     }
 }
 
-impl fmt::Display for Epoch {
+impl fmt::Display for CharterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0[..8].iter().try_for_each(|b| write!(f, "{b:02x}"))
     }
 }
 
-impl fmt::Debug for Epoch {
+impl fmt::Debug for CharterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Epoch({self})")
     }
@@ -93,13 +93,13 @@ pub(crate) struct Terms {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Charter {
     /// The incarnation that it founds.
-    pub(crate) epoch: Epoch,
+    pub(crate) charter_id: CharterId,
     /// The group.
     pub(crate) group: GroupId,
     /// The first voters, of distinct peers.
     pub(crate) founders: BTreeSet<MemberId>,
     /// The charter that this one recovers.
-    pub(crate) parent: Option<Epoch>,
+    pub(crate) parent: Option<CharterId>,
     /// Number of ancestors.
     pub(crate) generation: u64,
     /// Greater than that of any charter that a founder had accepted or pledged against when it was
@@ -113,12 +113,12 @@ pub(crate) struct Charter {
 
 impl Charter {
     /// The charter that `founder` founds alone to recover this one.
-    pub(crate) fn descendant(&self, epoch: Epoch, founder: MemberId, round: u64) -> Self {
+    pub(crate) fn descendant(&self, charter_id: CharterId, founder: MemberId, round: u64) -> Self {
         Self {
-            epoch,
+            charter_id,
             group: self.group,
             founders: BTreeSet::from([founder]),
-            parent: Some(self.epoch),
+            parent: Some(self.charter_id),
             generation: self.generation.saturating_add(1),
             round,
             timing: self.timing,
@@ -127,7 +127,7 @@ impl Charter {
     }
 
     /// Whether it was founded to recover `other`.
-    pub(crate) fn succeeds(&self, other: Epoch) -> bool {
+    pub(crate) fn succeeds(&self, other: CharterId) -> bool {
         self.parent == Some(other)
     }
 

@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{
-    accepted_charter::{Bound, Release},
-    charter::{Charter, Epoch, MAX_FOUNDERS},
-    message::{Awaited, Config, Heard, Input, Message, Output, Peer, Record, Timer},
+    accepted_charter::{AcceptedCharter, Release},
+    charter::{Charter, CharterId, MAX_FOUNDERS},
+    message::{AnnouncedCharter, Awaited, Config, Input, Message, Output, Peer, Record, Timer},
     verdict::Claim,
 };
 use crate::{
@@ -35,8 +35,8 @@ pub(crate) struct Founding {
     pub(super) awaited: BTreeSet<Awaited>,
     /// What was accepted or pledged against is not above it.
     pub(super) round: u64,
-    pub(super) bound: Option<Bound>,
-    pub(super) heard: Option<Heard>,
+    pub(super) bound: Option<AcceptedCharter>,
+    pub(super) heard: Option<AnnouncedCharter>,
     /// The charter that this member is listed in and holds the state of.
     pub(super) established: Option<Charter>,
     /// The charter that won over the established one.
@@ -45,7 +45,7 @@ pub(crate) struct Founding {
     /// Pledges to answer with when they are on disk, the latest a peer.
     pub(super) owed: BTreeMap<MemberId, Charter>,
     /// What is to be stopped when it is on disk that it was left.
-    stopping: Option<Epoch>,
+    stopping: Option<CharterId>,
     /// Whether all are to be told how this member stands.
     changed: bool,
     resending: bool,
@@ -69,7 +69,7 @@ pub(super) struct Gathering {
 /// What is chosen outside for a charter that is proposed now.
 struct Fresh {
     /// A random id.
-    epoch: Epoch,
+    charter_id: CharterId,
     /// As declared, or as measured.
     timing: Timing,
 }
@@ -101,7 +101,9 @@ impl Founding {
             peers: BTreeMap::new(),
             awaited: awaited.into_iter().take(MAX_AWAITED).collect(),
             round: record.round,
-            bound: record.bound.map(|binding| Bound::restored(binding, me)),
+            bound: record
+                .bound
+                .map(|binding| AcceptedCharter::restored(binding, me)),
             heard: None,
             established: record.established,
             superseded: record.superseded,
@@ -135,23 +137,23 @@ impl Founding {
     /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input, out: &mut Vec<Output>) {
         match input {
-            Input::Bonded(member) => self.on_bonded(member, out),
-            Input::Unbonded(member) => self.on_unbonded(member, out),
+            Input::PeerConnected(member) => self.on_peer_connected(member, out),
+            Input::PeerDisconnected(member) => self.on_peer_disconnected(member, out),
             Input::Gone(member) => self.on_gone(member, out),
             Input::Answered(awaited) => {
                 self.awaited.remove(&awaited);
             }
             Input::Received { from, message } => self.on_message(from, message, out),
             Input::Withdrawn(member) => self.on_withdrawn(member, out),
-            Input::RaftCalled { from, epoch } => self.on_raft_called(from, epoch),
-            Input::Appended(epoch) => {
-                if self.awaits_entry(epoch)
+            Input::RaftCalled { from, charter_id } => self.on_raft_called(from, charter_id),
+            Input::Appended(charter_id) => {
+                if self.awaits_entry(charter_id)
                     && let Some(bound) = &mut self.bound
                 {
                     bound.entry = true;
                 }
             }
-            Input::Committed(epoch) => self.on_committed(epoch),
+            Input::Committed(charter_id) => self.on_committed(charter_id),
             Input::VerdictCommitted { winner, commands } => self.on_verdict(winner, commands, out),
             Input::Refounded(charter) => self.on_refounded(charter, out),
             Input::Persisted => self.unpersisted = self.unpersisted.saturating_sub(1),
@@ -159,19 +161,21 @@ impl Founding {
             Input::Prefers { from, claim } => self.on_preferred(from, claim, out),
             Input::TimerFired {
                 timer,
-                epoch,
+                charter_id,
                 timing,
-            } => self.on_timer(timer, Fresh { epoch, timing }, out),
+            } => self.on_timer(timer, Fresh { charter_id, timing }, out),
         }
         self.finish(out);
     }
 
     /// Whether a Raft request of the charter may be passed to Raft: this member has sealed it, or is a
     /// newcomer that has heard it established.
-    pub(crate) fn may_answer_raft(&self, epoch: Epoch) -> bool {
-        let runs = |b: &Bound| b.charter.epoch == epoch && b.started;
-        let joins = |h: &Heard| h.claim.charter.epoch == epoch && h.joining && !h.fresh_boot;
-        let holds = |c: &Charter| c.epoch == epoch;
+    pub(crate) fn may_answer_raft(&self, charter_id: CharterId) -> bool {
+        let runs = |b: &AcceptedCharter| b.charter.charter_id == charter_id && b.started;
+        let joins = |h: &AnnouncedCharter| {
+            h.claim.charter.charter_id == charter_id && h.joining && !h.fresh_boot
+        };
+        let holds = |c: &Charter| c.charter_id == charter_id;
         self.bound.as_ref().is_some_and(runs)
             || self.heard.as_ref().is_some_and(joins)
             || self.established.as_ref().is_some_and(holds)
@@ -186,7 +190,7 @@ impl Founding {
     pub(crate) fn record(&self) -> Record {
         Record {
             round: self.round,
-            bound: self.bound.as_ref().map(Bound::binding),
+            bound: self.bound.as_ref().map(AcceptedCharter::binding),
             established: self.established.clone(),
             superseded: self.superseded.clone(),
         }
@@ -209,12 +213,12 @@ impl Founding {
         others.chain(own).collect()
     }
 
-    pub(super) fn is_bonded(&self, member: &MemberId) -> bool {
+    pub(super) fn has_session(&self, member: &MemberId) -> bool {
         let peer = self.peers.get(&member.peer);
         peer.is_some_and(|peer| peer.boot == member.boot)
     }
 
-    fn on_bonded(&mut self, member: MemberId, out: &mut Vec<Output>) {
+    fn on_peer_connected(&mut self, member: MemberId, out: &mut Vec<Output>) {
         let known = self.peers.get(&member.peer).map(|peer| peer.boot);
         if member.peer == self.config.me.peer || (known.is_none() && self.peers.len() >= MAX_PEERS)
         {
@@ -241,8 +245,8 @@ impl Founding {
         }
     }
 
-    fn on_unbonded(&mut self, member: MemberId, out: &mut Vec<Output>) {
-        if self.is_bonded(&member) {
+    fn on_peer_disconnected(&mut self, member: MemberId, out: &mut Vec<Output>) {
+        if self.has_session(&member) {
             self.peers.remove(&member.peer);
             self.owed.remove(&member);
             self.on_withdrawn(member, out);
@@ -250,7 +254,7 @@ impl Founding {
     }
 
     fn on_gone(&mut self, member: MemberId, out: &mut Vec<Output>) {
-        self.on_unbonded(member, out);
+        self.on_peer_disconnected(member, out);
         self.on_withdrawn(member, out);
         if let Some(bound) = &mut self.bound
             && member != self.config.me
@@ -307,13 +311,13 @@ impl Founding {
 
     /// Answers that this member will never hold an entry of a charter that it is not bound to.
     fn refuse(&mut self, from: MemberId, charter: Charter, out: &mut Vec<Output>) {
-        if !self.is_bonded(&from) {
+        if !self.has_session(&from) {
             return;
         }
         if self.established.is_some() {
             out.push(Output::Announce { to: from });
         }
-        if self.concerns(from, &charter) && !self.holds(charter.epoch) {
+        if self.concerns(from, &charter) && !self.holds(charter.charter_id) {
             self.round = self.round.max(charter.round);
             self.owed.insert(from, charter);
         }
@@ -330,17 +334,18 @@ impl Founding {
 
     /// Whether this member's log holds entries of the charter or of a descendant, so that a pledge would
     /// be false.
-    fn holds(&self, epoch: Epoch) -> bool {
+    fn holds(&self, charter_id: CharterId) -> bool {
         let recovers = self.bound.as_ref().and_then(|bound| bound.recovers);
         let established = self.established.as_ref();
-        recovers == Some(epoch)
-            || established.is_some_and(|c| c.epoch == epoch || c.parent == Some(epoch))
+        recovers == Some(charter_id)
+            || established
+                .is_some_and(|c| c.charter_id == charter_id || c.parent == Some(charter_id))
     }
 
     fn bind(&mut self, charter: Charter, out: &mut Vec<Output>) {
         self.round = charter.round;
         self.time_acceptances(charter.round, out);
-        self.bound = Some(Bound::new(charter, self.config.me));
+        self.bound = Some(AcceptedCharter::new(charter, self.config.me));
     }
 
     /// `bound` says whether the sender is still bound to the charter and wants to know of pledges.
@@ -360,7 +365,7 @@ impl Founding {
     }
 
     fn on_established(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
-        let (me, epoch) = (self.config.me, claim.charter.epoch);
+        let (me, charter_id) = (self.config.me, claim.charter.charter_id);
         let founders = claim.charter.founders.len();
         if claim.charter.group != self.config.group || !(1..=MAX_FOUNDERS).contains(&founders) {
             return;
@@ -369,7 +374,7 @@ impl Founding {
             return;
         }
         if let Some(bound) = &mut self.bound {
-            if bound.charter.epoch == epoch {
+            if bound.charter.charter_id == charter_id {
                 bound.accept(&bound.charter.founders.clone());
                 if bound.sealed {
                     return;
@@ -380,7 +385,7 @@ impl Founding {
             }
         }
         match &mut self.heard {
-            Some(heard) if heard.claim.charter.epoch == epoch => {
+            Some(heard) if heard.claim.charter.charter_id == charter_id => {
                 heard.claim = claim;
                 if heard.announcers.len() < MAX_ANNOUNCERS {
                     heard.announcers.insert(from);
@@ -397,8 +402,11 @@ impl Founding {
 
     /// Joins another charter than before, if it joins any.
     fn on_preferred(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
-        let joined = self.heard.as_ref().map(|heard| heard.claim.charter.epoch);
-        let other = joined.is_some_and(|joined| joined != claim.charter.epoch);
+        let joined = self
+            .heard
+            .as_ref()
+            .map(|heard| heard.claim.charter.charter_id);
+        let other = joined.is_some_and(|joined| joined != claim.charter.charter_id);
         if other && self.established.is_none() && self.bound.as_ref().is_none_or(|b| !b.sealed) {
             self.hear(from, claim, out);
         }
@@ -408,7 +416,7 @@ impl Founding {
     fn hear(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
         let fresh_boot = claim.charter.founders.contains(&self.config.me);
         self.leave_heard(out);
-        self.heard = Some(Heard {
+        self.heard = Some(AnnouncedCharter {
             claim,
             announcers: BTreeSet::from([from]),
             joining: false,
@@ -420,7 +428,7 @@ impl Founding {
         if let Some(heard) = self.heard.take()
             && heard.joining
         {
-            out.push(Output::Leave(heard.claim.charter.epoch));
+            out.push(Output::Leave(heard.claim.charter.charter_id));
         }
     }
 
@@ -436,9 +444,9 @@ impl Founding {
         }
     }
 
-    fn on_raft_called(&mut self, from: MemberId, epoch: Epoch) {
+    fn on_raft_called(&mut self, from: MemberId, charter_id: CharterId) {
         if let Some(bound) = &mut self.bound
-            && bound.charter.epoch == epoch
+            && bound.charter.charter_id == charter_id
             && bound.charter.founders.contains(&from)
         {
             bound.accept(&bound.charter.founders.clone());
@@ -446,20 +454,20 @@ impl Founding {
     }
 
     /// Whether [`Input::Appended`] tells anything new of a charter, as it does once: a log is appended to all the time.
-    pub(crate) fn awaits_entry(&self, epoch: Epoch) -> bool {
-        self.running(epoch).is_some_and(|bound| !bound.entry)
+    pub(crate) fn awaits_entry(&self, charter_id: CharterId) -> bool {
+        self.running(charter_id).is_some_and(|bound| !bound.entry)
     }
 
-    fn running(&self, epoch: Epoch) -> Option<&Bound> {
+    fn running(&self, charter_id: CharterId) -> Option<&AcceptedCharter> {
         let bound = self.bound.as_ref();
-        bound.filter(|bound| bound.charter.epoch == epoch && bound.started)
+        bound.filter(|bound| bound.charter.charter_id == charter_id && bound.started)
     }
 
-    fn on_committed(&mut self, epoch: Epoch) {
-        if let Some(bound) = self.running(epoch) {
+    fn on_committed(&mut self, charter_id: CharterId) {
+        if let Some(bound) = self.running(charter_id) {
             self.established = Some(bound.charter.clone());
         } else if let Some(heard) = &self.heard
-            && heard.claim.charter.epoch == epoch
+            && heard.claim.charter.charter_id == charter_id
             && heard.joining
             && !heard.fresh_boot
         {
@@ -469,17 +477,17 @@ impl Founding {
         }
         if let Some(bound) = self.bound.take()
             && bound.started
-            && bound.charter.epoch != epoch
+            && bound.charter.charter_id != charter_id
         {
-            self.stopping = Some(bound.charter.epoch);
+            self.stopping = Some(bound.charter.charter_id);
         }
         self.heard = None;
         self.changed = true;
     }
 
     fn on_verdict(&mut self, winner: Charter, commands: bool, out: &mut Vec<Output>) {
-        let ours = self.established.as_ref().map(|charter| charter.epoch);
-        if ours.is_none_or(|ours| ours == winner.epoch) || self.superseded.is_some() {
+        let ours = self.established.as_ref().map(|charter| charter.charter_id);
+        if ours.is_none_or(|ours| ours == winner.charter_id) || self.superseded.is_some() {
             return;
         }
         if commands {
@@ -490,7 +498,7 @@ impl Founding {
         self.established = None;
         self.stopping = ours;
         let fresh_boot = winner.founders.contains(&self.config.me);
-        self.heard = Some(Heard {
+        self.heard = Some(AnnouncedCharter {
             claim: Claim {
                 charter: winner,
                 commands: false,
@@ -543,7 +551,7 @@ impl Founding {
                     self.changed = true;
                 }
             }
-            Timer::Recover => self.recover(fresh.epoch, out),
+            Timer::Recover => self.recover(fresh.charter_id, out),
         }
     }
 
@@ -570,7 +578,7 @@ impl Founding {
         let highest = others.values().copied().max().copied().unwrap_or(0);
         let ceiling = self.round.saturating_add(MAX_ROUND_STEP);
         let charter = Charter {
-            epoch: fresh.epoch,
+            charter_id: fresh.charter_id,
             group: self.config.group,
             founders: others.into_keys().copied().chain([me]).collect(),
             parent: None,
@@ -587,25 +595,25 @@ impl Founding {
     }
 
     /// Founds a descendant alone, as the last that can hold an entry of the charter it is bound to.
-    fn recover(&mut self, epoch: Epoch, out: &mut Vec<Output>) {
+    fn recover(&mut self, charter_id: CharterId, out: &mut Vec<Output>) {
         let me = self.config.me;
         let Some(bound) = self.bound.take_if(|bound| bound.recovering) else {
             return;
         };
         let round = self.round.saturating_add(1);
-        self.found_alone(bound.charter.descendant(epoch, me, round), out);
+        self.found_alone(bound.charter.descendant(charter_id, me, round), out);
     }
 
     /// Goes over to a descendant of the charter that it runs, of which it is the only founder.
     fn on_refounded(&mut self, charter: Charter, out: &mut Vec<Output>) {
         let me = self.config.me;
         let parent = charter.parent;
-        let holds = self.established.as_ref().map(|charter| charter.epoch);
+        let holds = self.established.as_ref().map(|charter| charter.charter_id);
         let bound = self.bound.as_ref().filter(|bound| bound.started);
-        let runs = bound.map(|bound| bound.charter.epoch);
+        let runs = bound.map(|bound| bound.charter.charter_id);
         let heard = self.heard.as_ref();
         let heard = heard.filter(|heard| heard.joining && !heard.fresh_boot);
-        let joins = heard.map(|heard| heard.claim.charter.epoch);
+        let joins = heard.map(|heard| heard.claim.charter.charter_id);
         let of_ours = parent.is_some() && [holds, runs, joins].contains(&parent);
         let sound = charter.is_sound(self.config.group, 1) && charter.founders.contains(&me);
         if !of_ours || !sound || charter.round <= self.round || self.superseded.is_some() {
@@ -638,7 +646,7 @@ impl Founding {
             Release::No => {}
             Release::Free => {
                 if bound.started {
-                    self.stopping = Some(bound.charter.epoch);
+                    self.stopping = Some(bound.charter.charter_id);
                 }
                 self.bound = None;
                 self.changed = true;
@@ -705,8 +713,8 @@ impl Founding {
 
     /// Does what had to wait for the disk.
     fn act(&mut self, out: &mut Vec<Output>) {
-        if let Some(epoch) = self.stopping.take() {
-            out.push(Output::StopRaft(epoch));
+        if let Some(charter_id) = self.stopping.take() {
+            out.push(Output::StopRaft(charter_id));
         }
         if std::mem::take(&mut self.changed) {
             let peers = self.peers.iter();

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    charter::{Charter, Epoch, Terms},
+    charter::{Charter, CharterId, Terms},
     verdict::Claim,
 };
 use crate::{
@@ -118,9 +118,9 @@ pub(crate) struct Binding {
 pub(crate) enum Input {
     /// There is an authenticated connection to a member that joined as a writer. Of two live boots of
     /// one peer only one is ever bonded: a newer one proves the older dead.
-    Bonded(MemberId),
+    PeerConnected(MemberId),
     /// That connection is gone; the member may live.
-    Unbonded(MemberId),
+    PeerDisconnected(MemberId),
     /// The boot is proven dead: a newer one of its peer is admitted, or it has signed its departure.
     Gone(MemberId),
     /// Whoever was awaited has answered, or is known never to.
@@ -140,14 +140,14 @@ pub(crate) enum Input {
         /// The member.
         from: MemberId,
         /// The charter's epoch.
-        epoch: Epoch,
+        charter_id: CharterId,
     },
     /// The log of the charter is about to hold an entry of a leader. Give this before that entry is acknowledged to
     /// anybody, if [`awaits_entry`](super::Founding::awaits_entry); the entry that `initialize` writes does not count.
-    Appended(Epoch),
+    Appended(CharterId),
     /// The first entry of a leader is committed and this member is listed in the committed membership;
     /// or the log holds a later membership, which proves as much.
-    Committed(Epoch),
+    Committed(CharterId),
     /// The log of the established charter has committed that it ends, and that another charter lives on.
     VerdictCommitted {
         /// The charter that lives on.
@@ -174,7 +174,7 @@ pub(crate) enum Input {
         /// The timer.
         timer: Timer,
         /// A fresh random id, for a charter that is proposed now.
-        epoch: Epoch,
+        charter_id: CharterId,
         /// What such a charter says about how fast the loss of a leader is noticed.
         timing: Timing,
     },
@@ -204,10 +204,10 @@ pub(crate) enum Output {
         /// The charter.
         charter: Charter,
         /// The charter that it recovers: its Raft is stopped and its whole log applied first.
-        recovers: Option<Epoch>,
+        recovers: Option<CharterId>,
     },
     /// Stop Raft for the charter and erase its log.
-    StopRaft(Epoch),
+    StopRaft(CharterId),
     /// Join an established charter as a newcomer.
     Join {
         /// The charter.
@@ -216,7 +216,7 @@ pub(crate) enum Output {
         fresh_boot: bool,
     },
     /// Stop joining a charter: nobody announces it any more, or another one lives on.
-    Leave(Epoch),
+    Leave(CharterId),
     /// Take no more commands: the other charter lives on.
     Supersede {
         /// The charter that lives on.
@@ -235,7 +235,7 @@ pub(super) struct Peer {
 
 /// An established charter that was heard of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Heard {
+pub(super) struct AnnouncedCharter {
     /// What was last said of it.
     pub(super) claim: Claim,
     /// Who announces it.
@@ -246,9 +246,9 @@ pub(super) struct Heard {
     pub(super) fresh_boot: bool,
 }
 
-impl Heard {
+impl AnnouncedCharter {
     /// Whether a descendant takes its place, as it has no quorum.
     pub(super) fn yields_to(&self, other: &Claim) -> bool {
-        self.claim.served.is_zero() && other.charter.succeeds(self.claim.charter.epoch)
+        self.claim.served.is_zero() && other.charter.succeeds(self.claim.charter.charter_id)
     }
 }

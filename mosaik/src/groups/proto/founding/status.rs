@@ -4,9 +4,9 @@ use std::fmt;
 
 use super::{
     Founding,
-    accepted_charter::Bound,
-    charter::Epoch,
-    message::{Awaited, Heard},
+    accepted_charter::AcceptedCharter,
+    charter::CharterId,
+    message::{AnnouncedCharter, Awaited},
 };
 use crate::id::{MemberId, PeerId};
 
@@ -37,14 +37,14 @@ pub(crate) enum Status {
     /// A charter is accepted; it waits for the others to accept it too.
     Bound {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
         /// Who was not heard to accept it.
         missing: Vec<MemberId>,
     },
     /// A charter was pledged against; it waits for enough others to do so.
     Pledged {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
         /// Who has pledged.
         pledges: Vec<MemberId>,
         /// How many have to.
@@ -55,33 +55,33 @@ pub(crate) enum Status {
     /// All have accepted the charter; it waits for a leader and its first committed entry.
     Sealed {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
         /// Those that are not bonded.
         unreachable: Vec<MemberId>,
     },
     /// This member is the last that can hold an entry of the charter, and founds a descendant.
     Recovering {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
     },
     /// An established charter was heard of and is being joined.
     Joining {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
         /// Who announces it.
         announcers: Vec<MemberId>,
     },
     /// The charter is established, and this member is in it.
     Established {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
     },
     /// Another charter won over the one this member is in: no commands, the state can be read.
     Superseded {
         /// The charter.
-        charter: Epoch,
+        charter: CharterId,
         /// The winner.
-        by: Epoch,
+        by: CharterId,
     },
 }
 
@@ -89,11 +89,11 @@ impl Founding {
     /// What it waits for.
     pub(crate) fn status(&self) -> Status {
         if let Some(charter) = &self.established {
-            let charter = charter.epoch;
+            let charter = charter.charter_id;
             return match &self.superseded {
                 Some(winner) => Status::Superseded {
                     charter,
-                    by: winner.epoch,
+                    by: winner.charter_id,
                 },
                 None => Status::Established { charter },
             };
@@ -129,14 +129,14 @@ impl Founding {
         }
     }
 
-    fn sealed(&self, bound: &Bound) -> Status {
-        let charter = bound.charter.epoch;
+    fn sealed(&self, bound: &AcceptedCharter) -> Status {
+        let charter = bound.charter.charter_id;
         if bound.recovering || bound.recovers.is_some() {
             return Status::Recovering { charter };
         }
         let founders = bound.charter.founders.iter().copied();
         let unreachable =
-            founders.filter(|member| *member != self.config.me && !self.is_bonded(member));
+            founders.filter(|member| *member != self.config.me && !self.has_session(member));
         Status::Sealed {
             charter,
             unreachable: unreachable.collect(),
@@ -144,15 +144,15 @@ impl Founding {
     }
 }
 
-fn joining(heard: &Heard) -> Status {
+fn joining(heard: &AnnouncedCharter) -> Status {
     Status::Joining {
-        charter: heard.claim.charter.epoch,
+        charter: heard.claim.charter.charter_id,
         announcers: heard.announcers.iter().copied().collect(),
     }
 }
 
-fn unsealed(bound: &Bound) -> Status {
-    let charter = bound.charter.epoch;
+fn unsealed(bound: &AcceptedCharter) -> Status {
+    let charter = bound.charter.charter_id;
     let without = |heard: &std::collections::BTreeSet<MemberId>| {
         let missing = bound.charter.founders.difference(heard);
         missing.copied().collect::<Vec<_>>()

@@ -11,7 +11,7 @@ use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::charter::{Charter, Epoch};
+use super::charter::{Charter, CharterId};
 use crate::id::MemberId;
 
 /// How long a node keeps to the charter under which it was online, and a client to that of the member that served it,
@@ -70,7 +70,7 @@ impl Rival {
 
     /// How clients and newcomers rank it.
     fn rank(&self) -> impl Ord + use<> {
-        rank(self.members.len(), self.charter.epoch)
+        rank(self.members.len(), self.charter.charter_id)
     }
 
     /// Adds what a member claims that has held it for `served` by now.
@@ -87,8 +87,10 @@ pub(crate) fn rivals<'a>(
 ) -> Vec<Rival> {
     let mut rivals: Vec<Rival> = Vec::new();
     for (member, claim, served) in claims {
-        let epoch = claim.charter.epoch;
-        let known = rivals.iter().position(|rival| rival.charter.epoch == epoch);
+        let charter_id = claim.charter.charter_id;
+        let known = rivals
+            .iter()
+            .position(|rival| rival.charter.charter_id == charter_id);
         let at = known.unwrap_or_else(|| {
             rivals.push(Rival::silent(claim.charter.clone()));
             rivals.len() - 1
@@ -100,8 +102,8 @@ pub(crate) fn rivals<'a>(
 
 /// Whether a charter is to end for `other`. `commands` says whether it holds any; `unattended`, whether the group is in
 /// development mode.
-pub(crate) fn ends_for(ours: Epoch, commands: bool, other: &Rival, unattended: bool) -> bool {
-    let older = other.charter.epoch < ours;
+pub(crate) fn ends_for(ours: CharterId, commands: bool, other: &Rival, unattended: bool) -> bool {
+    let older = other.charter.charter_id < ours;
     other.serves()
         && match (commands, other.commands) {
             (false, true) => true,
@@ -133,17 +135,20 @@ pub(crate) fn takes_effect(empty: bool, commands: bool) -> bool {
 /// It is the charter that most nodes hold. Of two on disk it is the younger one, since the disk of an earlier installation
 /// holds an older one. Of two in memory it is the older one, which goes on in development mode. None of this changes when
 /// a group is restarted.
-pub(crate) fn rank(holders: usize, charter: Epoch) -> (usize, Option<Reverse<Epoch>>, Epoch) {
+pub(crate) fn rank(
+    holders: usize,
+    charter: CharterId,
+) -> (usize, Option<Reverse<CharterId>>, CharterId) {
     let in_memory = charter.is_in_memory().then_some(Reverse(charter));
     (holders, in_memory, charter)
 }
 
 /// The charter that a node joins which begins anew: the one that it `kept` to, or a descendant of that; else the best one
 /// that has a quorum.
-pub(crate) fn joins_first(announced: &[Rival], kept: Option<Epoch>) -> Option<&Rival> {
+pub(crate) fn joins_first(announced: &[Rival], kept: Option<CharterId>) -> Option<&Rival> {
     let order = |rival: &&Rival| {
         let charter = &rival.charter;
-        let is_same = kept == Some(charter.epoch);
+        let is_same = kept == Some(charter.charter_id);
         let continues = is_same || kept.is_some_and(|kept| charter.succeeds(kept));
         (continues, rival.serves(), is_same, rival.rank())
     };
@@ -160,7 +165,7 @@ pub(crate) fn joins_instead<'a>(
     others: &'a [Rival],
 ) -> Option<&'a Rival> {
     let continues =
-        |other: &Rival| !joined.serves() && other.charter.succeeds(joined.charter.epoch);
+        |other: &Rival| !joined.serves() && other.charter.succeeds(joined.charter.charter_id);
     let others = others.iter().filter(|other| other.serves());
     let others = others.filter(|other| !online || continues(other));
     let best = others.max_by_key(|other| other.rank())?;

@@ -6,7 +6,7 @@
 //! an election and dropped when leadership ends.
 //!
 //! The time between two confirmations counts when the second arrives, and only if they are close
-//! ([`Silence::new`]): what lies after the last confirmation never counts. Where the moments reported
+//! ([`FailureDetector::new`]): what lies after the last confirmation never counts. Where the moments reported
 //! leave room, silence is taken for shorter than it was, by at most one such gap, never for longer.
 
 use std::{
@@ -37,7 +37,7 @@ pub(crate) enum Input {
 
 /// How long each member has been silent towards this leader in this term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Silence {
+pub(crate) struct FailureDetector {
     /// Most milliseconds between two confirmations that count as time confirmed throughout.
     gap: u64,
     confirmed_at: u64,
@@ -54,7 +54,7 @@ struct Mark {
     counted: u64,
 }
 
-impl Silence {
+impl FailureDetector {
     /// The clock of a leader elected at `at` over `members`. `gap` is how far apart two confirmations
     /// may be for the time between to count: the lease of the leader is right.
     pub(crate) fn new(at: u64, gap: Duration, members: BTreeSet<MemberId>) -> Self {

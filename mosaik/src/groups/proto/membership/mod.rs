@@ -2,7 +2,7 @@
 //!
 //! - [`plan`] looks at a [`View`] and says which single [`Change`] to make next, or none; [`explain`]
 //!   says why nothing (more) is done. Both are pure.
-//! - [`Silence`] measures how long a member has not been heard from, counting only time in which this
+//! - [`FailureDetector`] measures how long a member has not been heard from, counting only time in which this
 //!   leader was confirmed by a majority: a leader that is cut off ages nobody.
 //! - [`quorum()`] says what a quorum lacks, and [`refound`] what may be done once it is lost for good.
 //!
@@ -23,7 +23,7 @@ mod reason;
 mod recover;
 mod view;
 
-pub(crate) use failure_detector::{Input, Silence};
+pub(crate) use failure_detector::{FailureDetector, Input};
 pub(crate) use plan::{Change, Step, explain, plan};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;

@@ -154,7 +154,7 @@ fn yield_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 }
 
 /// Voters that may go, by how much is known of their end.
-struct Doomed {
+struct RemovableVoters {
     /// Their log is lost, whatever becomes of them.
     superseded: Vec<MemberId>,
     /// They left, or departed with their log.
@@ -163,7 +163,7 @@ struct Doomed {
     silent: Vec<MemberId>,
 }
 
-impl Doomed {
+impl RemovableVoters {
     fn of(view: &View, reasons: &mut Vec<Reason>) -> Self {
         let with = |fate: Fate| {
             let voters = view.membership.voters.iter().copied();
@@ -219,7 +219,7 @@ impl Draft {
 }
 
 fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
-    let mut doomed = Doomed::of(view, reasons);
+    let mut doomed = RemovableVoters::of(view, reasons);
     let mut draft = Draft::default();
     let mut ready = ready(view, &doomed, reasons);
     replace(&mut doomed, &mut ready, &mut draft);
@@ -260,7 +260,7 @@ fn without_quorum(view: &View, draft: &Draft) -> Option<Quorum> {
 }
 
 /// Learners that could vote at once, best first.
-fn ready(view: &View, doomed: &Doomed, reasons: &mut Vec<Reason>) -> Vec<MemberId> {
+fn ready(view: &View, doomed: &RemovableVoters, reasons: &mut Vec<Reason>) -> Vec<MemberId> {
     let dead = doomed.superseded.iter().chain(&doomed.left);
     let dead = dead.copied().collect::<BTreeSet<_>>();
     let taken = boots(view.membership.voters.difference(&dead));
@@ -296,7 +296,7 @@ fn ready(view: &View, doomed: &Doomed, reasons: &mut Vec<Reason>) -> Vec<MemberI
 
 /// Replaces as many as can be, of the merely silent at most one. First by newer boots of the same peer:
 /// those may take no other's place, or one peer had two votes.
-fn replace(doomed: &mut Doomed, ready: &mut Vec<MemberId>, draft: &mut Draft) {
+fn replace(doomed: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut Draft) {
     let mut replace = |from: &mut Vec<MemberId>, most: usize, same_peer: bool| {
         let mut replaced = 0;
         from.retain(|member| {
@@ -348,7 +348,7 @@ pub(super) fn useful(available: usize, target: usize) -> usize {
 }
 
 /// Removes voters that nobody can replace, as far as the count may go.
-fn shrink(view: &View, doomed: &Doomed, draft: &mut Draft, reasons: &mut Vec<Reason>) {
+fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mut Vec<Reason>) {
     let voters = view.membership.voters.len();
     let floor = view.floor();
     for &member in &doomed.left {
@@ -387,7 +387,7 @@ fn shrink(view: &View, doomed: &Doomed, draft: &mut Draft, reasons: &mut Vec<Rea
 /// The silent voters that one shrinking change may remove: one; or two, which take their turns together
 /// as only both leave an odd number, once both have been silent for two turns. A voter that shut down
 /// with its data said that it will be back, and is only ever replaced.
-fn evictable(view: &View, doomed: &Doomed, draft: &Draft) -> Vec<MemberId> {
+fn evictable(view: &View, doomed: &RemovableVoters, draft: &Draft) -> Vec<MemberId> {
     if !draft.evicted.is_empty() {
         return Vec::new();
     }
@@ -434,7 +434,7 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let membership = &view.membership;
     let doomed = |m: &&MemberId| view.fate(m) < Fate::Silent;
     let staying = membership.voters.iter().filter(doomed).count();
-    let seats = view.options.target().saturating_sub(staying) + SPARES;
+    let membership_changes = view.options.target().saturating_sub(staying) + SPARES;
     let members = membership.members();
     let gone = |m: &&MemberId| view.fate(m) <= Fate::Silent;
     let taken = boots(members.iter().filter(gone));
@@ -460,10 +460,16 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         let learners = membership.learners.iter();
         let counts = |m: &&MemberId| !electable || view.electable(m);
         let seated = learners.chain(&add).filter(counts).count();
-        let seats = if electable { seats } else { SPARES };
+        let membership_changes = if electable {
+            membership_changes
+        } else {
+            SPARES
+        };
         let of_kind = candidates.iter();
         let of_kind = of_kind.filter(|m| view.electable(m) == electable);
-        let seated = of_kind.take(seats.saturating_sub(seated)).copied();
+        let seated = of_kind
+            .take(membership_changes.saturating_sub(seated))
+            .copied();
         add.extend(seated.collect::<Vec<_>>());
     }
     let writers = candidates.len() - add.len();

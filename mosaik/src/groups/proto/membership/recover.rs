@@ -58,7 +58,7 @@ pub(crate) struct Loss {
     /// The members known to be dead, their logs with them.
     pub(crate) evidence: BTreeMap<MemberId, Death>,
     /// Of the departed, the last membership in the log of those who signed it with their departure.
-    pub(crate) testaments: BTreeMap<MemberId, LogId>,
+    pub(crate) last_memberships: BTreeMap<MemberId, LogId>,
     /// Reachable writers without the state that may be founders too: newer boots, learners to be.
     pub(crate) newcomers: BTreeSet<MemberId>,
     /// How long the quorum has been gone, without a break.
@@ -280,9 +280,15 @@ fn proven(loss: &Loss) -> Result<(), Waiting> {
     // A member attests if its log never had a membership later than this one, and never will.
     let attests = |member: &&MemberId| {
         let buried = loss.evidence.contains_key(member);
-        let testament = loss.testaments.get(member).filter(|_| buried).copied();
+        let last_membership = loss
+            .last_memberships
+            .get(member)
+            .filter(|_| buried)
+            .copied();
         let survivor = loss.survivors.get(member).map(|replica| replica.membership);
-        testament.or(survivor).is_some_and(|last| last <= known)
+        last_membership
+            .or(survivor)
+            .is_some_and(|last| last <= known)
     };
     // To commit a later membership takes a majority of this one. While joint, the survivors may not
     // know whether the first set still decides alone, or the second already does: neither may have had

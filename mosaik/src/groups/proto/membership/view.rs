@@ -105,7 +105,7 @@ pub(crate) struct Facts {
     pub(crate) durable: bool,
     /// The last log index known to be on it; none while nothing has been acknowledged.
     pub(crate) matched: Option<u64>,
-    /// How long nothing was heard from it: by the [silence clock](super::Silence) for a member of the
+    /// How long nothing was heard from it: by the [silence clock](super::FailureDetector) for a member of the
     /// membership, by its bond for one outside. Zero for the leader.
     pub(crate) silent_for: Duration,
     /// Whether a newer boot of its peer was admitted and its own connection is dead.
@@ -210,7 +210,7 @@ pub(crate) struct View {
     pub(crate) now: u64,
     /// The leader itself.
     pub(crate) leader: MemberId,
-    /// Whether a majority confirmed the leader lately: see [`Silence::confirmed`](super::Silence).
+    /// Whether a majority confirmed the leader lately: see [`Silence::confirmed`](super::FailureDetector).
     pub(crate) confirmed: bool,
     /// The commit index.
     pub(crate) commit: u64,

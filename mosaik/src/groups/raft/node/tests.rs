@@ -27,7 +27,7 @@ use openraft::{
 use super::*;
 use crate::{
     groups::{
-        machine::Frozen,
+        machine::StateImage,
         raft::{LineError, Purpose, Slots, serve},
         storage::{GroupLog, Storage},
     },
@@ -48,7 +48,7 @@ const LATENCY: Duration = Duration::from_micros(300);
 const HEADER: usize = 1024;
 
 const GROUP: &str = "g";
-const EPOCH: Epoch = Epoch::from_bytes([7; 16]);
+const CHARTER_ID: CharterId = CharterId::from_bytes([7; 16]);
 
 /// What a stream begins with.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
@@ -92,7 +92,7 @@ impl Options {
         Config {
             timing: self.timing,
             limits: self.limits,
-            ..Config::new(me, GroupId::from_name(GROUP), EPOCH)
+            ..Config::new(me, GroupId::from_name(GROUP), CHARTER_ID)
         }
     }
 }
@@ -157,7 +157,7 @@ impl World {
             config,
             RaftLog::new(log.clone()),
             machine.clone(),
-            Store::memory(GroupId::from_name(GROUP), EPOCH),
+            SnapshotStore::memory(GroupId::from_name(GROUP), CHARTER_ID),
             lines.clone(),
             Slots::default(),
             &tasks,
@@ -392,7 +392,7 @@ impl RaftSnapshotBuilder<Types> for Recorder {
             };
             let state = wire::encode(&recorded.payloads).unwrap();
             let membership = recorded.membership.membership();
-            let frozen = Frozen {
+            let frozen = StateImage {
                 last: types::log_id(&recorded.last.unwrap()),
                 membership: types::encode_membership(membership).unwrap(),
                 membership_at: recorded.membership.log_id().as_ref().map(types::log_id),
@@ -400,14 +400,14 @@ impl RaftSnapshotBuilder<Types> for Recorder {
             };
             (meta, frozen)
         };
-        let store = Store::memory(GroupId::from_name(GROUP), EPOCH);
+        let store = SnapshotStore::memory(GroupId::from_name(GROUP), CHARTER_ID);
         let snapshot = store.write(frozen).await?;
         lock(&self.state).snapshot = Some((meta.clone(), snapshot.clone()));
         Ok(SnapshotOf::<Types, _> { meta, snapshot })
     }
 }
 
-impl Imaged for Recorder {
+impl SnapshotSource for Recorder {
     fn image(&self) -> Option<Image> {
         None
     }

@@ -230,7 +230,7 @@ async fn the_last_of_those_that_are_done_speaks_for_all() {
     };
     let (answers, ()) = tokio::join!(answers, far);
     // The last of all is answered by itself, and what follows it answers nothing.
-    let offence = Some(Err(CallError::Offence(Offence::Answer)));
+    let offence = Some(Err(CallError::Offence(ProtocolViolation::Answer)));
     assert_eq!(
         answers,
         (Some(Ok(matched(3))), Some(Ok(matched(4))), offence)
@@ -250,7 +250,7 @@ async fn an_error_is_the_last_answer() {
         term: u64::MAX,
         ..vote
     };
-    let offence = CallError::Offence(Offence::Number(u64::MAX));
+    let offence = CallError::Offence(ProtocolViolation::Number(u64::MAX));
     for (answer, expected) in [
         (Answer::Conflict, Ok(Err(conflict))),
         (Answer::Higher(vote), Ok(Err(higher))),
@@ -329,7 +329,7 @@ async fn an_answer_says_nothing_of_what_was_sent_behind_it() {
     let pulse = pair.line.rx.pulse.clone();
     let membership = both();
     let obeyed = |at| {
-        let since = Said { term: 1, at };
+        let since = SentAt { term: 1, at };
         pulse.obeyed.is_majority_since(&membership, LEADER, since)
     };
     let began = rt::now();
@@ -407,5 +407,8 @@ async fn an_answer_to_nothing_is_an_offence() {
     pair.far.tx.send(&Answer::Done).await.unwrap();
     let input = stream::pending();
     let answer = session(&mut pair.line, input, PATIENCE).next().await;
-    assert_eq!(answer, Some(Err(CallError::Offence(Offence::Answer))));
+    assert_eq!(
+        answer,
+        Some(Err(CallError::Offence(ProtocolViolation::Answer)))
+    );
 }

@@ -24,22 +24,22 @@ use super::*;
 use crate::{
     groups::{
         machine::{
-            Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, Halt, Hosted, Item, ItemReply, Local,
-            MAX_ITEMS, StateMachine, applied_index::Progress, number,
+            Ctx, DIGEST_EVERY, ENTRY_FORMAT, Entry, ErasedMachine, FatalError, Item, ItemReply,
+            Local, MAX_ITEMS, StateMachine, applied_index::AppliedIndex, number,
         },
         proto::{
-            founding::charter::Epoch,
+            founding::charter::CharterId,
             session::{Request, SessionId},
         },
         raft::machine::{Applied as Watched, RaftMachine},
-        snapshot::{format::Snapshot, store::Store},
+        snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Kind, Op, Record},
     },
     rt::{self, simulated, watch},
     wire::{self, Rules, Unwritable},
 };
 
-const EPOCH: Epoch = Epoch::from_bytes([3; 16]);
+const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
 /// How long anything here may take.
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -142,7 +142,7 @@ fn me() -> MemberId {
 }
 
 impl Member {
-    async fn start(storage: &Storage, store: &Store, hosted: &Hosted<Sums>) -> Self {
+    async fn start(storage: &Storage, store: &SnapshotStore, hosted: &ErasedMachine<Sums>) -> Self {
         let log = storage.open_group(store.group()).await.unwrap();
         let machine = Box::new(hosted.clone());
         let (machine, applied) =
@@ -301,8 +301,8 @@ async fn second_life(member: &Member, session: SessionId) {
 #[tokio::test]
 async fn a_restart_in_memory_finds_the_state() {
     let storage = Storage::volatile(&tasks());
-    let store = Store::memory(GroupId::from_name("g"), EPOCH);
-    let hosted = Hosted::new();
+    let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
+    let hosted = ErasedMachine::new();
     let member = Member::start(&storage, &store, &hosted).await;
     let session = first_life(&member).await;
     member.raft.shutdown().await.unwrap();
@@ -316,10 +316,10 @@ async fn a_restart_in_memory_finds_the_state() {
     member.raft.shutdown().await.unwrap();
 }
 
-async fn storage_in(dir: &Path) -> (Storage, Store) {
+async fn storage_in(dir: &Path) -> (Storage, SnapshotStore) {
     let storage = Storage::open(dir, &tasks()).await.unwrap();
     let log = storage.open_group(GroupId::from_name("g")).await.unwrap();
-    let store = Store::open(dir, EPOCH, &log).await.unwrap();
+    let store = SnapshotStore::open(dir, CHARTER_ID, &log).await.unwrap();
     (storage, store)
 }
 
@@ -327,14 +327,14 @@ async fn storage_in(dir: &Path) -> (Storage, Store) {
 async fn a_restart_on_a_disk_finds_the_state() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, store) = storage_in(dir.path()).await;
-    let member = Member::start(&storage, &store, &Hosted::new()).await;
+    let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
     let session = first_life(&member).await;
     member.raft.shutdown().await.unwrap();
     storage.close().await;
     drop((member, store));
     for life in 0..2 {
         let (storage, store) = storage_in(dir.path()).await;
-        let member = Member::start(&storage, &store, &Hosted::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
         if life == 0 {
             second_life(&member, session).await;
         } else {
@@ -348,8 +348,8 @@ async fn a_restart_on_a_disk_finds_the_state() {
 #[tokio::test]
 async fn what_is_not_known_stops_raft_and_says_why() {
     let storage = Storage::volatile(&tasks());
-    let store = Store::memory(GroupId::from_name("g"), EPOCH);
-    let member = Member::start(&storage, &store, &Hosted::new()).await;
+    let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
+    let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
     let newer = Proposal {
         format: ENTRY_FORMAT + 1,
         bytes: Default::default(),
@@ -357,7 +357,7 @@ async fn what_is_not_known_stops_raft_and_says_why() {
     let written = rt::timeout(LIMIT, member.raft.client_write(newer)).await;
     assert!(written.unwrap().is_err());
     let halted = seen(member.applied.watch(), |progress| progress.halted.is_some()).await;
-    assert!(matches!(halted.halted, Some(Halt::Format { .. })));
+    assert!(matches!(halted.halted, Some(FatalError::Format { .. })));
     let again = member.raft.client_write(proposal(Vec::new()));
     assert!(rt::timeout(LIMIT, again).await.unwrap().is_err());
 }
@@ -368,7 +368,7 @@ fn a_full_disk_delays_a_snapshot() {
     simulated(1, async |disk| {
         let dir = Path::new("d");
         let (storage, store) = storage_in(dir).await;
-        let member = Member::start(&storage, &store, &Hosted::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
         let session = first_life(&member).await;
         let before = store.current().unwrap().header().last;
         let (at, _) = member.write(vec![batch(session, 200, &[])]).await;
@@ -394,12 +394,12 @@ fn a_full_disk_delays_a_snapshot() {
 #[tokio::test]
 async fn unencodable_state_keeps_the_log_and_says_why() {
     let storage = Storage::volatile(&tasks());
-    let store = Store::memory(GroupId::from_name("g"), EPOCH);
+    let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
     let mut rules = Rules::default();
     rules.add_read_back(number(type_name::<Sums>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
-    let member = Member::start(&storage, &store, &Hosted::with(Arc::new(rules))).await;
+    let member = Member::start(&storage, &store, &ErasedMachine::with(Arc::new(rules))).await;
     member.raft.trigger().snapshot().await.unwrap();
     let full = seen(member.applied.watch(), |progress| progress.full.is_some()).await;
     assert!(full.full.unwrap().contains("a field is left out"));
@@ -416,12 +416,12 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
 fn a_broken_disk_stops_who_makes_a_snapshot() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
-        let member = Member::start(&storage, &store, &Hosted::new()).await;
+        let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
         let fault = Some(io::ErrorKind::Other);
         disk.disk().set_faults(|faults| faults.write_error = fault);
         member.raft.trigger().snapshot().await.unwrap();
         let halted = seen(member.applied.watch(), |progress| progress.halted.is_some()).await;
-        assert!(matches!(halted.halted, Some(Halt::Snapshot { .. })));
+        assert!(matches!(halted.halted, Some(FatalError::Snapshot { .. })));
     });
 }
 
@@ -437,20 +437,20 @@ struct Alike {
     machine: RaftMachine,
     applied: Watched,
     local: Local<Sums>,
-    store: Store,
+    store: SnapshotStore,
     log: GroupLog,
-    progress: Arc<Progress>,
+    progress: Arc<AppliedIndex>,
     _storage: Storage,
 }
 
 impl Alike {
     async fn new() -> Self {
         let storage = Storage::volatile(&tasks());
-        let store = Store::memory(GroupId::from_name("g"), EPOCH);
+        let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
         let log = storage.open_group(store.group()).await.unwrap();
-        let hosted = Box::new(Hosted::<Sums>::new());
+        let hosted = Box::new(ErasedMachine::<Sums>::new());
         let local = hosted.local();
-        let progress = Arc::<Progress>::default();
+        let progress = Arc::<AppliedIndex>::default();
         let opened = RaftMachine::new(hosted, store.clone(), log.clone(), progress.clone());
         let (machine, applied) = opened.unwrap();
         Self {
@@ -532,7 +532,7 @@ async fn who_waits_is_told_of_what_is_committed() {
             sequence: 1,
             unanswered: 0,
         };
-        alike.progress.outcomes().expect(EPOCH, &request)
+        alike.progress.outcomes().expect(CHARTER_ID, &request)
     };
     let mut follows = Alike::new().await;
     let expected = expect(&follows);
@@ -546,7 +546,7 @@ async fn who_waits_is_told_of_what_is_committed() {
     let records = records.map(|(item, index)| types::record(entry(item, index)).unwrap());
     let appended = descends.log.append(records.collect(), |done| done.unwrap());
     appended.await.unwrap();
-    let store = Store::memory(GroupId::from_name("g"), Epoch::from_bytes([4; 16]));
+    let store = SnapshotStore::memory(GroupId::from_name("g"), CharterId::from_bytes([4; 16]));
     let founders = BTreeSet::from([me()]);
     let machine = descends.machine;
     machine.descend(&founders, &store, vec![]).await.unwrap();
@@ -660,7 +660,7 @@ async fn a_snapshot_of_something_else_is_not_installed() {
     let refused = to.machine.install_snapshot(&other, snapshot.clone()).await;
     assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::InvalidInput);
     assert!(to.store.current().is_none());
-    let foreign = Store::memory(GroupId::from_name("g"), Epoch::from_bytes([4; 16]));
+    let foreign = SnapshotStore::memory(GroupId::from_name("g"), CharterId::from_bytes([4; 16]));
     let refused = foreign.install(&to.log, snapshot).await;
     assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::InvalidData);
     assert!(foreign.current().is_none());
@@ -681,9 +681,13 @@ async fn a_start_says_in_the_log_which_snapshot_counts() {
     member.log.write(vec![append]).await.unwrap();
     member.apply_to(5).await;
     build(member.machine.get_snapshot_builder().await).await;
-    let note = crate::groups::storage::log_metadata::SNAPSHOT_NOTE;
+    let note = crate::groups::storage::log_metadata::SNAPSHOT_KEY;
     let said = member.log.state().notes[&note].clone();
-    member.log.write(vec![Op::Note(note, None)]).await.unwrap();
+    member
+        .log
+        .write(vec![Op::SetMetadata(note, None)])
+        .await
+        .unwrap();
     let current = member
         .machine
         .get_current_snapshot()

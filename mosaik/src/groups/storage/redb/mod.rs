@@ -26,7 +26,9 @@ use super::{
     record::Record,
     state::{GroupState, Op},
 };
-use crate::{groups::proto::log_size_index::Sizes, id::GroupId, rt::lock, wire::EncodeError};
+use crate::{
+    groups::proto::log_size_index::LogSizeIndex, id::GroupId, rt::lock, wire::EncodeError,
+};
 
 type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
 
@@ -241,12 +243,12 @@ impl LogEngine for Redb {
         })
     }
 
-    fn sizes(&self, group: GroupId, first: u64) -> Result<Sizes, Failure> {
+    fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure> {
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
             let (start, end) = (key(group, first), key(group, u64::MAX));
-            let mut sizes = Sizes::new(first);
+            let mut sizes = LogSizeIndex::new(first);
             for row in table.range::<&[u8; 40]>(&start..&end)? {
                 let (key, sealed) = row?;
                 let bytes = Record::size_of_sealed(sealed.value());
@@ -285,7 +287,7 @@ fn write(records: &mut Records<'_>, group: GroupId, op: &Op) -> Result<(), Error
         Op::Truncate(after) => remove(after.map_or(0, |after| after.index + 1), u64::MAX)?,
         Op::Purge(upto) => remove(0, upto.index)?,
         Op::Erase { .. } => remove(0, u64::MAX)?,
-        Op::Vote(_) | Op::Committed(_) | Op::Note(..) => {}
+        Op::Vote(_) | Op::Committed(_) | Op::SetMetadata(..) => {}
     }
     Ok(())
 }

@@ -131,11 +131,14 @@ impl History {
                 let committed = committed.unwrap();
                 let index = self.random.random_range(self.state.first..=committed.index);
                 let id = self.id(index);
-                vec![Op::Purge(id), Op::Note(3, Some(vec![7; 100].into()))]
+                vec![Op::Purge(id), Op::SetMetadata(3, Some(vec![7; 100].into()))]
             }
             (4, _) => {
                 let size = self.random.random_range(0..3000);
-                vec![Op::Note(2, Some(vec![next.to_le_bytes()[0]; size].into()))]
+                vec![Op::SetMetadata(
+                    2,
+                    Some(vec![next.to_le_bytes()[0]; size].into()),
+                )]
             }
             (5, _) => {
                 let vote = Op::Vote(self.vote(term + 1));

@@ -12,7 +12,7 @@ use super::{
         message::{Awaited, Input, Message, Output, Record, Timer},
         verdict::Claim,
     },
-    GROUP, config, epoch, fired, member,
+    GROUP, charter_id, config, fired, member,
 };
 use crate::{
     groups::proto::timing::Timing,
@@ -37,14 +37,14 @@ fn any_charter() -> impl Strategy<Value = Charter> {
     );
     (founders, rest).prop_map(
         |(founders, (number, round, parent, generation, durable, group))| Charter {
-            epoch: epoch(number),
+            charter_id: charter_id(number),
             group: if group == 0 {
                 GroupId::from_bytes([0; 32])
             } else {
                 GROUP
             },
             founders,
-            parent: parent.map(epoch),
+            parent: parent.map(charter_id),
             generation,
             round,
             timing: Timing::default(),
@@ -89,15 +89,15 @@ fn any_timer() -> impl Strategy<Value = Timer> {
 fn any_input() -> impl Strategy<Value = Input> {
     let number = || 0..4usize;
     prop_oneof![
-        3 => any_member().prop_map(Input::Bonded),
-        1 => any_member().prop_map(Input::Unbonded),
+        3 => any_member().prop_map(Input::PeerConnected),
+        1 => any_member().prop_map(Input::PeerDisconnected),
         1 => any_member().prop_map(Input::Gone),
         1 => any_member().prop_map(|m| Input::Answered(Awaited::Peer(m.peer))),
         9 => (any_member(), any_message()).prop_map(|(from, message)| Input::Received { from, message }),
         1 => any_member().prop_map(Input::Withdrawn),
-        1 => (any_member(), number()).prop_map(|(from, n)| Input::RaftCalled { from, epoch: epoch(n) }),
-        1 => number().prop_map(|n| Input::Appended(epoch(n))),
-        1 => number().prop_map(|n| Input::Committed(epoch(n))),
+        1 => (any_member(), number()).prop_map(|(from, n)| Input::RaftCalled { from, charter_id: charter_id(n) }),
+        1 => number().prop_map(|n| Input::Appended(charter_id(n))),
+        1 => number().prop_map(|n| Input::Committed(charter_id(n))),
         1 => (any_charter(), any::<bool>()).prop_map(|(winner, commands)| Input::VerdictCommitted { winner, commands }),
         1 => (any_member(), any_charter(), any::<u32>()).prop_map(|(from, charter, served)| {
             let served = Duration::from_secs(served.into());
@@ -105,7 +105,7 @@ fn any_input() -> impl Strategy<Value = Input> {
         }),
         1 => Just(Input::Resumed),
         2 => Just(Input::Persisted),
-        3 => (any_timer(), number()).prop_map(|(timer, n)| fired(timer, epoch(n))),
+        3 => (any_timer(), number()).prop_map(|(timer, n)| fired(timer, charter_id(n))),
     ]
 }
 
@@ -119,12 +119,12 @@ fn check_bounds(founding: &Founding) -> Result<(), TestCaseError> {
         }
         prop_assert!(!(bound.pledged && bound.sealed));
     }
-    for epoch in (0..4)
-        .map(epoch)
-        .filter(|epoch| !founding.awaits_entry(*epoch))
+    for charter_id in (0..4)
+        .map(charter_id)
+        .filter(|charter_id| !founding.awaits_entry(*charter_id))
     {
         let (mut told, mut out) = (founding.clone(), Vec::new());
-        told.handle(Input::Appended(epoch), &mut out);
+        told.handle(Input::Appended(charter_id), &mut out);
         prop_assert!(
             told == *founding && out.is_empty(),
             "it was of no use to tell"
@@ -185,7 +185,7 @@ fn peers_and_announcers_are_bounded() {
     let mut out = Vec::new();
     let mut founding = Founding::new(config(member(1, 0), 3, false), [], &mut out);
     let charter = Charter {
-        epoch: epoch(1),
+        charter_id: charter_id(1),
         group: GROUP,
         founders: BTreeSet::from([member(9, 0)]),
         parent: None,
@@ -204,7 +204,7 @@ fn peers_and_announcers_are_bounded() {
             commands: true,
             served: Duration::ZERO,
         });
-        founding.handle(Input::Bonded(from), &mut out);
+        founding.handle(Input::PeerConnected(from), &mut out);
         founding.handle(Input::Received { from, message }, &mut out);
         out.clear();
     }

@@ -13,7 +13,7 @@ use super::{
         charter::{Charter, Terms},
         verdict::{Rival, ends_for, joins_first, joins_instead, may_end_for, takes_effect},
     },
-    GROUP, epoch, member,
+    GROUP, charter_id, member,
 };
 use crate::groups::proto::timing::Timing;
 
@@ -126,8 +126,8 @@ impl State {
         let announced = (0..self.logs.len()).filter(|c| self.is_announced(*c));
         let announced: Vec<Rival> = announced.map(|charter| self.described(charter)).collect();
         let kept = self.newcomer.joined.filter(|_| self.newcomer.online);
-        let first = joins_first(&announced, kept.map(epoch))?;
-        (0..self.logs.len()).find(|c| epoch(*c) == first.charter.epoch)
+        let first = joins_first(&announced, kept.map(charter_id))?;
+        (0..self.logs.len()).find(|c| charter_id(*c) == first.charter.charter_id)
     }
 
     /// The charter that the newcomer joins once it has looked.
@@ -137,7 +137,7 @@ impl State {
         let others: Vec<Rival> = others.map(|charter| self.described(charter)).collect();
         let better = joins_instead(&self.described(joined), self.newcomer.online, &others);
         better.map_or(Some(joined), |better| {
-            (0..self.logs.len()).find(|c| epoch(*c) == better.charter.epoch)
+            (0..self.logs.len()).find(|c| charter_id(*c) == better.charter.charter_id)
         })
     }
 }
@@ -145,7 +145,7 @@ impl State {
 /// A charter that was claimed. Later ones have served longer: they were not interrupted.
 fn rival(charter: usize, serves: bool, commands: bool) -> Rival {
     let mut rival = Rival::silent(Charter {
-        epoch: epoch(charter),
+        charter_id: charter_id(charter),
         group: GROUP,
         founders: BTreeSet::from([member(charter, 0)]),
         parent: None,
@@ -169,7 +169,7 @@ impl Plan {
         let ours = state.logs[of].commands;
         let ends = match ordered {
             true => may_end_for(&other),
-            false => ends_for(epoch(of), ours, &other, self.unattended),
+            false => ends_for(charter_id(of), ours, &other, self.unattended),
         };
         let end = End {
             of,

@@ -11,11 +11,11 @@ use std::{
 use super::{
     super::{
         Founding,
-        charter::{Charter, Epoch},
+        charter::{Charter, CharterId},
         message::{Input, Message, Output, Timer},
         verdict::Claim,
     },
-    epoch, fired,
+    charter_id, fired,
     model::State,
 };
 use crate::id::MemberId;
@@ -35,8 +35,8 @@ enum Event {
 
 struct Run {
     nodes: Vec<Founding>,
-    runs: Vec<BTreeMap<Epoch, Charter>>,
-    holds: Vec<BTreeSet<Epoch>>,
+    runs: Vec<BTreeMap<CharterId, Charter>>,
+    holds: Vec<BTreeSet<CharterId>>,
     queue: BTreeMap<(Duration, usize), Event>,
     next: usize,
     epochs: usize,
@@ -60,9 +60,9 @@ pub(super) fn establishes(state: &State) -> bool {
         for charter in state
             .charters
             .iter()
-            .filter(|c| node.runs.contains(&c.epoch))
+            .filter(|c| node.runs.contains(&c.charter_id))
         {
-            run.runs[at].insert(charter.epoch, Charter::clone(charter));
+            run.runs[at].insert(charter.charter_id, Charter::clone(charter));
         }
         (0..node.unconfirmed.len())
             .for_each(|_| run.post(LATENCY, Event::Input(at, Input::Persisted)));
@@ -70,10 +70,10 @@ pub(super) fn establishes(state: &State) -> bool {
         for other in machines.clone().filter(|other| *other != at) {
             let (old, new) = (&run.nodes[at].peers, run.nodes[other].config.me);
             if let Some(boot) = old.get(&new.peer).map(|peer| peer.boot) {
-                let lost = Input::Unbonded(MemberId { boot, ..new });
+                let lost = Input::PeerDisconnected(MemberId { boot, ..new });
                 run.post(Duration::ZERO, Event::Input(at, lost));
             }
-            run.post(LATENCY, Event::Input(at, Input::Bonded(new)));
+            run.post(LATENCY, Event::Input(at, Input::PeerConnected(new)));
         }
     }
     run.post(LATENCY, Event::Raft);
@@ -100,8 +100,8 @@ impl Run {
         due.extend([(Timer::Resend, resend), (Timer::Settle, config.settle)]);
         due.push((Timer::Late, timeout));
         for (timer, after) in due {
-            let epoch = epoch(0);
-            self.post(after, Event::Input(at, fired(timer, epoch)));
+            let charter_id = charter_id(0);
+            self.post(after, Event::Input(at, fired(timer, charter_id)));
         }
     }
 
@@ -135,8 +135,11 @@ impl Run {
     }
 
     fn feed(&mut self, at: usize, mut input: Input) {
-        if let Input::TimerFired { epoch: fresh, .. } = &mut input {
-            *fresh = epoch(self.epochs);
+        if let Input::TimerFired {
+            charter_id: fresh, ..
+        } = &mut input
+        {
+            *fresh = charter_id(self.epochs);
             self.epochs += 1;
         }
         let mut out = Vec::new();
@@ -145,8 +148,8 @@ impl Run {
         for output in out {
             match output {
                 Output::SetTimer(after, timer) => {
-                    let epoch = epoch(0);
-                    self.post(after, Event::Input(at, fired(timer, epoch)));
+                    let charter_id = charter_id(0);
+                    self.post(after, Event::Input(at, fired(timer, charter_id)));
                 }
                 Output::Persist(_) => self.post(LATENCY, Event::Input(at, Input::Persisted)),
                 Output::Send { to, message } => self.post(LATENCY, Event::Message(me, to, message)),
@@ -160,14 +163,14 @@ impl Run {
                     self.post(LATENCY, Event::Message(me, to, message));
                 }
                 Output::StartRaft { charter, recovers } => {
-                    self.runs[at].insert(charter.epoch, charter);
+                    self.runs[at].insert(charter.charter_id, charter);
                     if let Some(old) = recovers {
                         self.runs[at].remove(&old);
                     }
                 }
-                Output::StopRaft(epoch) => {
-                    self.runs[at].remove(&epoch);
-                    self.holds[at].remove(&epoch);
+                Output::StopRaft(charter_id) => {
+                    self.runs[at].remove(&charter_id);
+                    self.holds[at].remove(&charter_id);
                 }
                 _ => {}
             }
@@ -177,13 +180,13 @@ impl Run {
     /// A round of Raft: who runs a charter calls its founders; where a majority runs it, all append; where
     /// a majority has appended, they learn that it is committed.
     fn raft(&mut self) {
-        let charters: BTreeMap<Epoch, Charter> = self
+        let charters: BTreeMap<CharterId, Charter> = self
             .runs
             .iter()
             .flatten()
             .map(|(e, c)| (*e, c.clone()))
             .collect();
-        for (epoch, charter) in charters {
+        for (charter_id, charter) in charters {
             let founders: Vec<usize> = charter
                 .founders
                 .iter()
@@ -192,19 +195,19 @@ impl Run {
             let running: Vec<usize> = founders
                 .iter()
                 .copied()
-                .filter(|at| self.runs[*at].contains_key(&epoch))
+                .filter(|at| self.runs[*at].contains_key(&charter_id))
                 .collect();
             let majority = charter.founders.len() / 2 + 1;
             let holding = running
                 .iter()
-                .filter(|at| self.holds[**at].contains(&epoch))
+                .filter(|at| self.holds[**at].contains(&charter_id))
                 .count();
             for caller in &running {
                 let from = self.nodes[*caller].config.me;
                 for at in founders.iter().filter(|at| *at != caller) {
                     self.post(
                         LATENCY,
-                        Event::Input(*at, Input::RaftCalled { from, epoch }),
+                        Event::Input(*at, Input::RaftCalled { from, charter_id }),
                     );
                 }
             }
@@ -213,10 +216,10 @@ impl Run {
             }
             for at in running {
                 let input = if holding >= majority {
-                    Input::Committed(epoch)
+                    Input::Committed(charter_id)
                 } else {
-                    self.holds[at].insert(epoch);
-                    Input::Appended(epoch)
+                    self.holds[at].insert(charter_id);
+                    Input::Appended(charter_id)
                 };
                 self.feed(at, input);
             }

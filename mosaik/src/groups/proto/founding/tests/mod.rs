@@ -13,7 +13,7 @@ mod verdicts;
 use std::time::Duration;
 
 use super::{
-    charter::{Epoch, Terms},
+    charter::{CharterId, Terms},
     message::{Config, Input, Timer},
 };
 use crate::{
@@ -28,17 +28,17 @@ fn member(machine: usize, boot: u64) -> MemberId {
     MemberId { peer, boot }
 }
 
-fn epoch(number: usize) -> Epoch {
+fn charter_id(number: usize) -> CharterId {
     let mut bytes = [0; 16];
     bytes[0] = u8::try_from(number).unwrap();
-    Epoch::from_bytes(bytes)
+    CharterId::from_bytes(bytes)
 }
 
 /// A timer that fires, with a fresh id.
-fn fired(timer: Timer, epoch: Epoch) -> Input {
+fn fired(timer: Timer, charter_id: CharterId) -> Input {
     Input::TimerFired {
         timer,
-        epoch,
+        charter_id,
         timing: Timing::default(),
     }
 }

@@ -19,12 +19,12 @@ use stateright::{Model, Property};
 use super::{
     super::{
         Founding,
-        charter::{Charter, Epoch},
+        charter::{Charter, CharterId},
         machine::Gathering,
         message::{Input, Message, Output, Record, Timer},
         verdict::Claim,
     },
-    config, epoch, fair, fired, member,
+    charter_id, config, fair, fired, member,
 };
 use crate::id::MemberId;
 
@@ -111,8 +111,8 @@ pub(super) struct Node {
     pub(super) timers: BTreeSet<Timer>,
     pub(super) disk: Record,
     pub(super) unconfirmed: Vec<Record>,
-    pub(super) runs: BTreeSet<Epoch>,
-    pub(super) holds: BTreeSet<Epoch>,
+    pub(super) runs: BTreeSet<CharterId>,
+    pub(super) holds: BTreeSet<CharterId>,
 }
 
 impl Node {
@@ -217,7 +217,7 @@ impl State {
             founding.established.is_none()
                 && founding.heard.is_none()
                 && founding.round >= charter.round
-                && bound.is_none_or(|bound| bound.charter.epoch != charter.epoch)
+                && bound.is_none_or(|bound| bound.charter.charter_id != charter.charter_id)
         };
         let is_idle = |(from, to, said): &(Boot, u8, Said)| {
             let (Said::Accepted(charter) | Said::Pledged(charter) | Said::Refused(charter)) = said
@@ -260,8 +260,10 @@ impl State {
         }
     }
 
-    fn position(&self, epoch: Epoch) -> Option<usize> {
-        self.charters.iter().position(|c| c.epoch == epoch)
+    fn position(&self, charter_id: CharterId) -> Option<usize> {
+        self.charters
+            .iter()
+            .position(|c| c.charter_id == charter_id)
     }
 
     fn count(set: &BTreeSet<(usize, Boot)>, charter: usize) -> usize {
@@ -273,7 +275,7 @@ impl State {
     }
 
     fn learn(&mut self, charter: &Charter) -> usize {
-        self.position(charter.epoch).unwrap_or_else(|| {
+        self.position(charter.charter_id).unwrap_or_else(|| {
             self.charters.push(Cached::new(charter.clone()));
             self.charters.len() - 1
         })
@@ -287,7 +289,7 @@ impl State {
 
     fn descends(&self, charter: usize, ancestor: usize) -> bool {
         let parent = self.charters[charter].parent;
-        let parent = parent.and_then(|epoch| self.position(epoch));
+        let parent = parent.and_then(|charter_id| self.position(charter_id));
         parent.is_some_and(|p| p == ancestor || self.descends(p, ancestor))
     }
 
@@ -361,7 +363,7 @@ impl Plan {
                 }
                 Output::StartRaft { charter, recovers } => {
                     let number = state.learn(&charter);
-                    node.runs.insert(charter.epoch);
+                    node.runs.insert(charter.charter_id);
                     if charter.founders.contains(&me) {
                         state.ran.insert((number, boot_of(me)));
                     }
@@ -370,9 +372,9 @@ impl Plan {
                         node.holds.remove(&old);
                     }
                 }
-                Output::StopRaft(epoch) => {
-                    node.runs.remove(&epoch);
-                    node.holds.remove(&epoch);
+                Output::StopRaft(charter_id) => {
+                    node.runs.remove(&charter_id);
+                    node.holds.remove(&charter_id);
                 }
                 _ => {}
             }
@@ -385,12 +387,12 @@ impl Plan {
     }
 
     fn append(&self, state: &mut State, at: usize, charter: usize) {
-        let (me, epoch) = (state.me(at), state.charters[charter].epoch);
+        let (me, charter_id) = (state.me(at), state.charters[charter].charter_id);
         let mut node = Node::clone(&state.nodes[at]);
-        node.holds.insert(epoch);
+        node.holds.insert(charter_id);
         state.nodes[at] = Cached::new(node);
         if self.entries {
-            self.feed(state, at, Input::Appended(epoch));
+            self.feed(state, at, Input::Appended(charter_id));
         }
         state.held.insert((charter, boot_of(me)));
         let known = state.established.iter().any(|e| e.charter == charter);
@@ -411,8 +413,8 @@ impl Plan {
         }
         node.founding.gathering.settled = true;
         state.nodes[at] = Cached::new(node);
-        let (timer, epoch) = (Timer::Late, epoch(state.charters.len()));
-        self.feed(state, at, fired(timer, epoch));
+        let (timer, charter_id) = (Timer::Late, charter_id(state.charters.len()));
+        self.feed(state, at, fired(timer, charter_id));
     }
 
     /// Who may propose what. The first charter is one for all: until then all members are alike.
@@ -471,8 +473,8 @@ impl Plan {
                 let mut node = Node::clone(&state.nodes[at]);
                 node.timers.remove(&timer);
                 state.nodes[at] = Cached::new(node);
-                let epoch = epoch(state.charters.len());
-                self.feed(state, at, fired(timer, epoch));
+                let charter_id = charter_id(state.charters.len());
+                self.feed(state, at, fired(timer, charter_id));
             }
             Action::Propose(at, to) => self.propose(state, at, to),
             Action::Persisted(at) => {
@@ -487,27 +489,27 @@ impl Plan {
             }
             Action::Bond(a, b) => {
                 let (first, second) = (state.me(a), state.me(b));
-                self.feed(state, a, Input::Bonded(second));
-                self.feed(state, b, Input::Bonded(first));
+                self.feed(state, a, Input::PeerConnected(second));
+                self.feed(state, b, Input::PeerConnected(first));
             }
             Action::Unbond(at, other) => {
                 state.unbonds -= 1;
                 let other = state.me(other);
-                self.feed(state, at, Input::Unbonded(other));
+                self.feed(state, at, Input::PeerDisconnected(other));
             }
             Action::Call(at, charter) => {
-                let epoch = state.charters[charter].epoch;
+                let charter_id = state.charters[charter].charter_id;
                 let me = boot_of(state.me(at));
                 let mut ran = state.ran.iter();
                 let from = ran.find(|(of, member)| *of == charter && *member != me);
                 let Boot(machine, boot) = from.unwrap().1;
                 let from = member(usize::from(machine), u64::from(boot));
-                self.feed(state, at, Input::RaftCalled { from, epoch });
+                self.feed(state, at, Input::RaftCalled { from, charter_id });
             }
             Action::Append(at, charter) => self.append(state, at, charter),
             Action::Commit(at, charter) => {
-                let epoch = state.charters[charter].epoch;
-                self.feed(state, at, Input::Committed(epoch));
+                let charter_id = state.charters[charter].charter_id;
+                self.feed(state, at, Input::Committed(charter_id));
             }
         }
     }
@@ -518,7 +520,7 @@ impl Plan {
         let me = boot_of(state.me(at));
         if let Some(bound) = &node.founding.bound
             && bound.is_open()
-            && let Some(charter) = state.position(bound.charter.epoch)
+            && let Some(charter) = state.position(bound.charter.charter_id)
             && state
                 .ran
                 .iter()
@@ -526,14 +528,14 @@ impl Plan {
         {
             actions.push(Action::Call(at, charter));
         }
-        for epoch in &node.runs {
-            let Some(charter) = state.position(*epoch) else {
+        for charter_id in &node.runs {
+            let Some(charter) = state.position(*charter_id) else {
                 continue;
             };
             let led = State::count(&state.ran, charter) >= state.majority(charter)
                 || State::count(&state.held, charter) > 0;
-            if !node.holds.contains(epoch) {
-                if led && node.founding.may_answer_raft(*epoch) {
+            if !node.holds.contains(charter_id) {
+                if led && node.founding.may_answer_raft(*charter_id) {
                     actions.push(Action::Append(at, charter));
                 }
             } else if self.announce
@@ -637,7 +639,7 @@ impl Model for Plan {
                 actions.extend(written.map(|written| Action::Restart(at, written)));
             }
             for other in 0..state.nodes.len() {
-                let bonded = node.founding.is_bonded(&state.me(other));
+                let bonded = node.founding.has_session(&state.me(other));
                 if other != at && !bonded {
                     actions.push(Action::Bond(at, other));
                 } else if other != at && state.unbonds > 0 {

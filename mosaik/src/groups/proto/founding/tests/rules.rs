@@ -5,12 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use super::{
     super::{
         Founding,
-        charter::{Charter, Epoch},
+        charter::{Charter, CharterId},
         message::{Awaited, Input, Message, Output, Record, Timer},
         status::Status,
         verdict::Claim,
     },
-    GROUP, config, epoch, fired, member,
+    GROUP, charter_id, config, fired, member,
 };
 use crate::{groups::proto::timing::Timing, id::MemberId};
 
@@ -25,7 +25,7 @@ impl Member {
     fn of_three(me: usize) -> Self {
         let mut this = Self::start(me, 3, false, []);
         for other in (0..4).filter(|other| *other != me) {
-            this.tell(Input::Bonded(member(other, 0)));
+            this.tell(Input::PeerConnected(member(other, 0)));
             this.hear(other, Message::Free { round: 0 });
         }
         this.out.clear();
@@ -55,8 +55,8 @@ impl Member {
     }
 
     fn fire(&mut self, timer: Timer, number: usize) -> Vec<Output> {
-        let epoch = epoch(number);
-        self.tell(fired(timer, epoch))
+        let charter_id = charter_id(number);
+        self.tell(fired(timer, charter_id))
     }
 
     /// Accepts `charter` and hears of all acceptances.
@@ -75,7 +75,7 @@ impl Member {
 /// Charter `number` of machines 0, 1 and 2 in round `round`.
 fn charter(number: usize, round: u64) -> Charter {
     Charter {
-        epoch: epoch(number),
+        charter_id: charter_id(number),
         group: GROUP,
         founders: (0..3).map(|machine| member(machine, 0)).collect(),
         parent: None,
@@ -109,7 +109,7 @@ fn to<const N: usize>(machines: [usize; N], message: Message) -> BTreeSet<(usize
 
 fn starts(out: &[Output], number: usize) -> bool {
     out.iter()
-        .any(|o| matches!(o, Output::StartRaft { charter, .. } if charter.epoch == epoch(number)))
+        .any(|o| matches!(o, Output::StartRaft { charter, .. } if charter.charter_id == charter_id(number)))
 }
 
 fn pledged(member: &Member) -> bool {
@@ -135,9 +135,9 @@ fn the_lowest_proposes_the_lowest_once_enough_have_settled() {
 #[test]
 fn who_leaves_while_settling_starts_it_anew() {
     let mut lowest = Member::of_three(0);
-    lowest.tell(Input::Unbonded(member(3, 0)));
-    lowest.tell(Input::Unbonded(member(2, 0)));
-    lowest.tell(Input::Bonded(member(2, 0)));
+    lowest.tell(Input::PeerDisconnected(member(3, 0)));
+    lowest.tell(Input::PeerDisconnected(member(2, 0)));
+    lowest.tell(Input::PeerConnected(member(2, 0)));
     lowest.hear(2, Message::Free { round: 0 });
     let again = Output::SetTimer(Duration::from_millis(500), Timer::Settle);
     let out = lowest.fire(Timer::Settle, 1);
@@ -224,40 +224,40 @@ fn who_has_sealed_never_pledges_but_yields_to_a_blocking_set() {
     let charter = charter(1, 1);
     let mut second = Member::of_three(1);
     assert!(starts(&second.seal(&charter), 1));
-    assert!(second.founding.may_answer_raft(epoch(1)));
+    assert!(second.founding.may_answer_raft(charter_id(1)));
     second.fire(Timer::Acceptances { round: 1 }, 0);
     second.hear(0, Message::Pledged(charter.clone()));
     assert!(matches!(second.founding.status(), Status::Sealed { .. }));
     let out = second.hear(2, Message::Pledged(charter));
-    assert!(out.contains(&Output::StopRaft(epoch(1))));
-    assert!(second.founding.is_free() && !second.founding.may_answer_raft(epoch(1)));
+    assert!(out.contains(&Output::StopRaft(charter_id(1))));
+    assert!(second.founding.is_free() && !second.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
 fn a_raft_request_proves_all_acceptances_unless_pledged() {
-    let (from, epoch) = (member(0, 0), epoch(1));
+    let (from, charter_id) = (member(0, 0), charter_id(1));
     for pledge in [false, true] {
         let mut second = Member::of_three(1);
         second.hear(0, Message::Accepted(charter(1, 1)));
-        assert!(!second.founding.may_answer_raft(epoch));
+        assert!(!second.founding.may_answer_raft(charter_id));
         if pledge {
             second.fire(Timer::Acceptances { round: 1 }, 0);
         }
-        let out = second.tell(Input::RaftCalled { from, epoch });
+        let out = second.tell(Input::RaftCalled { from, charter_id });
         assert_eq!(starts(&out, 1), !pledge);
-        assert_eq!(second.founding.may_answer_raft(epoch), !pledge);
+        assert_eq!(second.founding.may_answer_raft(charter_id), !pledge);
     }
 }
 
 #[test]
 fn an_entry_is_told_of_once() {
     let mut second = Member::of_three(1);
-    assert!(!second.founding.awaits_entry(epoch(1)));
+    assert!(!second.founding.awaits_entry(charter_id(1)));
     second.seal(&charter(1, 1));
-    assert!(second.founding.awaits_entry(epoch(1)));
-    assert!(!second.founding.awaits_entry(epoch(2)));
-    second.tell(Input::Appended(epoch(1)));
-    assert!(!second.founding.awaits_entry(epoch(1)));
+    assert!(second.founding.awaits_entry(charter_id(1)));
+    assert!(!second.founding.awaits_entry(charter_id(2)));
+    second.tell(Input::Appended(charter_id(1)));
+    assert!(!second.founding.awaits_entry(charter_id(1)));
 }
 
 #[test]
@@ -267,12 +267,12 @@ fn the_last_one_left_forgets_or_recovers() {
         let mut second = Member::of_three(1);
         second.seal(&charter);
         if entry {
-            second.tell(Input::Appended(epoch(1)));
+            second.tell(Input::Appended(charter_id(1)));
         }
         second.hear(2, Message::Pledged(charter.clone()));
-        let out = second.tell(Input::Bonded(member(0, 7)));
+        let out = second.tell(Input::PeerConnected(member(0, 7)));
         let recover = Output::SetTimer(Duration::ZERO, Timer::Recover);
-        assert_eq!(out.contains(&Output::StopRaft(epoch(1))), !entry);
+        assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !entry);
         assert_eq!(out.contains(&recover), entry);
         if entry {
             let out = second.fire(Timer::Recover, 2);
@@ -281,7 +281,10 @@ fn the_last_one_left_forgets_or_recovers() {
                 _ => None,
             });
             let (child, recovers) = started.unwrap();
-            assert_eq!((child.parent, recovers), (Some(epoch(1)), Some(epoch(1))));
+            assert_eq!(
+                (child.parent, recovers),
+                (Some(charter_id(1)), Some(charter_id(1)))
+            );
             assert_eq!(child.founders, BTreeSet::from([member(1, 0)]));
             let out = second.hear(2, Message::Pledged(charter.clone()));
             assert!(sent(&out).is_empty(), "a pledge would be false");
@@ -293,22 +296,22 @@ fn the_last_one_left_forgets_or_recovers() {
 #[test]
 fn who_lost_its_quorum_goes_over_to_a_descendant() {
     let charter = charter(1, 1);
-    let child = |me: usize| charter.descendant(epoch(2), member(me, 0), 2);
+    let child = |me: usize| charter.descendant(charter_id(2), member(me, 0), 2);
     let mut sealed = Member::of_three(1);
     sealed.seal(&charter);
     let mut founder = Member::of_three(1);
     founder.seal(&charter);
-    founder.tell(Input::Committed(epoch(1)));
+    founder.tell(Input::Committed(charter_id(1)));
     let mut newcomer = Member::of_three(3);
     newcomer.hear(0, Message::Established(claim(charter.clone())));
     let mut member = Member::of_three(3);
     member.hear(0, Message::Established(claim(charter.clone())));
-    member.tell(Input::Committed(epoch(1)));
+    member.tell(Input::Committed(charter_id(1)));
     for (me, mut this) in [(1, sealed), (1, founder), (3, newcomer), (3, member)] {
         let out = this.tell(Input::Refounded(child(me)));
         let starts = Output::StartRaft {
             charter: child(me),
-            recovers: Some(epoch(1)),
+            recovers: Some(charter_id(1)),
         };
         assert!(out.contains(&starts), "{out:?}");
         let erases = |o: &Output| matches!(o, Output::StopRaft(_) | Output::Leave(_));
@@ -316,9 +319,9 @@ fn who_lost_its_quorum_goes_over_to_a_descendant() {
             !out.iter().any(erases),
             "the log is the descendant's: {out:?}"
         );
-        assert!(this.founding.may_answer_raft(epoch(2)));
-        assert!(!this.founding.may_answer_raft(epoch(1)));
-        this.tell(Input::Committed(epoch(2)));
+        assert!(this.founding.may_answer_raft(charter_id(2)));
+        assert!(!this.founding.may_answer_raft(charter_id(1)));
+        this.tell(Input::Committed(charter_id(2)));
         assert_eq!(this.founding.record().established, Some(child(me)));
         // What it held before is of no interest, and a pledge against it would be false.
         let out = this.hear(0, Message::Pledged(charter.clone()));
@@ -332,11 +335,11 @@ fn sealed_member_keeps_its_log_when_it_hears_of_a_descendant() {
     let charter = charter(1, 1);
     let mut second = Member::of_three(1);
     second.seal(&charter);
-    let theirs = claim(charter.descendant(epoch(2), member(0, 0), 2));
+    let theirs = claim(charter.descendant(charter_id(2), member(0, 0), 2));
     let out = second.hear(0, Message::Established(theirs));
     let gives_up = |o: &Output| matches!(o, Output::StopRaft(_) | Output::Join { .. });
     assert!(!out.iter().any(gives_up), "{out:?}");
-    assert!(second.founding.may_answer_raft(epoch(1)));
+    assert!(second.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
@@ -365,8 +368,8 @@ fn newcomer_changes_only_to_the_charter_that_is_preferred() {
         charter: other(2).charter,
         fresh_boot: false,
     };
-    assert_eq!(out, [Output::Leave(epoch(1)), join]);
-    newcomer.tell(Input::Committed(epoch(2)));
+    assert_eq!(out, [Output::Leave(charter_id(1)), join]);
+    newcomer.tell(Input::Committed(charter_id(2)));
     assert!(newcomer.tell(prefers(1)).is_empty(), "it is a member");
 }
 
@@ -374,14 +377,14 @@ fn newcomer_changes_only_to_the_charter_that_is_preferred() {
 fn a_descendant_of_another_charter_or_founder_is_ignored() {
     let charter = charter(1, 1);
     let me = member(1, 0);
-    let other = self::charter(3, 1).descendant(epoch(2), me, 2);
-    let not_me = charter.descendant(epoch(2), member(0, 0), 2);
-    let stale = charter.descendant(epoch(2), me, 1);
+    let other = self::charter(3, 1).descendant(charter_id(2), me, 2);
+    let not_me = charter.descendant(charter_id(2), member(0, 0), 2);
+    let stale = charter.descendant(charter_id(2), me, 1);
     let unrelated = self::charter(4, 2);
     for wrong in [other, not_me, stale, unrelated] {
         let mut second = Member::of_three(1);
         second.seal(&charter);
-        second.tell(Input::Committed(epoch(1)));
+        second.tell(Input::Committed(charter_id(1)));
         let before = second.founding.record();
         let out = second.tell(Input::Refounded(wrong));
         assert!(!starts(&out, 2) && !starts(&out, 4));
@@ -394,10 +397,10 @@ fn a_descendant_of_another_charter_or_founder_is_ignored() {
 fn a_silent_founder_is_waited_for_and_its_next_boot_frees() {
     let mut first = Member::of_three(0);
     first.seal(&charter(1, 1));
-    first.tell(Input::Unbonded(member(2, 0)));
+    first.tell(Input::PeerDisconnected(member(2, 0)));
     first.hear(1, Message::Pledged(charter(1, 1)));
     let waits = Status::Sealed {
-        charter: epoch(1),
+        charter: charter_id(1),
         unreachable: vec![member(2, 0)],
     };
     assert_eq!(first.founding.status(), waits);
@@ -416,10 +419,14 @@ fn who_hears_of_an_established_charter_joins_it() {
     // A newcomer.
     let mut other = Member::of_three(3);
     assert!(other.hear(0, established(1)).contains(&join(1, false)));
-    assert!(other.founding.may_answer_raft(epoch(1)));
-    other.tell(Input::Committed(epoch(1)));
+    assert!(other.founding.may_answer_raft(charter_id(1)));
+    other.tell(Input::Committed(charter_id(1)));
     let announce = Output::Announce { to: member(5, 0) };
-    assert!(other.tell(Input::Bonded(member(5, 0))).contains(&announce));
+    assert!(
+        other
+            .tell(Input::PeerConnected(member(5, 0)))
+            .contains(&announce)
+    );
     // A founder that is bound to it runs it; one that has pledged joins with a fresh boot.
     let mut bound = Member::of_three(1);
     bound.hear(0, Message::Accepted(charter(1, 1)));
@@ -428,7 +435,7 @@ fn who_hears_of_an_established_charter_joins_it() {
     late.fire(Timer::Acceptances { round: 1 }, 0);
     assert!(starts(&bound.hear(0, established(1)), 1));
     assert!(late.hear(0, established(1)).contains(&join(1, true)));
-    assert!(!late.founding.may_answer_raft(epoch(1)));
+    assert!(!late.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
@@ -450,7 +457,7 @@ fn who_is_bound_elsewhere_pledges_joins_and_stays_bound_until_it_is_a_member() {
     assert!(
         second
             .fire(Timer::Forget, 0)
-            .contains(&Output::Leave(epoch(2)))
+            .contains(&Output::Leave(charter_id(2)))
     );
     assert!(pledged(&second));
 }
@@ -461,19 +468,21 @@ fn ended_charter_is_left_if_empty_and_resumed_on_order_if_not() {
     for commands in [false, true] {
         let mut first = Member::of_three(0);
         first.seal(&charter(1, 1));
-        first.tell(Input::Committed(epoch(1)));
+        first.tell(Input::Committed(charter_id(1)));
         let out = first.hear(3, Message::Established(claim(winner.clone())));
         assert!(out.is_empty(), "it keeps to its own");
         let winner = winner.clone();
         let out = first.tell(Input::VerdictCommitted { winner, commands });
-        assert_eq!(out.contains(&Output::StopRaft(epoch(1))), !commands);
+        assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !commands);
         let superseded = Status::Superseded {
-            charter: epoch(1),
-            by: epoch(2),
+            charter: charter_id(1),
+            by: charter_id(2),
         };
         assert_eq!(first.founding.status() == superseded, commands);
         first.tell(Input::Resumed);
-        let established = Status::Established { charter: epoch(1) };
+        let established = Status::Established {
+            charter: charter_id(1),
+        };
         assert_eq!(first.founding.status() == established, commands);
     }
 }
@@ -484,13 +493,13 @@ fn a_durable_member_says_nothing_before_it_is_on_disk_and_remembers() {
     charter.terms.durable = true;
     let mut second = Member::start(1, 3, true, []);
     for other in [0, 2] {
-        second.tell(Input::Bonded(member(other, 0)));
+        second.tell(Input::PeerConnected(member(other, 0)));
     }
     let out = second.hear(0, Message::Accepted(charter.clone()));
     assert!(sent(&out).is_empty() && matches!(out.last(), Some(Output::Persist(_))));
     assert_eq!(sent(&second.tell(Input::Persisted)).len(), 2);
     let out = second.hear(2, Message::Accepted(charter.clone()));
-    assert!(!starts(&out, 1) && !second.founding.may_answer_raft(epoch(1)));
+    assert!(!starts(&out, 1) && !second.founding.may_answer_raft(charter_id(1)));
     assert!(starts(&second.tell(Input::Persisted), 1));
     check_restored(&second, &charter);
 }
@@ -502,10 +511,10 @@ fn check_restored(second: &Member, charter: &Charter) {
     let mut restored = Founding::restore(config, [], record, &mut out);
     assert!(starts(&out, 1));
     out.clear();
-    restored.handle(Input::Bonded(member(0, 0)), &mut out);
+    restored.handle(Input::PeerConnected(member(0, 0)), &mut out);
     assert_eq!(sent(&out), to([0], Message::Accepted(charter.clone())));
-    let epoch: Epoch = charter.epoch;
-    restored.handle(Input::Committed(epoch), &mut out);
+    let charter_id: CharterId = charter.charter_id;
+    restored.handle(Input::Committed(charter_id), &mut out);
     out.clear();
     let record = restored.record();
     Founding::restore(restored.config.clone(), [], record, &mut out);

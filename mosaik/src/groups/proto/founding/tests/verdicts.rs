@@ -4,21 +4,21 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     super::{
-        charter::{Charter, Epoch, Terms},
+        charter::{Charter, CharterId, Terms},
         verdict::{
             Claim, Rival, ends_for, joins_first, joins_instead, rank, rivals, waits_next_to,
         },
     },
-    GROUP, epoch, member,
+    GROUP, charter_id, member,
 };
 use crate::groups::proto::timing::Timing;
 
 fn claim(number: usize, parent: Option<usize>, commands: bool, served: u64) -> Claim {
     let charter = Charter {
-        epoch: epoch(number),
+        charter_id: charter_id(number),
         group: GROUP,
         founders: BTreeSet::from([member(0, 0)]),
-        parent: parent.map(epoch),
+        parent: parent.map(charter_id),
         generation: 2 * number as u64,
         round: 1,
         timing: Timing::default(),
@@ -65,7 +65,7 @@ fn charter_ends_only_where_it_is_empty_or_unattended() {
         (true, rival(1, None, true, 0), [false, false]),
     ];
     for (commands, other, expected) in table {
-        let ends = [false, true].map(|alone| ends_for(epoch(5), commands, &other, alone));
+        let ends = [false, true].map(|alone| ends_for(charter_id(5), commands, &other, alone));
         assert_eq!(ends, expected, "{commands} {other:?}");
     }
 }
@@ -88,9 +88,9 @@ fn newcomer_joins_the_charter_that_most_hold_and_keeps_to_it_once_online() {
         let joined = held_by(members, rival(5, None, true, served));
         let joins = [false, true].map(|online| {
             let better = joins_instead(&joined, online, &others);
-            better.map(|better| better.charter.epoch)
+            better.map(|better| better.charter.charter_id)
         });
-        let expected: [Option<Epoch>; 2] = expected.map(|number| number.map(epoch));
+        let expected: [Option<CharterId>; 2] = expected.map(|number| number.map(charter_id));
         assert_eq!(joins, expected, "{members} {served}");
     }
     assert!(joins_instead(&rival(5, None, true, 0), false, &others[3..]).is_none());
@@ -98,11 +98,11 @@ fn newcomer_joins_the_charter_that_most_hold_and_keeps_to_it_once_online() {
 
 #[test]
 fn charters_that_as_many_hold_rank_by_age() {
-    let epochs = [1, 2].map(|founded| Epoch::founded_at(founded, [255; 12]));
+    let epochs = [1, 2].map(|founded| CharterId::founded_at(founded, [255; 12]));
     let [older, younger] = epochs;
     assert!(rank(1, older) < rank(1, younger));
     assert!(rank(2, older) > rank(1, younger));
-    let [older, younger] = epochs.map(Epoch::in_memory);
+    let [older, younger] = epochs.map(CharterId::in_memory);
     assert!(rank(1, older) > rank(1, younger), "the older one goes on");
     assert!(rank(1, epochs[1]) < rank(1, older));
 }
@@ -117,10 +117,10 @@ fn node_that_begins_anew_joins_the_charter_that_it_kept_to() {
         held_by(3, rival(5, None, true, 0)),
     ];
     for (kept, expected) in [(None, 2), (Some(1), 1), (Some(5), 4), (Some(9), 2)] {
-        let first = joins_first(&announced, kept.map(epoch)).unwrap();
-        assert_eq!(first.charter.epoch, epoch(expected), "{kept:?}");
+        let first = joins_first(&announced, kept.map(charter_id)).unwrap();
+        assert_eq!(first.charter.charter_id, charter_id(expected), "{kept:?}");
     }
-    assert!(joins_first(&[], Some(epoch(1))).is_none());
+    assert!(joins_first(&[], Some(charter_id(1))).is_none());
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn claims_of_one_charter_are_taken_together() {
 
 #[test]
 fn older_charter_has_the_smaller_epoch() {
-    let founded = |now, random| Epoch::founded_at(now, [random; 12]);
+    let founded = |now, random| CharterId::founded_at(now, [random; 12]);
     assert!(founded(1, 255) < founded(2, 0));
     assert!(founded(255, 255) < founded(256, 0));
     assert_ne!(founded(1, 1), founded(1, 2));

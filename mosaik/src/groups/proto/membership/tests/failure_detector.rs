@@ -16,9 +16,9 @@ fn confirmed(at: u64) -> Input {
 }
 
 /// A leader's clock: elected at 1000 with members 1 to 3.
-fn clock(inputs: &[Input]) -> Silence {
+fn clock(inputs: &[Input]) -> FailureDetector {
     let gap = Duration::from_millis(GAP);
-    let mut silence = Silence::new(1000, gap, set(&[1, 2, 3]));
+    let mut silence = FailureDetector::new(1000, gap, set(&[1, 2, 3]));
     inputs
         .iter()
         .cloned()

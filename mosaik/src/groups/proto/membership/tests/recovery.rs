@@ -65,7 +65,7 @@ fn loss(voters: &[u8], survivors: &[u8]) -> Loss {
         membership,
         survivors: survivors.iter().map(|&peer| (n(peer), replica)).collect(),
         evidence: BTreeMap::new(),
-        testaments: BTreeMap::new(),
+        last_memberships: BTreeMap::new(),
         newcomers: BTreeSet::new(),
         lost_for: secs(5),
         recover_after: None,
@@ -89,7 +89,7 @@ impl Loss {
     fn departed(mut self, peers: &[u8], last: LogId) -> Self {
         for &peer in peers {
             self.evidence.insert(n(peer), Death::Departed);
-            self.testaments.insert(n(peer), last);
+            self.last_memberships.insert(n(peer), last);
         }
         self
     }

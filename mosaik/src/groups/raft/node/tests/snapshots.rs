@@ -153,7 +153,7 @@ async fn offers_that_no_leader_of_the_group_makes_are_refused() {
         |offer| offer.vote.candidate.boot += 1,
         |offer| offer.vote.term = u64::MAX,
         |offer| offer.header.group = GroupId::from_name("other"),
-        |offer| offer.header.epoch = Epoch::from_bytes([8; 16]),
+        |offer| offer.header.charter_id = CharterId::from_bytes([8; 16]),
         |offer| offer.header.last.term = offer.vote.term + 1,
         |offer| offer.header.membership = Bytes::from_static(b"?"),
     ];
