@@ -1,4 +1,4 @@
-//! What keeps logs: the trait that memory and disk implement.
+//! The storage engine trait, implemented in memory and on disk.
 
 use std::{fmt, ops::Range, path::Path};
 
@@ -9,24 +9,25 @@ use super::{
 };
 use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId};
 
-/// Keeps the logs of all groups of a node. Its methods block where [`blocks`](Self::blocks) says so.
+/// Stores the logs of all groups of a node. Calls may block if [`blocks`](Self::blocks) is true.
 ///
-/// After the first [`Failure`] an engine does nothing any more but repeat it.
+/// After the first [`Failure`], every call returns that same failure.
 pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     /// Whether calls wait for a disk.
     fn blocks(&self) -> bool;
 
-    /// Where it keeps them, for people.
+    /// The location of the logs, for error messages.
     fn path(&self) -> &Path;
 
-    /// Does all of `changes` in order, and returns when they are as durable as they ever will be, with what
-    /// became of each. One that is not done leaves the others alone.
+    /// Applies `changes` in order and waits until they are as durable as the engine can make them.
+    ///
+    /// Returns one result per change. A rejected change does not affect the other changes.
     fn commit(&self, changes: &[&Change]) -> Result<Vec<Outcome>, Failure>;
 
-    /// Makes sure that an engine that is opened later refuses to do without what was committed so far.
+    /// Records the latest commit, so that reopening fails if any commit up to that point is lost.
     fn mark(&self) -> Result<(), Failure>;
 
-    /// What a group's log is, besides its entries; `None` if it was never opened.
+    /// Returns `None` if the group's log was never opened.
     #[cfg(test)]
     fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure>;
 
@@ -34,8 +35,8 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     #[cfg(test)]
     fn groups(&self) -> Result<Vec<GroupId>, Failure>;
 
-    /// The entries from `range.start` on that exist, in order, before `range.end`, and up to the one that
-    /// makes them `max_bytes` or more.
+    /// Reads the existing entries in `range`, in order. Stops after the entry that brings the total
+    /// size to `max_bytes` or more.
     fn read(
         &self,
         group: GroupId,
@@ -43,60 +44,54 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
         max_bytes: usize,
     ) -> Result<Vec<Record>, Failure>;
 
-    /// The sizes of a group's entries, as near as can be told without reading what they hold. They begin with the
-    /// one at `first`, which is also the next if there is none.
+    /// Estimates the sizes of a group's entries without decoding them.
+    ///
+    /// `first` is the index of the first entry, or of the next entry if the log is empty.
     fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure>;
 
-    /// Ends it; what was committed stays where it is.
+    /// Closes the engine without undoing any commit.
     fn close(&self);
 }
 
-/// What is to be done to a group's log.
+/// A request to open or modify a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Begins the next incarnation; the one before may write no more.
+    /// Starts the next incarnation of the log, and fences the previous incarnation.
     Open {
-        /// The group.
         group: GroupId,
-        /// The member's boot, if it has no log yet.
+        /// The member incarnation to store if the group has no log yet.
         boot: u64,
     },
-    /// A write, done whole or not at all.
+    /// An atomic write.
     Write {
-        /// The group.
         group: GroupId,
-        /// Who wants it.
+        /// The log incarnation that issued the write.
         incarnation: u64,
-        /// What.
         ops: Vec<Op>,
     },
 }
 
-/// What became of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The log was opened, and is this.
     Opened(GroupState),
-    /// It is written.
     Written,
-    /// It came from an incarnation that is over.
+    /// The write came from an outdated log incarnation.
     Fenced {
         /// The incarnation that may write.
         current: u64,
     },
-    /// It would break the log.
+    /// The write would violate a log invariant.
     Refused(Refusal),
 }
 
 impl Change {
-    /// The group.
     pub(super) fn group(&self) -> GroupId {
         match self {
             Self::Open { group, .. } | Self::Write { group, .. } => *group,
         }
     }
 
-    /// Does to `state` what the change does to the log; the entries are the engine's business.
+    /// Applies the change to `state` only. The engine updates the entries separately.
     pub(super) fn apply(&self, state: &mut Option<GroupState>) -> Outcome {
         match self {
             Self::Open { boot, .. } => {

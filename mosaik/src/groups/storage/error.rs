@@ -1,4 +1,4 @@
-//! What goes wrong with storage.
+//! Storage errors.
 
 use std::{
     io,
@@ -8,7 +8,7 @@ use std::{
 use super::record::LogId;
 use crate::id::GroupId;
 
-/// What the operating system said, with what to do about a full disk.
+/// Formats an operating system error, and adds advice if the disk is full.
 fn said(kind: io::ErrorKind, reason: &str) -> String {
     match is_full(kind) {
         true => format!("the disk is full, free some space ({reason})"),
@@ -16,7 +16,7 @@ fn said(kind: io::ErrorKind, reason: &str) -> String {
     }
 }
 
-/// Whether an error says that a disk has no room.
+/// Whether `kind` means that the disk or the quota is full.
 pub(crate) fn is_full(kind: io::ErrorKind) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     matches!(kind, StorageFull | QuotaExceeded)
@@ -26,51 +26,42 @@ pub(crate) fn is_full(kind: io::ErrorKind) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum OpenError {
-    /// See to the disk and to permissions, and start again.
+    /// Check the disk and the permissions, then restart.
     #[error("cannot use {}: {}", path.display(), said(*kind, reason))]
     Io {
-        /// The file.
         path: PathBuf,
-        /// What the operating system called it.
         kind: io::ErrorKind,
-        /// What it said.
         reason: String,
     },
-    /// The file was altered or the medium lost a part of it. Restore the whole directory from a backup that
-    /// is not older than the last write, or remove it: the node then joins its groups as a new member.
+    /// The file was altered or partly lost. Restore the whole directory from a backup that includes
+    /// the last write. Alternatively, remove the directory, and the node joins its groups as a new
+    /// member.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What does not verify.
         reason: String,
     },
-    /// As for a damaged file.
+    /// A file is missing. Recover as for `Damaged`.
     #[error("{} is missing, although {} is there", path.display(), other.display())]
     Missing {
-        /// The file that should be there.
         path: PathBuf,
-        /// The file that says so.
+        /// The file whose presence shows that `path` should exist.
         other: PathBuf,
     },
-    /// As for a damaged file: this one lacks writes that were acknowledged.
+    /// The file lacks acknowledged writes. Recover as for `Damaged`.
     #[error("{} ends at commit {found}, but commit {expected} was on the disk", path.display())]
     RolledBack {
-        /// The file.
         path: PathBuf,
-        /// The last commit in it.
+        /// The last commit in the file.
         found: u64,
         /// A commit that was acknowledged.
         expected: u64,
     },
-    /// Run the version that wrote it, or a newer one.
+    /// Run the version that wrote the file, or a newer version.
     #[error("{} has format {found}, this version knows {supported}", path.display())]
     Format {
-        /// The file.
         path: PathBuf,
-        /// Its format.
         found: u64,
-        /// The format of this version.
         supported: u64,
     },
 }
@@ -92,43 +83,35 @@ impl OpenError {
     }
 }
 
-/// What an engine failed of. Nothing works on it any more; open the storage anew.
+/// A fatal engine error. All operations fail until the storage is reopened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum Failure {
-    /// The disk is full or broken: see to it, then open the storage anew.
+    /// The disk is full or broken. Fix the disk, then reopen the storage.
     #[error("{} failed: {}", path.display(), said(*kind, reason))]
     Io {
-        /// The file.
         path: PathBuf,
-        /// What the operating system called it.
         kind: io::ErrorKind,
-        /// What it said.
         reason: String,
     },
-    /// What was read does not verify: opening the storage anew says what can be done.
+    /// Stored data failed verification. Reopen the storage to find out how to recover.
     #[error("{} is damaged: {reason}", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What does not verify.
         reason: String,
     },
-    /// A fault of the program: open the storage anew, and report it.
+    /// A bug. Reopen the storage and report the panic.
     #[error("storage in {} panicked: {reason}", path.display())]
     Panicked {
-        /// The file.
         path: PathBuf,
         /// The panic's message.
         reason: String,
     },
-    /// The storage was closed.
     #[error("storage is closed")]
     Closed,
 }
 
 impl Failure {
-    /// What the operating system would call it.
     pub(crate) fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Io { kind, .. } => *kind,
@@ -138,36 +121,32 @@ impl Failure {
         }
     }
 
-    /// Whether the disk has no room.
     pub(crate) fn is_disk_full(&self) -> bool {
         is_full(self.kind())
     }
 }
 
-/// Why something was not written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum WriteError {
-    /// The engine is done for; whether this was written shows when the storage is opened anew.
+    /// The engine failed. The result of the write is unknown until the storage is reopened.
     #[error(transparent)]
     Failed(#[from] Failure),
-    /// The group's log was opened again since, by somebody who goes on with it: stop.
+    /// A newer handle has opened the group's log. The holder of this handle must stop.
     #[error("{group:?} was opened again as incarnation {current}, this is {incarnation}")]
     Fenced {
-        /// The group.
         group: GroupId,
-        /// The incarnation that wanted to write.
+        /// The log incarnation that issued the write.
         incarnation: u64,
-        /// The one that may.
+        /// The log incarnation that may write.
         current: u64,
     },
-    /// A fault of the program: it would break what a log promises, and was not written.
+    /// A bug in the caller: the write would violate a log invariant. Nothing was written.
     #[error("refused to write: {0}")]
     Refused(#[from] Refusal),
 }
 
 impl WriteError {
-    /// What the operating system would call it.
     pub(crate) fn kind(&self) -> io::ErrorKind {
         match self {
             Self::Failed(failure) => failure.kind(),
@@ -177,57 +156,52 @@ impl WriteError {
     }
 }
 
-/// Which promise of a log a write would break.
+/// The log invariant that a write would violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum Refusal {
-    /// A log has no holes and does not overlap itself.
+    /// Entries must be consecutive, without gaps or overlaps.
     #[error("entry {got} cannot follow entry {last}")]
     NotNext {
-        /// The last entry.
         last: LogId,
         /// The entry to be appended.
         got: LogId,
     },
-    /// What is committed is never taken back.
+    /// Committed entries are never truncated.
     #[error("cannot cut the log behind {after:?}, entry {committed} is committed")]
     Committed {
         /// The last entry that would be kept.
         after: Option<LogId>,
-        /// What is committed.
         committed: LogId,
     },
-    /// What was purged cannot be cut.
+    /// A truncation cannot reach into the purged entries.
     #[error("cannot cut the log behind {after:?}, entry {purged} was purged")]
     Purged {
         /// The last entry that would be kept.
         after: Option<LogId>,
-        /// The last that was purged.
+        /// The last purged entry.
         purged: LogId,
     },
-    /// A member votes once a term, and never in an earlier one.
+    /// A member votes once per term, and never in an earlier term.
     #[error("a vote in term {got} cannot replace one in term {held}")]
     Vote {
-        /// The term of the vote that is held.
+        /// The term of the stored vote.
         held: u64,
-        /// The term of the one that would replace it.
+        /// The term of the new vote.
         got: u64,
     },
-    /// Write less at once.
+    /// An entry's payload exceeds the limit. Both fields are in bytes.
     #[error("an entry of {len} bytes is over the limit of {limit}")]
     TooLarge {
-        /// Its size in bytes.
         len: usize,
-        /// The limit in bytes.
         limit: usize,
     },
 }
 
-/// Why entries could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ReadError {
-    /// The engine is done for: open the storage anew.
+    /// The engine failed. Reopen the storage.
     #[error(transparent)]
     Failed(#[from] Failure),
 }

@@ -1,4 +1,4 @@
-//! The log of one group, as its member sees it.
+//! A member's handle to the log of its group.
 
 use std::{
     ops::Range,
@@ -21,9 +21,9 @@ use crate::{
     rt::{self, lock},
 };
 
-/// The log of one group, opened. Clones share it. Opening it again fences it.
+/// A shared handle to a group's open log. Opening the log again fences this handle.
 ///
-/// Readers see a write as soon as it is handed over, before it is durable.
+/// Readers see a write as soon as it is submitted, before it is durable.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupLog {
     shared: Arc<Shared>,
@@ -37,13 +37,13 @@ struct Shared {
     view: Mutex<View>,
 }
 
-/// What readers see.
+/// The log as readers see it, including writes that are not durable yet.
 #[derive(Debug)]
 struct View {
     state: GroupState,
     sizes: LogSizeIndex,
     recent: Recent,
-    /// Counts what may replace an entry by another.
+    /// Counts truncations, purges and erasures, so that a concurrent read knows to retry.
     rewrites: u64,
 }
 
@@ -70,22 +70,20 @@ impl GroupLog {
         }
     }
 
-    /// The group.
     pub(crate) fn group(&self) -> GroupId {
         self.shared.group
     }
 
-    /// The log, but for its entries, as it will be once everything that was handed over is durable.
+    /// Returns the state as it will be once all submitted writes are durable.
     pub(crate) fn state(&self) -> GroupState {
         self.view().state.clone()
     }
 
-    /// Whom the member votes for.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.view().state.vote
     }
 
-    /// Everything up to it is known to be committed.
+    /// The last entry that is known to be committed.
     pub(crate) fn committed(&self) -> Option<LogId> {
         self.view().state.committed
     }
@@ -96,18 +94,20 @@ impl GroupLog {
         (view.state.purged, view.state.last)
     }
 
-    /// Whether it is in memory, and gone with the process.
+    /// Whether the log is in memory only, and so is lost when the process exits.
     pub(crate) fn is_volatile(&self) -> bool {
         !self.shared.writer.engine().blocks()
     }
 
-    /// Looks at the sizes of the entries, those that are not durable yet included.
+    /// Gives access to the entry sizes, including entries that are not durable yet.
     pub(crate) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
         look(&self.view().sizes)
     }
 
-    /// Appends entries. Returns when they can be read; `done` hears when they are durable, or why they will
-    /// not be. It is not called when this returns an error.
+    /// Appends entries and returns once they are readable.
+    ///
+    /// `done` is called when the entries are durable or the write fails. If this method returns an
+    /// error, `done` is not called.
     pub(crate) async fn append(
         &self,
         records: Vec<Record>,
@@ -116,23 +116,24 @@ impl GroupLog {
         self.submit(vec![Op::Append(records)], true, done).await
     }
 
-    /// Notes that everything up to `upto` is committed. Returns when that can be read; it is durable with the
-    /// next write, or soon.
+    /// Records that all entries up to `upto` are committed, and returns once readers see that.
+    ///
+    /// The update becomes durable with the next write, or after a short delay.
     pub(crate) async fn save_committed(&self, upto: LogId) -> Result<(), WriteError> {
         let group = self.group();
         let done = move |result| {
             if let Err(error) = result {
-                tracing::debug!(%error, ?group, "how far the log is committed was not written");
+                tracing::debug!(%error, ?group, "failed to persist the commit index");
             }
         };
         self.submit(vec![Op::Committed(upto)], false, done).await
     }
 
-    /// Does all of `ops` or nothing, and returns when it is durable.
+    /// Applies `ops` atomically and waits until they are durable.
     pub(crate) async fn write(&self, ops: Vec<Op>) -> Result<(), WriteError> {
         let (tell, told) = oneshot::channel();
         let done = move |result| {
-            // Who waits may have gone.
+            // The caller may have been cancelled.
             drop(tell.send(result));
         };
         self.submit(ops, true, done).await?;
@@ -140,9 +141,10 @@ impl GroupLog {
         told.await.unwrap_or(closed)
     }
 
-    /// The entries from `range.start` on, at least one if there is one, up to the one that makes them
-    /// `max_bytes` or more. Fewer than asked for only at the end of the log; those that were purged are
-    /// skipped.
+    /// Reads a prefix of the entries in `range`, skipping purged entries.
+    ///
+    /// Returns at least one entry if the range has any. Stops after the entry that brings the total
+    /// size to `max_bytes` or more. A read from the engine also stops where the cache begins.
     pub(crate) async fn read(
         &self,
         range: Range<u64>,
@@ -163,7 +165,7 @@ impl GroupLog {
                 (wanted.start..wanted.end.min(recent), view.rewrites)
             };
             let records = self.read_engine(wanted.clone(), max_bytes).await?;
-            // What was cut or purged meanwhile is looked for anew.
+            // Retry if the log was truncated or purged during the read.
             if self.view().rewrites != rewrites {
                 continue;
             }
@@ -177,7 +179,7 @@ impl GroupLog {
         }
     }
 
-    /// All entries in `range` that there are.
+    /// Reads all existing entries in `range`.
     pub(crate) async fn read_all(&self, range: Range<u64>) -> Result<Vec<Record>, ReadError> {
         let mut records = Vec::new();
         let mut next = range.start;
@@ -204,7 +206,7 @@ impl GroupLog {
         } else {
             read()
         };
-        // An entry that cannot be read must not become one that does not exist.
+        // An unreadable entry must not be mistaken for an absent entry.
         records.map_err(|failure| {
             self.shared.writer.fail(&failure);
             failure.into()
@@ -218,7 +220,8 @@ impl GroupLog {
         }
     }
 
-    /// Shows `ops` to readers, and hands them to the writer, which tells `done` unless this returns an error.
+    /// Makes `ops` visible to readers and queues them for the writer. Unless this method returns an
+    /// error, the writer calls `done` with the result.
     pub(super) async fn submit(
         &self,
         ops: Vec<Op>,
@@ -232,7 +235,7 @@ impl GroupLog {
         }
         let shared = self.shared.clone();
         let tell = {
-            // Under one lock, so that what readers see changes in the order in which it is written.
+            // Apply and queue under one lock, so that readers see changes in write order.
             let mut view = self.view();
             view.apply(&ops)?;
             slot.send(Job {
@@ -259,7 +262,7 @@ impl GroupLog {
 }
 
 impl View {
-    /// Does all of `ops`, or nothing.
+    /// Applies `ops` atomically.
     fn apply(&mut self, ops: &[Op]) -> Result<(), WriteError> {
         self.state.apply(ops)?;
         let mut first = u64::MAX;
@@ -294,7 +297,7 @@ impl View {
             }
         }
         self.recent.begin(first);
-        debug_assert_eq!(self.sizes.next(), self.state.next(), "one log");
+        debug_assert_eq!(self.sizes.next(), self.state.next(), "size index is out of sync");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! What a node holds: its storage.
+//! A node's handle to its log storage.
 
 use std::{path::Path, sync::Arc};
 
@@ -18,30 +18,32 @@ use crate::{
     rt::{self, watch},
 };
 
-/// The logs of all groups of a node, in one place. Clones share it.
+/// A shared handle to the logs of all groups of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Storage {
     writer: Writer,
 }
 
-/// What a storage did so far.
+/// A copy of the writer's counters.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Commits, each with one sync.
     pub(crate) commits: u64,
-    /// Writes that were in them.
+    /// Writes in all commits together.
     pub(crate) writes: u64,
 }
 
 impl Storage {
-    /// Logs in memory.
+    /// Creates an in-memory storage.
     pub(crate) fn volatile(tasks: &rt::Tasks) -> Self {
         Self::start(Arc::new(Volatile::new()), tasks)
     }
 
-    /// Logs in a directory that this process holds, verified, and made if there are none. One storage at a
-    /// time: [`close`](Self::close) it before it is opened anew.
+    /// Opens and verifies the logs in `dir`, or creates them. This process must own `dir`.
+    ///
+    /// Only one storage may use a directory at a time: call [`close`](Self::close) before
+    /// reopening.
     pub(crate) async fn open(dir: &Path, tasks: &rt::Tasks) -> Result<Self, OpenError> {
         let dir = dir.to_path_buf();
         let engine = rt::blocking(move || Redb::open(&dir)).await?;
@@ -54,7 +56,7 @@ impl Storage {
         }
     }
 
-    /// Opens the log of a group, made if there is none, and fences whoever had it open before.
+    /// Opens or creates the log of a group, and fences all earlier handles to that log.
     pub(crate) async fn open_group(&self, group: GroupId) -> Result<GroupLog, WriteError> {
         let (tell, told) = oneshot::channel();
         let slot = self.writer.reserve(0).await?;
@@ -64,7 +66,7 @@ impl Storage {
             urgent: true,
             bytes: 0,
             done: Box::new(move |result| {
-                // Who waits may have gone.
+                // The caller may have been cancelled.
                 drop(tell.send(result));
             }),
         });
@@ -95,12 +97,11 @@ impl Storage {
         self.writer.engine().groups()
     }
 
-    /// What the engine failed of, if it did; it then never works again.
+    /// Watches for an engine failure. A failure is permanent.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.writer.failure()
     }
 
-    /// What it did so far.
     #[cfg(test)]
     pub(crate) fn counts(&self) -> Counts {
         use std::sync::atomic::Ordering;
@@ -111,7 +112,8 @@ impl Storage {
         }
     }
 
-    /// Ends it, after what was handed over. Every later write fails with [`Failure::Closed`].
+    /// Finishes all submitted writes, then closes the storage. Every later write fails with
+    /// [`Failure::Closed`].
     pub(crate) async fn close(&self) {
         self.writer.close().await;
     }

@@ -1,6 +1,7 @@
-//! The small things that a group's log keeps besides its entries, by their numbers.
+//! Log metadata: small values that a group's log stores under numeric keys.
 //!
-//! Each is an [`Op::SetMetadata`](super::Op::SetMetadata) and changes with other parts of one write or not at all.
+//! A value is set by [`Op::SetMetadata`](super::Op::SetMetadata), atomically with the other
+//! operations of the same write.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +10,33 @@ use bytes::Bytes;
 use super::Op;
 use crate::groups::proto::founding::charter::CharterId;
 
-/// What the founding protocol remembers.
+/// The persistent state of the founding protocol.
 pub(crate) const FOUNDING_KEY: u8 = 1;
-/// Which snapshot file counts: see [`machine`](crate::groups::machine).
+/// The pointer to the current snapshot file: see [`machine`](crate::groups::machine).
 pub(crate) const SNAPSHOT_KEY: u8 = 2;
-/// The epoch whose log it is.
+/// The id of the charter that the log belongs to.
 pub(crate) const CHARTER_KEY: u8 = 3;
-/// Which commands the members were heard to know: see [`versions`](crate::groups::proto::versions).
+/// The commands that the members have reported supporting: see
+/// [`versions`](crate::groups::proto::versions).
 pub(crate) const VERSIONS_KEY: u8 = 4;
-/// To which charter a member without a quorum has yielded: the epoch of its own, then that of the other.
+/// Set when a member without a quorum yields to another charter. Holds the member's own charter id,
+/// then the other charter id.
 pub(crate) const YIELD_KEY: u8 = 5;
 
-/// The epoch whose log it is, if the notes say so.
+/// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(notes: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
     let name = notes.get(&CHARTER_KEY)?;
     let name = <[u8; 16]>::try_from(&name[..]).ok()?;
     Some(CharterId::from_bytes(name))
 }
 
-/// Notes that a member of the charter `ours` has yielded to another one.
+/// Returns the operation which records that a member of charter `ours` yielded to `other`.
 pub(crate) fn yields(ours: CharterId, other: CharterId) -> Op {
     let both = [*ours.as_bytes(), *other.as_bytes()].concat();
     Op::SetMetadata(YIELD_KEY, Some(both.into()))
 }
 
-/// Which charter has yielded, and to which one, if the notes say so.
+/// Returns the charter that yielded and the charter that it yielded to, if recorded.
 pub(crate) fn yielded(notes: &BTreeMap<u8, Bytes>) -> Option<(CharterId, CharterId)> {
     let both = notes.get(&YIELD_KEY)?;
     let (ours, other) = both.split_first_chunk::<16>()?;
@@ -64,7 +67,7 @@ mod tests {
             CharterId::from_bytes([2; 16]),
         );
         let Op::SetMetadata(number, Some(bytes)) = yields(ours, other) else {
-            panic!("a note");
+            panic!("expected a metadata write");
         };
         assert_eq!(yielded(&[(number, bytes)].into()), Some((ours, other)));
         assert_eq!(yielded(&BTreeMap::new()), None);

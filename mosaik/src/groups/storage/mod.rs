@@ -1,19 +1,21 @@
 //! The logs of all groups of a node: one engine, one writer, one sync for many writes.
 //!
-//! A [`Storage`] is opened once a node. [`open_group`](Storage::open_group) hands out the [`GroupLog`] of a
-//! group and fences those that were handed out before. What is appended can be read at once; it is
-//! acknowledged when it is on the disk. Between the two stands the writer: it takes what all groups want
-//! written, in order, commits it with one sync, and then tells everybody.
+//! Each node opens one [`Storage`]. [`open_group`](Storage::open_group) returns the [`GroupLog`] of
+//! a group and fences all earlier handles to that log. Appended entries are readable immediately,
+//! and are acknowledged once they are on disk. The writer collects the writes of all groups in
+//! order, commits them with one sync, and then notifies the callers.
 //!
-//! After a commit that failed, nothing is tried again on that engine: every write of every group ends with
-//! [`WriteError::Failed`], and the storage has to be opened anew, which verifies what it finds. What is found
-//! half-written is rolled back; what cannot be trusted is refused with the name of the file. An engine never
-//! starts empty where something was acknowledged before.
+//! After a failed commit, the engine retries nothing. Every write of every group fails with
+//! [`WriteError::Failed`] until the storage is reopened. Opening verifies the files: a partial
+//! commit is rolled back, and a damaged file causes an error that names the file. An engine never
+//! starts empty if it has acknowledged a write before.
 //!
 //! # Files
-//! `groups.redb` holds the logs. `groups.mark` holds the number of a commit that is on the disk, written when
-//! it is quiet and every so many commits. A database of shadow copies rolls back a commit that does not
-//! verify; the mark is how a commit that was damaged later is told from one that a crash tore.
+//! `groups.redb` holds the logs. `groups.mark` holds the sequence number of a durable commit. The
+//! mark is updated when the writer is idle, and also after a fixed number of commits.
+//!
+//! A copy-on-write database rolls back any commit that fails verification. The mark distinguishes a
+//! commit that was torn by a crash from a commit that was damaged later.
 
 mod engine;
 mod error;

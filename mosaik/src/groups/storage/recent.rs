@@ -1,31 +1,31 @@
-//! The last entries of a log, in memory: what is not durable yet, and what followers are likely to ask for.
+//! A cache of the log's tail: entries that are not durable yet, or that followers will likely need.
 //!
-//! They are consecutive and reach to the end of the log, so that a reader finds each entry either here or in
-//! the engine. Only what the engine has may go.
+//! The cached entries are consecutive and extend to the end of the log. Only entries that the
+//! engine has stored may be evicted. A reader therefore finds each entry either here or in the
+//! engine.
 
 use std::{collections::VecDeque, ops::Range};
 
 use super::record::{LogId, Record};
 
-/// Entries that are kept although the engine has them.
+/// Maximum number of entries that stay cached after the engine has stored them.
 const MAX_RECORDS: usize = 1024;
-/// Bytes of such entries, about: 1 MiB.
+/// Approximate size limit for these entries: 1 MiB.
 const MAX_BYTES: usize = 1024 * 1024;
 
-/// The last entries of a log.
 #[derive(Debug)]
 pub(super) struct Recent {
     records: VecDeque<Record>,
-    /// Index of the first, or of the next entry of the log.
+    /// Index of the first cached entry, or of the log's next entry if the cache is empty.
     first: u64,
     bytes: usize,
-    /// Of each write under way, in order, the first index that may not go before it is done. Nowhere smaller
-    /// than before.
+    /// For each in-flight write, in order, the first index that must stay cached until the write
+    /// completes. The sequence is non-decreasing.
     pending: VecDeque<u64>,
 }
 
 impl Recent {
-    /// None, of a log whose next entry has this index.
+    /// Creates an empty cache for a log whose next entry has index `next`.
     pub(super) fn new(next: u64) -> Self {
         Self {
             records: VecDeque::new(),
@@ -35,12 +35,11 @@ impl Recent {
         }
     }
 
-    /// Index of the first entry that is here; readers look for earlier ones in the engine.
+    /// Index of the first cached entry. Earlier entries must be read from the engine.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Adds what was appended to the log.
     pub(super) fn append(&mut self, records: &[Record]) {
         if let (true, Some(first)) = (self.records.is_empty(), records.first()) {
             self.first = first.id.index;
@@ -49,7 +48,7 @@ impl Recent {
         self.records.extend(records.iter().cloned());
     }
 
-    /// Removes what follows `after`.
+    /// Removes all entries that follow `after`.
     pub(super) fn truncate(&mut self, after: Option<LogId>) {
         let next = after.map_or(0, |after| after.index + 1);
         while let Some(record) = self.records.pop_back_if(|last| last.id.index >= next) {
@@ -60,7 +59,7 @@ impl Recent {
         }
     }
 
-    /// Removes everything up to `upto`.
+    /// Removes all entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         while self
             .records
@@ -72,8 +71,8 @@ impl Recent {
         self.first = self.first.max(upto.index + 1);
     }
 
-    /// A write begins that the engine does not have before it is [done](Self::done); entries from `first` on
-    /// stay until then.
+    /// Registers an in-flight write. Entries from `first` on stay cached until the write is
+    /// [done](Self::done).
     pub(super) fn begin(&mut self, first: u64) {
         for pending in self.pending.iter_mut().rev() {
             if *pending <= first {
@@ -84,7 +83,7 @@ impl Recent {
         self.pending.push_back(first);
     }
 
-    /// The first of the writes under way is done.
+    /// Completes the oldest in-flight write, and evicts durable entries that exceed the limits.
     pub(super) fn done(&mut self) {
         self.pending.pop_front();
         let durable = self.pending.front().copied().unwrap_or(u64::MAX);
@@ -93,7 +92,7 @@ impl Recent {
         }
     }
 
-    /// The entries from `range.start` on, up to the one that makes them `max_bytes` or more.
+    /// Reads `range`. Stops after the entry that brings the total size to `max_bytes` or more.
     pub(super) fn read(&self, range: Range<u64>, max_bytes: usize) -> Vec<Record> {
         let skipped = range.start.saturating_sub(self.first);
         let skipped = usize::try_from(skipped).unwrap_or(usize::MAX);
@@ -182,7 +181,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens, they are consecutive and reach to the end of the log.
+        /// After any operation, the cached entries are consecutive and extend to the end of the
+        /// log.
         #[test]
         fn they_reach_to_the_end(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
             let (mut recent, mut purged, mut next) = (Recent::new(0), 0, 0u64);

@@ -1,4 +1,4 @@
-//! What a log holds: entries, and what a member voted.
+//! Log entries and votes, and the on-disk encoding of entries.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,75 +9,70 @@ use crate::{
     wire::{self, DecodeError, EncodeError},
 };
 
-/// Largest payload of an entry, in bytes: what fits a frame, with room for what stands around it.
+/// Maximum payload of an entry, in bytes. Leaves room in a frame for the enclosing message.
 pub(crate) const MAX_PAYLOAD: usize = wire::MAX_FRAME - 1024;
 
 /// The format of entries on the disk.
 const FORMAT: u8 = 1;
 /// Length of the digest in front of an entry, in bytes.
 const CHECK_LEN: usize = 8;
-/// Length of both.
+/// Length of the format byte and the digest.
 const HEAD_LEN: usize = 1 + CHECK_LEN;
-/// Bytes that stand around a payload behind that, at most: a term, a kind and a length.
+/// Upper bound on the bytes that the term, the kind and the length add to a payload.
 const MAX_AROUND: usize = 32;
 
-/// Whom a member voted for, or follows.
+/// The candidate that a member voted for, or the leader that the member follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Vote {
-    /// The term.
     pub(crate) term: u64,
-    /// The candidate.
     pub(crate) candidate: MemberId,
     /// Whether a majority voted for the candidate.
     pub(crate) committed: bool,
 }
 
-/// What the payload of an entry is.
+/// The type of an entry's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// Nothing: the first entry of a leader.
+    /// The empty first entry of a new leader.
     Blank,
-    /// Commands, in a format of this number.
+    /// Commands, encoded in the given format version.
     Commands {
-        /// The format.
         format: u8,
     },
-    /// Who votes and who learns.
+    /// The voters and learners.
     Membership,
 }
 
-/// An entry. Clones share the payload.
+/// A log entry. Clones share the payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Its id.
     pub(crate) id: LogId,
-    /// What the payload is.
     pub(crate) kind: Kind,
-    /// The payload.
     pub(crate) payload: Bytes,
 }
 
-/// What stands on the disk behind format and digest; the index is in the key.
+/// The on-disk data that follows the format byte and the digest. The index is in the key.
 #[derive(Serialize, Deserialize)]
 struct Body<B> {
     term: u64,
     kind: Kind,
-    /// Written as [`Bytes`], which are encoded in one piece: a slice goes byte by byte, to the same.
+    /// Written as [`Bytes`], which is encoded in one copy. A slice gives the same output, but is
+    /// encoded byte by byte.
     payload: B,
 }
 
 impl Record {
-    /// About how much memory it takes, in bytes.
+    /// Approximate memory use, in bytes.
     pub(super) fn size(&self) -> usize {
         size_of::<Self>() + self.payload.len()
     }
 
-    /// About the [`size`](Self::size) of an entry that stands on the disk as `sealed`.
+    /// Estimates the [`size`](Self::size) of an entry from its on-disk encoding.
     pub(super) fn size_of_sealed(sealed: &[u8]) -> usize {
         size_of::<Self>() + sealed.len()
     }
 
-    /// As it stands on the disk under `key`.
+    /// Encodes the entry for storage under `key`, with a digest that also covers the key.
     pub(super) fn seal(&self, key: &[u8]) -> Result<Vec<u8>, EncodeError> {
         let mut sealed = Vec::with_capacity(HEAD_LEN + MAX_AROUND + self.payload.len());
         sealed.push(FORMAT);
@@ -93,7 +88,7 @@ impl Record {
         Ok(sealed)
     }
 
-    /// What [`seal`](Self::seal) made of the entry at `index`.
+    /// Verifies and decodes the output of [`seal`](Self::seal) for the entry at `index`.
     pub(super) fn unseal(key: &[u8], index: u64, sealed: &[u8]) -> Result<Self, UnsealError> {
         let (format, rest) = sealed.split_first().ok_or(UnsealError::Short)?;
         if *format != FORMAT {
@@ -117,7 +112,7 @@ impl Record {
     }
 }
 
-/// A digest that tells whether an entry is the one that was written there.
+/// Computes the digest that detects a corrupt or misplaced entry.
 fn check(key: &[u8], body: &[u8]) -> [u8; CHECK_LEN] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(key);
@@ -127,7 +122,6 @@ fn check(key: &[u8], body: &[u8]) -> [u8; CHECK_LEN] {
     check
 }
 
-/// Why bytes are no entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum UnsealError {
     #[error("an entry is cut off")]
@@ -159,7 +153,7 @@ mod tests {
         fn an_entry_is_what_was_written_or_refused(payload: Vec<u8>, at: prop::sample::Index, bit in 0u8..8) {
             let record = record(&payload);
             let mut sealed = record.seal(b"key").unwrap();
-            // In one piece or one by one, the payload is encoded alike.
+            // The payload has the same encoding as `Bytes` and as a sequence of bytes.
             let body = wire::encode(&(record.id.term, record.kind, &payload)).unwrap();
             prop_assert_eq!(&sealed[HEAD_LEN..], body);
             prop_assert_eq!(Record::unseal(b"key", 7, &sealed), Ok(record));

@@ -1,7 +1,7 @@
-//! What a log is besides its entries, and what writes do to it.
+//! The state of a log apart from its entries, and the operations that change it.
 //!
-//! Engines and handles share this: the handle applies a write to what readers see, the engine applies the
-//! same write to what is on the disk.
+//! Handles and engines share this code. The handle applies a write to the state that readers see.
+//! The engine applies the same write to the stored state.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +13,29 @@ use super::{
     record::{LogId, MAX_PAYLOAD, Record, Vote},
 };
 
-/// A part of a write. The parts of one write are on the disk all or none.
+/// One operation of a write. All operations of a write reach the disk atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Op {
-    /// Entries that follow the last.
+    /// Adds entries directly after the last entry.
     Append(Vec<Record>),
-    /// Removes what follows this entry; all entries if `None`.
+    /// Removes all entries after this entry, or all entries if `None`.
     Truncate(Option<LogId>),
-    /// Removes everything up to this entry, which may lie beyond the last.
+    /// Removes all entries up to and including this entry, which may lie beyond the end of the log.
     Purge(LogId),
-    /// Whom the member votes for.
     Vote(Vote),
-    /// Everything up to this entry is committed. Nothing happens where the log does not reach so far.
+    /// Marks all entries up to this entry as committed. Ignored if the log ends earlier.
     Committed(LogId),
-    /// A small thing that belongs to the log, such as the charter: kept under a number, or removed.
+    /// Sets a log metadata value, such as the charter, or removes the value if `None`.
     SetMetadata(u8, Option<Bytes>),
-    /// Removes all that the group has, and makes it another member.
+    /// Removes all data of the group. The log then belongs to a new member.
     Erase {
-        /// The new member's boot.
+        /// The new member's incarnation.
         boot: u64,
     },
 }
 
 impl Op {
-    /// About how much memory it takes, in bytes.
+    /// Approximate memory use, in bytes.
     pub(super) fn size(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -47,24 +46,24 @@ impl Op {
     }
 }
 
-/// A group's log, but for its entries.
+/// The state of a group's log, apart from its entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupState {
-    /// Counts how often the log was opened. Only the latest may write.
+    /// The log incarnation: how often the log was opened. Only the latest incarnation may write.
     pub(crate) incarnation: u64,
-    /// Tells the member whose log this is from those the peer was before.
+    /// The member incarnation, which distinguishes the log's owner from earlier members with the
+    /// same peer id.
     pub(crate) boot: u64,
-    /// Whom the member votes for.
     pub(crate) vote: Option<Vote>,
-    /// Everything up to it is known to be committed.
+    /// The last entry that is known to be committed.
     pub(crate) committed: Option<LogId>,
-    /// Everything up to it was removed because a snapshot has it.
+    /// The last entry that was removed because a snapshot covers it.
     pub(crate) purged: Option<LogId>,
-    /// The last entry, or the last that was purged if there is none.
+    /// The last entry, or the last purged entry if the log is empty.
     pub(crate) last: Option<LogId>,
     /// Index of the first entry, if there is one.
     pub(crate) first: u64,
-    /// Small things that belong to the log.
+    /// Log metadata, by the keys in `log_metadata`.
     pub(crate) notes: BTreeMap<u8, Bytes>,
 }
 
@@ -83,7 +82,7 @@ impl GroupState {
         }
     }
 
-    /// Index behind the last entry.
+    /// Index of the next entry to be appended.
     pub(crate) fn next(&self) -> u64 {
         self.last.map_or(self.first, |last| last.index + 1)
     }
@@ -93,10 +92,10 @@ impl GroupState {
         self.next() - self.first
     }
 
-    /// Does all of a write, or nothing.
+    /// Applies `ops` atomically.
     pub(super) fn apply(&mut self, ops: &[Op]) -> Result<(), Refusal> {
         match ops {
-            // One alone does nothing before it is sure to succeed.
+            // A single operation validates before it mutates, so it needs no copy of the state.
             [op] => self.apply_one(op),
             ops => {
                 let mut after = self.clone();
@@ -148,7 +147,7 @@ impl GroupState {
             }
             last = Some(record.id);
         }
-        // A log that holds nothing, and never did, begins where it is told to.
+        // A log that has never held an entry may start at any index.
         if let (None, Some(first)) = (self.last, records.first()) {
             self.first = first.id.index;
         }
@@ -165,7 +164,7 @@ impl GroupState {
             return Err(Refusal::Committed { after, committed });
         }
         if let Some(purged) = self.purged.filter(|held| held.index >= next) {
-            // To cut behind what was purged is to cut all there is.
+            // `None` is allowed: it removes all entries that remain after the purge.
             if after.is_some() {
                 return Err(Refusal::Purged { after, purged });
             }
@@ -188,7 +187,7 @@ impl GroupState {
         }
     }
 
-    /// A second vote in one term is for the leader that others elected.
+    /// Within a term, the vote may only change to the leader that a majority has elected.
     fn set_vote(&mut self, vote: Vote) -> Result<(), Refusal> {
         if let Some(held) = self.vote {
             let fine = if held.term == vote.term {

@@ -1,4 +1,4 @@
-//! Logs in memory: gone with the process.
+//! The in-memory engine. Its logs are lost when the process exits.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,22 +15,20 @@ use super::{
 };
 use crate::{groups::proto::log_size_index::LogSizeIndex, id::GroupId};
 
-/// Keeps logs in memory.
 #[derive(Debug, Default)]
 pub(super) struct Volatile {
-    /// `None` once it is closed.
+    /// `None` once the engine is closed.
     logs: Mutex<Option<BTreeMap<GroupId, Log>>>,
 }
 
 #[derive(Debug, Default)]
 struct Log {
     state: Option<GroupState>,
-    /// Those from `state.first` on.
+    /// The entries from `state.first` on.
     records: VecDeque<Record>,
 }
 
 impl Volatile {
-    /// One without logs.
     pub(super) fn new() -> Self {
         Self {
             logs: Mutex::new(Some(BTreeMap::new())),

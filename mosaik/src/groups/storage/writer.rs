@@ -1,7 +1,7 @@
 //! The writer: the one task that commits, for all groups.
 //!
-//! It takes what has come together, commits it with one sync, tells everybody, and takes what came meanwhile.
-//! What is not urgent waits for something that is, or until it is quiet.
+//! The writer takes all queued writes, commits them with one sync, notifies the callers, and
+//! repeats. A non-urgent write waits for the next urgent write, or until the writer is idle.
 
 use std::{
     sync::{
@@ -20,33 +20,32 @@ use super::{
 };
 use crate::rt::{self, Instant, watch};
 
-/// Writes that wait for the writer, of all groups.
+/// Maximum number of queued writes, across all groups.
 const QUEUE: usize = 1024;
-/// Bytes of writes that wait or are being committed, of all groups, about: 64 MiB. A larger write goes alone.
+/// Approximate size limit for queued and in-flight writes, across all groups: 64 MiB. A larger
+/// write is admitted alone.
 const QUEUE_BYTES: usize = 64 * 1024 * 1024;
-/// Bytes that [`QUEUE_BYTES`] is counted in.
+/// Bytes of [`QUEUE_BYTES`] per semaphore permit.
 const UNIT: usize = 1024;
-/// Writes in one commit.
+/// Maximum number of writes per commit.
 const BATCH: usize = 1024;
-/// Bytes of one commit, about: 8 MiB.
+/// Approximate size limit of a commit: 8 MiB.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
-/// How long nothing must come before what is not urgent is written, and the engine marked.
+/// Idle time after which non-urgent writes are committed and the mark is updated.
 const QUIET: Duration = Duration::from_millis(50);
-/// Commits after which the engine is marked although it is not quiet.
+/// Number of commits after which the mark is updated even if the writer is busy.
 const MARK_EVERY: u64 = 256;
 
-/// Hears what became of a write: the log's state if it was opened.
+/// The completion callback of a job. Receives the log's state if the job opened the log.
 pub(super) type Done = Box<dyn FnOnce(Result<Option<GroupState>, WriteError>) + Send>;
 
-/// A write on its way.
+/// A queued write.
 pub(super) struct Job {
-    /// What is to be done.
     pub(super) change: Change,
-    /// Whether somebody waits for it to be durable.
+    /// Whether a caller is waiting for the write to become durable.
     pub(super) urgent: bool,
-    /// About how much memory it takes, in bytes.
+    /// Approximate memory use, in bytes.
     pub(super) bytes: usize,
-    /// Who hears of it.
     pub(super) done: Done,
 }
 
@@ -55,34 +54,33 @@ enum Message {
     Close(oneshot::Sender<()>),
 }
 
-/// Hands writes to the writer. Clones share it.
+/// A shared handle for submitting writes to the writer task.
 #[derive(Clone, Debug)]
 pub(super) struct Writer {
     engine: Arc<dyn LogEngine>,
-    /// `None` for an engine that does not block: writes are done on the spot.
+    /// `None` for a non-blocking engine, whose writes are done inline.
     queue: Option<mpsc::Sender<Message>>,
     room: Arc<Semaphore>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
 }
 
-/// What the writer did so far.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     /// Commits, each with one sync of the log.
     pub(super) commits: AtomicU64,
-    /// Writes that were in them.
+    /// Writes in all commits together.
     pub(super) writes: AtomicU64,
 }
 
-/// A place in the queue.
+/// Reserved queue capacity for one write.
 pub(super) struct Slot<'a> {
     writer: &'a Writer,
     place: Option<(mpsc::Permit<'a, Message>, OwnedSemaphorePermit)>,
 }
 
 impl Writer {
-    /// Starts a writer for `engine`, if it needs one.
+    /// Creates a writer. Spawns the writer task only if `engine` blocks.
     pub(super) fn start(engine: Arc<dyn LogEngine>, tasks: &rt::Tasks) -> Self {
         let mut writer = Self {
             engine: engine.clone(),
@@ -109,28 +107,26 @@ impl Writer {
         writer
     }
 
-    /// The engine.
     pub(super) fn engine(&self) -> &Arc<dyn LogEngine> {
         &self.engine
     }
 
-    /// What it did so far.
     #[cfg(test)]
     pub(super) fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// What the engine failed of, if it did.
+    /// Watches for an engine failure.
     pub(super) fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.failed.subscribe()
     }
 
-    /// Notes that the engine failed.
+    /// Records an engine failure.
     pub(super) fn fail(&self, failure: &Failure) {
         fail(&self.failed, failure);
     }
 
-    /// Waits for a place for a write of so many bytes.
+    /// Waits until the queue has capacity for a write of size `bytes`.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<Slot<'_>, Failure> {
         let writer = self;
         let Some(queue) = &self.queue else {
@@ -150,7 +146,7 @@ impl Writer {
         })
     }
 
-    /// Ends the writer and the engine, after what was handed over.
+    /// Finishes all submitted writes, then stops the writer and closes the engine.
     pub(super) async fn close(&self) {
         let Some(queue) = &self.queue else {
             self.engine.close();
@@ -158,14 +154,14 @@ impl Writer {
         };
         let (closed, wait) = oneshot::channel();
         if queue.send(Message::Close(closed)).await.is_ok() {
-            // An error says that the writer is gone, which is all that is wanted.
+            // An error means that the writer has already stopped.
             drop(wait.await);
         }
     }
 }
 
 impl Slot<'_> {
-    /// Hands a write over. What this returns is to be called where no lock is held.
+    /// Submits a write. The caller must run the returned closure while holding no lock.
     pub(super) fn send(self, job: Job) -> impl FnOnce() + use<> {
         let told = match self.place {
             Some((permit, room)) => {
@@ -192,7 +188,7 @@ struct Task {
     incoming: mpsc::Receiver<Message>,
     failed: watch::Sender<Option<Failure>>,
     counters: Arc<Counters>,
-    /// What is committed next.
+    /// The jobs of the next commit.
     waiting: Vec<(Job, OwnedSemaphorePermit)>,
     bytes: usize,
     /// Commits since the engine was last marked.
@@ -219,7 +215,7 @@ impl Task {
             if let Some(closed) = self.take(message) {
                 self.incoming.close();
                 self.end().await;
-                // Who waits may have gone.
+                // The caller may have been cancelled.
                 let _ = closed.send(());
                 return;
             }
@@ -236,7 +232,8 @@ impl Task {
         self.waiting.len() >= BATCH || self.bytes >= BATCH_BYTES
     }
 
-    /// Takes a message and those that are there already. Returns who wants the writer to end.
+    /// Adds `first` and further queued messages to the batch. On a close request, returns the
+    /// request's reply channel.
     fn take(&mut self, first: Message) -> Option<oneshot::Sender<()>> {
         self.quiet_at = rt::now() + QUIET;
         let mut next = Some(first);
@@ -257,7 +254,7 @@ impl Task {
         None
     }
 
-    /// Commits what is waiting, and tells everybody.
+    /// Commits the batch and notifies the callers.
     async fn commit(&mut self) {
         self.bytes = 0;
         let jobs = std::mem::take(&mut self.waiting);
@@ -295,7 +292,6 @@ impl Task {
         self.quiet_at = rt::now() + QUIET;
     }
 
-    /// Marks the engine.
     async fn mark(&mut self) {
         self.unmarked = 0;
         if self.failed.borrow().is_some() {
@@ -308,7 +304,7 @@ impl Task {
         }
     }
 
-    /// Writes what was handed over, and ends the engine.
+    /// Finishes all submitted writes and closes the engine.
     async fn end(mut self) {
         let mut others = Vec::new();
         loop {
@@ -324,7 +320,7 @@ impl Task {
         let engine = self.engine.clone();
         rt::blocking(move || engine.close()).await;
         for closed in others {
-            // Who waits may have gone.
+            // The caller may have been cancelled.
             let _ = closed.send(());
         }
     }
@@ -334,7 +330,7 @@ impl Task {
     }
 }
 
-/// Notes the first failure.
+/// Records and logs the first failure. Ignores later failures.
 fn fail(failed: &watch::Sender<Option<Failure>>, failure: &Failure) {
     let is_first = failed.send_if_modified(|held| {
         let is_first = held.is_none();
@@ -374,7 +370,7 @@ fn tell(job: Job, outcome: Result<Option<Outcome>, Failure>) {
             })
         }
         Ok(Some(Outcome::Refused(refusal))) => Err(WriteError::Refused(refusal)),
-        // An engine that does not answer all is closed.
+        // Treat a missing result as a closed engine.
         Ok(None) => Err(WriteError::Failed(Failure::Closed)),
         Err(failure) => Err(WriteError::Failed(failure)),
     };

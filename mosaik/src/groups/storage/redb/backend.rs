@@ -1,4 +1,4 @@
-//! What redb reads and writes: a file of [`rt::fs`](crate::rt::fs), real or simulated.
+//! The redb storage backend: a real or simulated file of [`rt::fs`](crate::rt::fs).
 
 use std::{
     io,
@@ -12,17 +12,17 @@ use ::redb::StorageBackend;
 
 use crate::rt::fs::File;
 
-/// A file that does nothing any more once anything on it failed.
+/// A file that rejects all operations after its first error.
 ///
-/// After a failed sync the operating system takes for written what is not; so nothing is tried again, by redb
-/// or by its destructors.
+/// After a failed sync, the operating system treats unwritten data as written. Neither redb nor its
+/// destructors may therefore retry.
 #[derive(Debug)]
 pub(super) struct Backend {
     file: File,
     gate: Arc<Gate>,
 }
 
-/// Whether the file may be used. Clones of the `Arc` are held by the engine.
+/// Tracks whether the file may still be used. Shared with the engine.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     shut: AtomicBool,
@@ -37,7 +37,7 @@ impl Backend {
 }
 
 impl Gate {
-    /// Lets nothing pass any more.
+    /// Makes all later file operations fail.
     pub(super) fn shut(&self) {
         self.shut.store(true, Ordering::Release);
     }

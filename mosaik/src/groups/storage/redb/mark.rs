@@ -1,7 +1,7 @@
-//! The mark: a commit that is on the disk, kept outside of the database.
+//! The commit mark: the sequence number of a durable commit, stored outside the database.
 //!
-//! Two slots are written in turn, so that a crash tears at most one; what counts is the greatest that
-//! verifies.
+//! Two slots are written alternately, so that a crash tears at most one. The valid slot with the
+//! highest sequence number wins.
 
 use std::{
     io,
@@ -15,16 +15,15 @@ use crate::{
 
 /// The format of the file.
 const FORMAT: u64 = 1;
-/// Where the slots are: far enough apart to be in sectors of their own.
+/// Byte offsets of the slots, far enough apart to lie in separate sectors.
 const SLOTS: [u64; 2] = [0, 4096];
 const SLOT_LEN: usize = 40;
 
-/// The mark of a database.
 #[derive(Debug)]
 pub(super) struct Mark {
     path: PathBuf,
     file: File,
-    /// The database that it belongs to.
+    /// The id of the database that the mark belongs to.
     id: u64,
     sequence: u64,
     /// The slot that is written next.
@@ -32,7 +31,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Makes one for a database of which nothing was acknowledged.
+    /// Creates the mark file for a database that has not acknowledged any write.
     pub(super) fn create(dir: &Path, path: &Path, id: u64) -> io::Result<()> {
         let mut bytes = vec![0; 4096 + SLOT_LEN];
         for at in SLOTS {
@@ -42,7 +41,6 @@ impl Mark {
         fs::store(dir, path, &bytes)
     }
 
-    /// Reads it.
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
         let file = File::open(path).map_err(|error| OpenError::io(path, &error))?;
         let mut best = None;
@@ -81,22 +79,21 @@ impl Mark {
         })
     }
 
-    /// The file.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The database that it belongs to.
+    /// The id of the database that the mark belongs to.
     pub(super) fn id(&self) -> u64 {
         self.id
     }
 
-    /// A commit that was on the disk; zero when nothing was acknowledged.
+    /// The sequence number of a durable commit, or zero if no write was acknowledged.
     pub(super) fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// Notes that commit `sequence` is on the disk.
+    /// Records that commit `sequence` is durable.
     pub(super) fn write(&mut self, sequence: u64) -> io::Result<()> {
         if sequence <= self.sequence {
             return Ok(());
@@ -120,7 +117,7 @@ fn encode(id: u64, sequence: u64) -> [u8; SLOT_LEN] {
     slot
 }
 
-/// Format, database and sequence, if the slot is whole.
+/// Returns the format, database id and sequence number, if the slot's checksum is valid.
 fn decode(slot: &[u8; SLOT_LEN]) -> Option<(u64, u64, u64)> {
     if slot[24..] != check(&slot[..24]) {
         return None;

@@ -1,7 +1,8 @@
-//! Logs on a disk, in one redb database.
+//! The on-disk engine, which stores all logs in one redb database.
 //!
-//! redb writes what changed to pages that were free, then a header that points to them, and syncs once. After
-//! a crash it takes the newer of two headers whose pages verify. [`open`] adds what that cannot know.
+//! redb writes changes to free pages, then writes a header that points to these pages, and syncs
+//! once. After a crash, redb uses the newer of its two headers whose pages verify. [`open`] adds
+//! checks for losses that redb cannot detect.
 
 mod backend;
 mod mark;
@@ -32,28 +33,27 @@ use crate::{
 
 type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
 
-/// Keeps logs in a database.
 #[derive(Debug)]
 pub(super) struct Redb {
     path: PathBuf,
     gate: Arc<Gate>,
-    /// Or why there is none any more.
+    /// The open database, or the failure that closed it.
     database: Mutex<Result<Arc<Database>, Failure>>,
-    /// What is committed, but for the entries.
+    /// The committed state of each log.
     states: Mutex<BTreeMap<GroupId, GroupState>>,
-    /// Held by whoever commits.
+    /// Locked for the duration of a commit.
     committing: Mutex<Committing>,
 }
 
 #[derive(Debug)]
 struct Committing {
-    /// Of the last commit.
+    /// Sequence number of the last commit.
     sequence: u64,
     mark: Mark,
 }
 
 impl Redb {
-    /// Opens the database in `dir`, verifies it, or makes it.
+    /// Opens and verifies the database in `dir`, or creates it.
     pub(super) fn open(dir: &Path) -> Result<Self, OpenError> {
         let opened = open::open(dir)?;
         Ok(Self {
@@ -68,10 +68,10 @@ impl Redb {
         })
     }
 
-    /// Runs `work` on the database. Its first error is the last thing that happens to it.
+    /// Runs `work` on the database. Any error disables the database permanently.
     fn with<T>(&self, work: impl FnOnce(&Database) -> Result<T, Error>) -> Result<T, Failure> {
         let database = lock(&self.database).clone()?;
-        // A panic must not take the process along: it is a failure like others.
+        // Treat a panic like any other failure, so that the process survives.
         let done = catch_unwind(AssertUnwindSafe(|| work(&database)));
         let done = done.unwrap_or_else(|panic| Err(Error::panicked(&*panic)));
         done.map_err(|error| {
@@ -80,7 +80,7 @@ impl Redb {
         })
     }
 
-    /// Lets nothing happen any more for the reason `failure`, or one that came before.
+    /// Disables the database. Returns `failure`, or the earlier failure if there is one.
     fn end(&self, failure: Failure) -> Failure {
         self.gate.shut();
         let mut database = lock(&self.database);
@@ -125,7 +125,8 @@ impl Redb {
         }
     }
 
-    /// Does to the tables what the changes say, and returns what became of them, with the states after.
+    /// Applies `changes` to the tables. Returns their results and the new states of the touched
+    /// groups.
     fn stage(
         &self,
         txn: &::redb::WriteTransaction,
@@ -147,7 +148,8 @@ impl Redb {
                 }
             }
             let is_done = matches!(outcome, Outcome::Written | Outcome::Opened(_));
-            // A group is touched although its state is as before: other entries may end where it ended.
+            // A group counts as touched even if its state is unchanged: replacement entries may end
+            // at the same log id.
             if let Some(state) = state.filter(|_| is_done || was_touched) {
                 touched.insert(group, state);
             }
@@ -260,17 +262,17 @@ impl LogEngine for Redb {
 
     fn close(&self) {
         let held = std::mem::replace(&mut *lock(&self.database), Err(Failure::Closed));
-        // Readers may still be under way; then it ends as after a crash, which loses nothing.
+        // If reads are still in flight, the database is left as after a crash. No data is lost.
         if let Some(database) = held.ok().and_then(Arc::into_inner)
             && let Err(error) = database.close()
         {
-            tracing::debug!(%error, path = %self.path.display(), "closed as after a crash");
+            tracing::debug!(%error, path = %self.path.display(), "unclean database close");
         }
         self.gate.shut();
     }
 }
 
-/// Does to the entries what `op` says.
+/// Applies `op` to the table of entries.
 fn write(records: &mut Records<'_>, group: GroupId, op: &Op) -> Result<(), Error> {
     let mut remove = |from: u64, to: u64| {
         let (from, to) = (key(group, from), key(group, to));
@@ -292,7 +294,6 @@ fn write(records: &mut Records<'_>, group: GroupId, op: &Op) -> Result<(), Error
     Ok(())
 }
 
-/// What goes wrong with the database.
 #[derive(Debug)]
 enum Error {
     Database(::redb::Error),
@@ -308,7 +309,7 @@ impl Error {
     fn panicked(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-        Self::Panicked(text.unwrap_or_else(|| "it did not say why".into()))
+        Self::Panicked(text.unwrap_or_else(|| "no panic message".into()))
     }
 
     fn unencodable(error: EncodeError) -> Self {

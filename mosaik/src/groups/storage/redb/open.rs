@@ -1,4 +1,4 @@
-//! Opening the files: what is half-written is rolled back, what cannot be trusted is refused.
+//! Opens the database and its mark. Rolls back partial commits and rejects damaged files.
 
 use std::{
     io,
@@ -22,14 +22,11 @@ use crate::{
     },
 };
 
-/// The database.
 const DATABASE: &str = "groups.redb";
-/// The mark.
 const MARK: &str = "groups.mark";
-/// Memory for pages of the database, in bytes: 32 MiB. What is read often is in memory already.
+/// Size of the page cache: 32 MiB. Frequently read entries are already cached by `GroupLog`.
 const CACHE: usize = 32 * 1024 * 1024;
 
-/// What was opened.
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) path: PathBuf,
@@ -39,10 +36,11 @@ pub(super) struct Opened {
     pub(super) contents: Contents,
 }
 
-/// Opens the files in `dir`, or makes them.
+/// Opens or creates the files in `dir`.
 ///
-/// The mark is made first and says zero until the database is there, whole and under its name. So a database
-/// without a mark, or a mark above zero without a database, has lost the other.
+/// The mark is created first, and stays zero until the complete database has its final name. A
+/// database without a mark, or a non-zero mark without a database, therefore means that a file was
+/// lost.
 pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
     let database = dir.join(DATABASE);
     let mark = dir.join(MARK);
@@ -66,7 +64,7 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
             create(dir, &database, held.id())?;
         }
     }
-    // Damage can drive the database into a panic, which is a refusal like others.
+    // A damaged file can make redb panic. Report the panic as damage.
     let opened = catch_unwind(AssertUnwindSafe(|| open_existing(database.clone(), &mark)));
     opened.unwrap_or_else(|_| {
         let text = "the database gave up on it";
@@ -74,7 +72,7 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
     })
 }
 
-/// Makes a database beside its place, and renames it there.
+/// Creates a database under a temporary name, then renames it to `path`.
 fn create(dir: &Path, path: &Path, id: u64) -> Result<(), OpenError> {
     let partial = path.with_added_extension("new");
     let fails = |error: &io::Error| OpenError::io(&partial, error);
@@ -149,10 +147,10 @@ fn builder() -> Builder {
     builder
 }
 
-/// What an error of the database means for those who want to open it.
+/// Classifies a redb error as damage or as an I/O error.
 fn refused(path: &Path, gate: &Gate, error: ::redb::Error) -> OpenError {
     match (gate.error(), error) {
-        // It ends before it should.
+        // The file is truncated.
         (Some((io::ErrorKind::UnexpectedEof, _)), error) => OpenError::damaged(path, error),
         (Some((kind, reason)), _) => OpenError::Io {
             path: path.into(),

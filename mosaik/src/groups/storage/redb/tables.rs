@@ -1,4 +1,4 @@
-//! What is in the database, and what must hold between its tables.
+//! The database tables, and the invariants between them.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -15,11 +15,11 @@ pub(super) const FORMAT: u64 = 1;
 /// The format of a group's state.
 const STATE_FORMAT: u8 = 1;
 
-/// Numbers by name: those below.
+/// Database-wide numbers, stored under the keys below.
 pub(super) const NUMBERS: TableDefinition<'_, &str, u64> = TableDefinition::new("numbers");
-/// [`FORMAT`] of whoever wrote it.
+/// The [`FORMAT`] that the database was written in.
 pub(super) const FORMAT_KEY: &str = "format";
-/// Tells this database from others.
+/// A random id that identifies this database.
 pub(super) const ID_KEY: &str = "id";
 /// Counts the commits.
 pub(super) const SEQUENCE_KEY: &str = "sequence";
@@ -32,7 +32,7 @@ pub(super) const RECORDS: TableDefinition<'_, &[u8; KEY_LEN], &[u8]> =
 
 const KEY_LEN: usize = 40;
 
-/// The key of an entry: the order of keys is that of groups, then indices.
+/// The key of an entry. Keys sort by group, then by index.
 pub(super) fn key(group: GroupId, index: u64) -> [u8; KEY_LEN] {
     let mut key = [0; KEY_LEN];
     key[..32].copy_from_slice(group.as_bytes());
@@ -47,14 +47,13 @@ pub(super) fn index(key: &[u8; KEY_LEN]) -> u64 {
     u64::from_be_bytes(index)
 }
 
-/// A state as it stands on the disk.
 pub(super) fn encode_state(state: &GroupState) -> Result<Vec<u8>, wire::EncodeError> {
     let mut bytes = vec![STATE_FORMAT];
     bytes.extend(wire::encode(state)?);
     Ok(bytes)
 }
 
-/// What a database holds when it is opened.
+/// The data that is loaded when a database is opened.
 #[derive(Debug)]
 pub(super) struct Contents {
     pub(super) id: u64,
@@ -62,7 +61,7 @@ pub(super) struct Contents {
     pub(super) states: BTreeMap<GroupId, GroupState>,
 }
 
-/// Reads all but the entries, and checks that those are there which the states promise, and no others.
+/// Loads everything except the entries, and checks that the stored entries match the group states.
 pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenError> {
     let damaged = |error: ::redb::Error| OpenError::damaged(path, error);
     let numbers = txn.open_table(NUMBERS).map_err(|e| damaged(e.into()))?;
@@ -109,8 +108,10 @@ fn decode_state(path: &Path, bytes: &[u8]) -> Result<GroupState, OpenError> {
     }
 }
 
-/// Looks at the ends of each log and at the number of all entries: keys are unique, so that leaves no room for
-/// a hole. The entries in between are verified when they are read, and by the checksums of their pages.
+/// Checks both ends of each log and the total number of entries. Keys are unique, so this rules out
+/// gaps.
+///
+/// The other entries are covered by page checksums, and are verified when they are read.
 fn verify(
     path: &Path,
     txn: &ReadTransaction,

@@ -1,4 +1,4 @@
-//! Power cuts and errors at every change of the disk.
+//! Injects a power cut or an I/O error at every disk change.
 
 use std::{io, ops::Range, path::Path};
 
@@ -8,13 +8,13 @@ use crate::{
     rt::machine::Machine,
 };
 
-/// Writes of each group.
+/// Number of writes per group.
 const WRITES: usize = 12;
 
-/// Two groups that are written at once, and what a life of their storage does.
+/// Concurrent writes to two groups during one run of their storage.
 struct Life {
     histories: [History; 2],
-    /// The boots, once they are known to be on the disk.
+    /// The member incarnations, once they are known to be durable.
     boots: [Option<u64>; 2],
 }
 
@@ -26,7 +26,7 @@ impl Life {
         }
     }
 
-    /// Writes until all is done or something fails.
+    /// Performs all writes, and stops on an error.
     async fn write(&mut self, run: &Run) -> Result<(), WriteError> {
         let mut logs = Vec::new();
         for (history, boot) in self.histories.iter().zip(&mut self.boots) {
@@ -40,28 +40,27 @@ impl Life {
         a.and(b)
     }
 
-    /// Checks what is there, and forgets what is not.
+    /// Checks the stored logs against the write histories.
     async fn check(&mut self, run: &Run) {
         for (history, boot) in self.histories.iter().zip(&self.boots) {
             let log = run.storage.open_group(history.group).await.unwrap();
             let found = log.state();
             assert!(
                 boot.is_none_or(|boot| boot == found.boot),
-                "a member forgot itself"
+                "the member incarnation was lost"
             );
             history.check(&log).await;
         }
     }
 }
 
-/// What strikes a disk.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// The power is cut.
     Cut,
     /// Writes and syncs fail from then on.
     Fail,
-    /// Writes and syncs fail until somebody noticed.
+    /// Writes and syncs fail until a caller has seen the error.
     FailOnce,
 }
 
@@ -80,7 +79,8 @@ fn repair(machine: &Machine) {
         .set_faults(|faults| *faults = Default::default());
 }
 
-/// Lets `fault` strike after so many changes, then the power be cut. Returns whether it struck.
+/// Injects `fault` after `after` disk changes, then cuts the power. Returns whether the fault was
+/// triggered.
 async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool {
     let mut life = Life::new(seed);
     fault.arm(machine, after);
@@ -94,9 +94,9 @@ async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
                     repair(machine);
                 }
                 let again = life.write(&run).await.unwrap_err();
-                assert_eq!(&again, error, "the failure is everybody's, for good");
+                assert_eq!(&again, error, "the failure must be permanent for all groups");
             }
-            // With an error of the disk, the mark that it writes may still fail.
+            // Closing writes the mark, which may still trigger the fault.
             run.storage.close().await;
             let failure = run.storage.failure().borrow().clone();
             machine.disk().crash();
@@ -110,7 +110,7 @@ async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
         }
     };
     repair(machine);
-    // Recovery is a life like others.
+    // Recovery must survive a power cut too.
     Fault::Cut.arm(machine, seed % 11);
     if let Ok(run) = Run::open(Path::new(DIR)).await {
         machine.disk().crash();
@@ -123,11 +123,11 @@ async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
     struck
 }
 
-/// Says which run failed.
+/// Prints the parameters of a run that panics.
 struct Named(Fault, u64, u64);
 
 impl Drop for Named {
-    #[expect(clippy::print_stderr, reason = "it is for whoever reads a failed test")]
+    #[expect(clippy::print_stderr, reason = "identifies the failing run")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self(fault, seed, after) = self;
@@ -148,11 +148,11 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
             }
             after += 1;
         }
-        assert!(after > 100, "{after} changes are not much of a life");
+        assert!(after > 100, "the workload made only {after} changes");
     }
 }
 
-/// With no fault at all, what the engine holds is what was written to it.
+/// Without faults, the engine holds exactly the data that was written.
 #[test]
 fn what_is_written_is_read_again() {
     for seed in 0..100 {

@@ -1,4 +1,4 @@
-//! Files that were altered: the state is one that was there, or the refusal names the file.
+//! Damaged files either open with a state that once existed, or cause an error that names the file.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
 
 const FILES: [&str; 2] = ["d/groups.redb", "d/groups.mark"];
 
-/// The files of a storage that was killed when it was quiet, or closed.
+/// Returns the files of a storage that was closed, or killed while idle.
 fn files(closed: bool) -> (History, Vec<Vec<u8>>) {
     simulated(3, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
@@ -32,7 +32,7 @@ fn files(closed: bool) -> (History, Vec<Vec<u8>>) {
     })
 }
 
-/// Whether a storage with these files opens; then it holds what it should.
+/// Returns whether a storage with these files opens. If so, checks its contents against `history`.
 fn opens(history: &History, files: &[Vec<u8>]) -> bool {
     simulated(4, async |_| {
         for (name, bytes) in FILES.iter().zip(files) {
@@ -75,7 +75,7 @@ fn flipped_bits_are_refused_or_do_no_harm() {
                 refused += u32::from(!opens(&history, &files));
             }
         }
-        assert!(refused > 50, "{refused} refusals are few");
+        assert!(refused > 50, "only {refused} bit flips were refused");
     }
 }
 
@@ -86,13 +86,13 @@ fn files_that_end_early_are_refused() {
         for part in 0..20 {
             let mut files = files.clone();
             files[file].truncate(bytes.len() * part / 20);
-            // A mark of one slot is still one.
+            // A mark with one intact slot is still valid.
             assert!(!opens(&history, &files) || (file == 1 && part > 0));
         }
     }
 }
 
-/// A directory with a log of so many commits.
+/// Appends to a log in `dir`, in the given number of commits.
 async fn written(dir: &Path, commits: u64) {
     let run = Run::open(dir).await.unwrap();
     let log = run

@@ -1,4 +1,4 @@
-//! How much of the disk a log takes.
+//! The disk usage of a log.
 
 use std::fs;
 
@@ -10,11 +10,11 @@ use crate::groups::{
 
 const MIB: u64 = 1024 * 1024;
 
-/// What the book says that the file takes for one log that is written to all the time.
+/// The file size that the book documents for one continuously written log.
 const DOCUMENTED: u64 = 400 * MIB;
 
-/// Writes many entries of this size to a log that is compacted by the default limits; returns the most bytes that the
-/// file took.
+/// Writes many entries of `payload` bytes to a log with the default compaction limits. Returns the
+/// peak file size in bytes.
 async fn longest(payload: usize) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let run = Run::open(dir.path()).await.unwrap();
@@ -41,7 +41,7 @@ async fn longest(payload: usize) -> u64 {
 #[tokio::test]
 #[ignore = "long"]
 async fn log_takes_no_more_of_the_disk_than_is_documented() {
-    // The first is a little more than a power of two, which wastes most.
+    // The first size is just over a power of two, which wastes the most space.
     for payload in [MIB + 1024, 100 * 1024] {
         let most = longest(usize::try_from(payload).unwrap()).await;
         assert!(most <= DOCUMENTED, "{payload}: {} MiB", most / MIB);

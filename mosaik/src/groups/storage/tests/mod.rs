@@ -1,4 +1,4 @@
-//! Storage under faults: whatever happens, what was acknowledged is there, or the refusal has a name.
+//! Storage under faults: acknowledged writes survive, or opening fails with a specific error.
 
 mod crash;
 mod damage;
@@ -26,10 +26,10 @@ use crate::{
     rt::{Tasks, simulated},
 };
 
-/// Where the simulated files lie.
+/// The directory of the simulated files.
 const DIR: &str = "d";
 
-/// A run of a program: its storage, and the tasks behind it.
+/// The storage and the tasks of one process run.
 struct Run {
     storage: Storage,
     tasks: Tasks,
@@ -42,7 +42,7 @@ impl Run {
         Ok(Self { storage, tasks })
     }
 
-    /// Kills it.
+    /// Cancels the tasks without closing the storage.
     async fn kill(self) {
         self.tasks.cancel();
         self.tasks.wait().await;
@@ -61,12 +61,12 @@ fn record(term: u64, index: u64, payload: Vec<u8>) -> Record {
     }
 }
 
-/// What was wanted of one group's log, and how much of it was acknowledged.
+/// The writes that were submitted to one group's log, and the number that were acknowledged.
 #[derive(Debug)]
 struct History {
     group: GroupId,
     random: StdRng,
-    /// The log as it would be had all been written.
+    /// The expected state if all writes succeed.
     state: GroupState,
     ops: Vec<Vec<Op>>,
     acked: Arc<AtomicUsize>,
@@ -87,7 +87,7 @@ impl History {
         self.acked.load(Ordering::Relaxed)
     }
 
-    /// Writes so many things to `log`, some of which it waits for. Ends early when that fails.
+    /// Submits `count` random writes to `log` and waits for some of them. Stops at the first error.
     async fn write(&mut self, log: &GroupLog, count: usize) -> Result<(), WriteError> {
         for _ in 0..count {
             let ops = self.next_ops();
@@ -169,7 +169,7 @@ impl History {
         (next..next + count).map(record).collect()
     }
 
-    /// The id of an entry that is there.
+    /// The id of the entry at `index`, which must exist.
     fn id(&self, index: u64) -> LogId {
         let mut found = None;
         for op in self.ops.iter().flatten() {
@@ -181,8 +181,8 @@ impl History {
         found.unwrap()
     }
 
-    /// Checks that the log holds what some first part of the writes made, all that were acknowledged among
-    /// them. Returns how many that are.
+    /// Checks that the log matches a prefix of the writes that includes all acknowledged writes.
+    /// Returns the length of that prefix.
     async fn check(&self, log: &GroupLog) -> usize {
         let found = log.state();
         let records = log.read_all(0..u64::MAX).await.unwrap();
@@ -224,5 +224,4 @@ impl History {
     }
 }
 
-/// The payload of nothing.
 const EMPTY: Bytes = Bytes::new();

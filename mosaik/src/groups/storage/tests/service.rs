@@ -1,4 +1,4 @@
-//! What a storage in service does: order, acknowledgement, fences, batches, bounds, failures.
+//! Tests of a running storage: ordering, acknowledgement, fencing, batching, limits and failures.
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
@@ -16,7 +16,7 @@ async fn append(log: &GroupLog, index: u64) -> Result<(), WriteError> {
         .await
 }
 
-/// A scenario on each engine.
+/// Runs `scenario` on each engine.
 fn on_each(scenario: impl AsyncFn(&Storage)) {
     simulated(1, async |_| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
@@ -68,7 +68,7 @@ fn what_would_break_a_log_is_refused() {
             refused,
             WriteError::Refused(Refusal::Committed { .. })
         ));
-        // What goes beyond the log is not noted.
+        // A commit index beyond the end of the log is ignored.
         log.save_committed(LogId { term: 1, index: 2 })
             .await
             .unwrap();
@@ -103,7 +103,7 @@ fn what_is_appended_is_readable_before_it_is_acknowledged() {
         log.append(records.clone(), done).await.unwrap();
         assert_eq!(log.read(0..9, 1).await.unwrap(), records);
         rt::sleep(Duration::from_secs(59)).await;
-        assert!(told.try_recv().is_err(), "the disk stands still");
+        assert!(told.try_recv().is_err(), "the disk is stalled");
         told.await.unwrap().unwrap();
         machine.disk().crash();
         run.kill().await;
@@ -135,7 +135,7 @@ fn groups_share_a_sync() {
         let after = run.storage.counts();
         let (commits, writes) = (after.commits - before.commits, after.writes - before.writes);
         assert_eq!(writes, 64 * 51);
-        // While some wait for a sync, the others gather for the next: two a round.
+        // During a sync, the other writes queue for the next sync: two commits per round.
         assert!(commits <= 110, "{writes} writes took {commits} commits");
     });
 }
@@ -154,7 +154,7 @@ fn how_far_it_is_committed_costs_no_sync_of_its_own() {
         assert_eq!(
             run.storage.counts().commits,
             22,
-            "it is written when it is quiet"
+            "the commit index is written when the writer is idle"
         );
         machine.disk().crash();
         run.kill().await;
@@ -183,13 +183,13 @@ fn writes_wait_for_room() {
                     Err(_) => break,
                 }
                 count += 1;
-                assert!(count < most, "{count} writes of {size} bytes found room");
+                assert!(count < most, "{count} writes of {size} bytes were queued");
             }
         }
     });
 }
 
-/// One failure is that of every group; after it is repaired and opened anew, what was acknowledged is there.
+/// A failure affects every group. After repair and reopening, all acknowledged writes are present.
 #[test]
 fn a_full_disk_stops_every_group_by_name() {
     simulated(1, async |machine| {
@@ -216,7 +216,7 @@ fn a_full_disk_stops_every_group_by_name() {
         assert_eq!(
             append(&b, 0).await.unwrap_err(),
             failure,
-            "nothing is tried again"
+            "a failed engine must not retry"
         );
         run.storage.close().await;
         let again = Run::open(Path::new(DIR)).await.unwrap();
@@ -240,7 +240,7 @@ fn an_entry_that_cannot_be_read_stops_every_group() {
         machine
             .disk()
             .set_faults(|faults| faults.read_error = Some(io::ErrorKind::Other));
-        // What redb has in memory it may still read; then nothing was wrong.
+        // redb may serve the read from its cache, in which case no error occurs.
         if log.read_all(0..9).await.is_err() {
             assert!(append(&log, 3).await.is_err());
         }
@@ -282,7 +282,7 @@ fn long_logs_are_read_from_memory_and_disk() {
     });
 }
 
-/// A log that is cut and grows to where it was, in one commit, looks the same from outside.
+/// If one commit truncates a log and refills it to the same length, the group state is unchanged.
 #[test]
 fn entries_are_replaced_within_one_commit() {
     on_each(async |storage| {
@@ -317,7 +317,7 @@ fn one_seed_writes_one_file() {
     assert_eq!(file(), file());
 }
 
-/// What is handed over is written although the storage is closed at once, and later writes hear of it.
+/// An immediate close still completes the submitted writes. Later writes fail with `Closed`.
 #[test]
 fn closing_writes_what_was_handed_over() {
     simulated(1, async |_| {
@@ -347,7 +347,7 @@ fn closing_writes_what_was_handed_over() {
     });
 }
 
-/// How large a log is does not depend on who has it open.
+/// The measured size of a log does not depend on the handle.
 #[test]
 fn a_log_that_is_opened_again_is_as_large_as_before() {
     on_each(async |storage| {
@@ -366,7 +366,7 @@ fn a_log_that_is_opened_again_is_as_large_as_before() {
             let [before, after] = [&log, &again].map(|log| log.sizes(|s| s.bytes(range.clone())));
             let entries = range.end.min(40) - range.start.max(10);
             assert!(before >= entries * 100 * 1024, "{before}");
-            // The disk has some bytes around each entry.
+            // The on-disk encoding adds a few bytes per entry.
             assert!(before.abs_diff(after) < entries * 100, "{before}, {after}");
         }
         let ends = again.sizes(|sizes| (sizes.first(), sizes.next()));
