@@ -1,4 +1,4 @@
-//! Limits that count only time in which this process runs.
+//! Timeouts that count only the time in which this process runs.
 
 use std::{future::Future, pin::pin, time::Duration};
 
@@ -7,8 +7,10 @@ use super::timeout;
 /// The longest step in which the time is counted.
 const STEP: Duration = Duration::from_millis(100);
 
-/// Waits for `future`, counting only time in which this process runs: after a stall of ours the answer may lie in the
-/// socket, and our own silence must not pass for a peer's. Returns `None` after `limit`.
+/// Awaits `future`, or returns `None` after this process has run for `limit`.
+///
+/// After a local stall, the response may already be in the socket. The stall must not be mistaken
+/// for an unresponsive peer.
 pub(crate) async fn timeout_awake<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let step = STEP.min(limit / 4);
@@ -37,7 +39,7 @@ mod tests {
             if polls > 1 {
                 return Poll::Ready("here");
             }
-            // Nothing of this process runs for longer than the answer may take.
+            // Stall the runtime for longer than the timeout.
             let stalled = now();
             while now() - stalled < limit * 2 {
                 std::hint::spin_loop();

@@ -1,11 +1,11 @@
-//! A simulated disk: what is written and not synced may be lost, in part or whole, when its machine crashes.
+//! A simulated disk. A crash may lose unsynced writes, in part or completely.
 //!
-//! Files are kept as their readers see them and as the medium holds them. A write reaches the medium with
-//! the next sync of its file, a name (a new file, a renamed one, a new directory) with the next sync of its
-//! directory. A directory that is lost takes along what is in it. What a
-//! crash finds in between is decided by chance: writes that were not synced survive each or not, and the
-//! last of them may be torn. After a failed sync, what it was to bring to the medium is lost with the next
-//! crash, whatever later syncs say, as on the systems that people run.
+//! Each file has a visible and a durable version. A write becomes durable when its file is synced.
+//! A directory entry (a new file, rename or new directory) becomes durable when its parent is
+//! synced. Losing a directory also loses its contents.
+//!
+//! In a crash, each unsynced write survives at random, and the last write may be torn. As on real
+//! systems, the writes of a failed sync are lost in the next crash, even if later syncs succeed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +20,10 @@ use tokio::sync::Notify;
 
 use super::{Instant, now, timeout_at};
 
-/// How long a sync takes unless said otherwise.
+/// The default duration of a sync.
 const SYNC_LATENCY: Duration = Duration::from_millis(1);
 
-/// A disk. Clones are the same disk.
+/// A handle to a simulated disk. Clones share the disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     state: Arc<Mutex<State>>,
@@ -32,21 +32,22 @@ pub(crate) struct Disk {
 
 #[derive(Debug)]
 struct State {
-    /// What readers see.
+    /// The directory entries that readers see.
     names: BTreeMap<PathBuf, u64>,
-    /// What the medium holds.
+    /// The directory entries that survive a crash.
     durable_names: BTreeMap<PathBuf, u64>,
-    /// The directories that were made. A file may lie in others as well: those are never lost.
+    /// The explicitly created directories. Files may also be in implicit directories, which are
+    /// never lost.
     dirs: BTreeSet<PathBuf>,
-    /// Those of them that the medium holds.
+    /// The subset of `dirs` that survives a crash.
     durable_dirs: BTreeSet<PathBuf>,
     files: BTreeMap<u64, File>,
     next: u64,
-    /// Counts the crashes: handles from before one are stale.
+    /// Incremented by each crash, which invalidates older handles.
     life: u64,
     random: StdRng,
     faults: Faults,
-    /// How long what was done since it was last asked takes.
+    /// The simulated I/O time accumulated since the last `take_cost`.
     cost: Duration,
 }
 
@@ -57,38 +58,37 @@ struct File {
     pending: Vec<Write>,
 }
 
-/// What the medium of a disk held at one moment.
+/// A snapshot of a disk's durable contents.
 #[derive(Clone, Debug)]
 pub(crate) struct Image {
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// What is done to a file.
+/// A change to a file.
 #[derive(Debug)]
 enum Write {
-    /// Bytes, and where they go.
+    /// Writes bytes at an offset.
     Bytes(usize, Vec<u8>),
-    /// Its length is so many bytes; new ones are zero.
+    /// Sets the length in bytes, padding with zeros.
     Len(usize),
 }
 
-/// What is wrong with a disk.
+/// The faults injected into a disk.
 #[derive(Clone, Debug)]
 pub(crate) struct Faults {
-    /// What every write and sync fails with.
+    /// The error returned by every write and sync.
     pub(crate) write_error: Option<io::ErrorKind>,
-    /// What every read fails with.
+    /// The error returned by every read.
     pub(crate) read_error: Option<io::ErrorKind>,
-    /// Bytes that fit.
+    /// The total capacity in bytes.
     pub(crate) capacity: Option<u64>,
-    /// Until when nothing moves.
+    /// All I/O blocks until this instant.
     pub(crate) stalled_until: Option<Instant>,
-    /// How long a sync takes.
     pub(crate) sync_latency: Duration,
-    /// Changes that still work; the power is cut before the next, and nothing works until the machine
-    /// crashed.
+    /// The number of changes left before a power cut. After the cut, all I/O fails until the
+    /// machine crashes.
     pub(crate) cut_after: Option<u64>,
-    /// Changes that still work; from the next on, every write and sync fails with this.
+    /// The number of changes left before every write and sync fails with this error.
     pub(crate) fail_after: Option<(u64, io::ErrorKind)>,
 }
 
@@ -107,7 +107,6 @@ impl Default for Faults {
 }
 
 impl Disk {
-    /// An empty disk.
     pub(crate) fn new(seed: u64) -> Self {
         let state = State {
             names: BTreeMap::new(),
@@ -127,13 +126,12 @@ impl Disk {
         }
     }
 
-    /// Changes what is wrong with it.
     pub(crate) fn set_faults(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.state().faults);
         self.repaired.notify_waiters();
     }
 
-    /// Waits while the disk stands still.
+    /// Waits until the disk is not stalled.
     pub(super) async fn moves(&self) {
         loop {
             let repaired = self.repaired.notified();
@@ -147,12 +145,12 @@ impl Disk {
         }
     }
 
-    /// How long what was done since the last call takes.
+    /// Returns and resets the accumulated I/O time.
     pub(super) fn take_cost(&self) -> Duration {
         std::mem::take(&mut self.state().cost)
     }
 
-    /// Loses what was not synced, as far as chance wants it.
+    /// Discards a random subset of the unsynced changes.
     pub(crate) fn crash(&self) {
         let mut state = self.state();
         state.lose_dirs();
@@ -167,7 +165,7 @@ impl Disk {
         } = &mut *state;
         *life += 1;
         faults.cut_after = None;
-        // A directory that was not synced has some of its changes, in no order.
+        // An unsynced directory keeps a random subset of its changes, regardless of their order.
         let changed: BTreeSet<PathBuf> = names
             .keys()
             .chain(durable_names.keys())
@@ -190,7 +188,7 @@ impl Disk {
         }
     }
 
-    /// Loses everything.
+    /// Erases all contents.
     pub(crate) fn wipe(&self) {
         let mut state = self.state();
         state.life += 1;
@@ -201,7 +199,7 @@ impl Disk {
         state.files.clear();
     }
 
-    /// What the medium holds.
+    /// Takes a snapshot of the durable contents.
     pub(crate) fn image(&self) -> Image {
         let state = self.state();
         let names = state.durable_names.iter();
@@ -214,7 +212,7 @@ impl Disk {
         }
     }
 
-    /// Has what an image has, and nothing else.
+    /// Replaces all contents with `image`.
     pub(crate) fn restore(&self, image: &Image) {
         self.wipe();
         let mut state = self.state();
@@ -232,15 +230,15 @@ impl Disk {
         }
     }
 
-    /// Whether there is a directory of that name: the root, one that was [made](Self::create_dir), or one that a file
-    /// lies in.
+    /// Whether `path` is the root, a [created](Self::create_dir) directory, or an ancestor of a
+    /// file.
     pub(super) fn is_dir(&self, path: &Path) -> io::Result<bool> {
         let state = self.state();
         state.may_read()?;
         Ok(state.has_dir(path))
     }
 
-    /// Makes a directory, unless there is one.
+    /// Creates a directory unless it exists.
     pub(super) fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         if !state.has_dir(path) {
@@ -251,7 +249,7 @@ impl Disk {
         Ok(())
     }
 
-    /// An empty file of that name, in place of what had it.
+    /// Creates an empty file, replacing any existing file.
     pub(super) fn create(&self, path: &Path) -> io::Result<Handle> {
         let mut state = self.state();
         state.change()?;
@@ -267,7 +265,6 @@ impl Disk {
         })
     }
 
-    /// The file of that name.
     pub(super) fn open(&self, path: &Path) -> io::Result<Handle> {
         let state = self.state();
         state.may_read()?;
@@ -279,14 +276,12 @@ impl Disk {
         })
     }
 
-    /// Whether there is a file of that name.
     pub(super) fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.state();
         state.may_read()?;
         Ok(state.names.contains_key(path))
     }
 
-    /// All that a file holds.
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let state = self.state();
         state.may_read()?;
@@ -312,7 +307,7 @@ impl Disk {
         Ok(here.cloned().collect())
     }
 
-    /// Who has the file open can go on with it.
+    /// Unlinks a file. Open handles remain usable.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.change()?;
@@ -321,7 +316,7 @@ impl Disk {
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
 
-    /// Brings the names of a directory to the medium.
+    /// Makes the entries of a directory durable.
     pub(super) fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut state = self.state();
         let latency = state.faults.sync_latency;
@@ -335,7 +330,7 @@ impl Disk {
             durable_dirs,
             ..
         } = &mut *state;
-        // What is here has no directory in its name.
+        // Paths in the current directory have an empty parent.
         let dir = if dir == Path::new(".") {
             Path::new("")
         } else {
@@ -361,7 +356,7 @@ impl State {
             || self.names.keys().any(|file| file.starts_with(path))
     }
 
-    /// Loses directories that were not synced, as far as chance wants it, with all that is in them.
+    /// Discards a random subset of the unsynced directories, with their contents.
     fn lose_dirs(&mut self) {
         let unsynced: Vec<PathBuf> = self.dirs.difference(&self.durable_dirs).cloned().collect();
         for lost in unsynced {
@@ -375,7 +370,7 @@ impl State {
         self.durable_dirs.clone_from(&self.dirs);
     }
 
-    /// Counts a change; an error if the power is cut.
+    /// Counts a change. Fails if the power is cut.
     fn change(&mut self) -> io::Result<()> {
         match &mut self.faults.cut_after {
             Some(0) => return Err(injected(io::ErrorKind::NotConnected)),
@@ -460,7 +455,6 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    /// How many bytes it holds.
     pub(super) fn len(&self) -> io::Result<usize> {
         let state = self.open()?;
         state.may_read()?;
@@ -468,7 +462,6 @@ impl Handle {
         Ok(file.data.len())
     }
 
-    /// Fills `out` with what is there.
     pub(super) fn read_at(&self, at: usize, out: &mut [u8]) -> io::Result<()> {
         let state = self.open()?;
         state.may_read()?;
@@ -483,12 +476,11 @@ impl Handle {
         self.write(at + bytes.len(), Write::Bytes(at, bytes.to_vec()))
     }
 
-    /// Makes it so many bytes long.
     pub(super) fn set_len(&self, len: usize) -> io::Result<()> {
         self.write(len, Write::Len(len))
     }
 
-    /// Does what needs room up to `end`.
+    /// Applies a write that needs space up to offset `end`.
     fn write(&self, end: usize, write: Write) -> io::Result<()> {
         let mut state = self.open()?;
         state.change()?;
@@ -501,7 +493,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Brings what was written to the medium.
+    /// Makes the pending writes durable.
     pub(super) fn sync(&self) -> io::Result<()> {
         let mut state = self.open()?;
         let latency = state.faults.sync_latency;
@@ -510,7 +502,8 @@ impl Handle {
         let failed = state.faults.write_error;
         let file = state.files.get_mut(&self.file);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
-        // What a failed sync was to bring to the medium is clean for the next one, and not there.
+        // A failed sync marks its writes as clean without persisting them, so later syncs skip
+        // them.
         let pending = std::mem::take(&mut file.pending);
         if let Some(kind) = failed {
             return Err(injected(kind));
@@ -521,7 +514,7 @@ impl Handle {
         Ok(())
     }
 
-    /// The disk, unless the machine crashed since the file was opened.
+    /// Locks the disk. Fails if the machine has crashed since the file was opened.
     fn open(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
         if state.life == self.life {
@@ -542,7 +535,7 @@ mod tests {
         file
     }
 
-    /// What seeds find after a crash of what `write` did.
+    /// Runs `write` and crashes, under many seeds. Returns all resulting file contents.
     fn outcomes(write: impl Fn(&Disk)) -> BTreeSet<Option<Vec<u8>>> {
         let after = |seed| {
             let disk = Disk::new(seed);

@@ -1,6 +1,6 @@
-//! Files: those of the operating system, or in a simulation those of the machine's disk.
+//! File I/O on the real file system or, in a simulation, on the machine's disk.
 //!
-//! All of it blocks; call it inside [`blocking`](super::blocking).
+//! All functions block. Call them inside [`blocking`](super::blocking).
 
 use std::{
     fs, io,
@@ -19,14 +19,15 @@ fn disk() -> Option<Disk> {
     Machine::current().map(|machine| machine.disk().clone())
 }
 
-/// Makes a directory and those that it lies in, where they are missing. They are durable when this returns, so that what
-/// is synced in them is.
+/// Creates a directory and any missing parents. The directories are durable on return, so files
+/// synced in them are durable too.
 pub(crate) fn create_dir_all(path: &Path) -> io::Result<()> {
     let mut dirs: Vec<(&Path, bool)> = Vec::new();
     for dir in path.ancestors().filter(|dir| !dir.as_os_str().is_empty()) {
         let is_new = !is_dir(dir)?;
         dirs.push((dir, is_new));
-        // It may have been made a moment before a process was killed, and never been synced.
+        // Sync the first existing directory too: a killed process may have created it without a
+        // sync.
         if !is_new {
             break;
         }
@@ -57,7 +58,7 @@ fn is_dir(path: &Path) -> io::Result<bool> {
     Ok(path.is_dir())
 }
 
-/// Brings the name of a directory to the disk, which is in the directory above it.
+/// Makes the directory entry of `dir` durable by syncing its parent.
 fn sync_name(dir: &Path, is_new: bool) -> io::Result<()> {
     let Some(parent) = dir.parent() else {
         return Ok(());
@@ -65,9 +66,9 @@ fn sync_name(dir: &Path, is_new: bool) -> io::Result<()> {
     let is_here = parent.as_os_str().is_empty();
     let parent = if is_here { Path::new(".") } else { parent };
     match sync_dir(parent) {
-        // The directory above may belong to somebody else, or to a file system that syncs none.
+        // The parent may belong to another user, or its file system may not sync directories.
         Err(error) if cannot_be_synced(error.kind()) => {
-            // One that was there has most likely been on the disk for long.
+            // An existing directory is most likely durable already.
             if is_new {
                 tracing::warn!(%error, dir = %dir.display(), "a directory may be lost if the machine loses power soon");
             }
@@ -85,7 +86,6 @@ fn cannot_be_synced(error: io::ErrorKind) -> bool {
     )
 }
 
-/// All that a file holds.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
@@ -94,7 +94,6 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     fs::read(path)
 }
 
-/// Whether there is a file of that name.
 pub(crate) fn exists(path: &Path) -> io::Result<bool> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
@@ -103,8 +102,8 @@ pub(crate) fn exists(path: &Path) -> io::Result<bool> {
     fs::exists(path)
 }
 
-/// Writes a file that only its owner can read, beside its place, and renames it there, so that a crash leaves
-/// a whole file or none.
+/// Atomically writes a file that only its owner can read. Renames a temporary file, so a crash
+/// never leaves a partial file at `path`.
 pub(crate) fn store(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let partial = path.with_added_extension("new");
     let mut file = File::create_private(&partial)?;
@@ -114,7 +113,7 @@ pub(crate) fn store(dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_dir(dir)
 }
 
-/// Gives a file another name, in place of the file that had it. Durable once the directory is synced.
+/// Renames a file, replacing any file at `to`. Durable once the directory is synced.
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
@@ -144,7 +143,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path)
 }
 
-/// Brings the names of a directory to the disk.
+/// Makes the entries of a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]
     if let Some(disk) = disk() {
@@ -167,7 +166,7 @@ enum Kind {
 }
 
 impl File {
-    /// An empty file of that name that only its owner can read, in place of what had it.
+    /// Creates or truncates a file. Only the owner can read a new file.
     pub(crate) fn create_private(path: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "sim"))]
         if let Some(disk) = disk() {
@@ -180,7 +179,7 @@ impl File {
         Ok(Self(Kind::System(options.open(path)?)))
     }
 
-    /// The same, but an error if there is something of that name.
+    /// Like `create_private`, but fails if `path` exists.
     #[cfg(feature = "cli")]
     pub(crate) fn create_new_private(path: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "sim"))]
@@ -197,7 +196,7 @@ impl File {
         Ok(Self(Kind::System(options.open(path)?)))
     }
 
-    /// The file of that name, to be read and written.
+    /// Opens an existing file for reading and writing.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         #[cfg(any(test, feature = "sim"))]
         if let Some(disk) = disk() {
@@ -208,7 +207,6 @@ impl File {
         Ok(Self(Kind::System(options.open(path)?)))
     }
 
-    /// How many bytes it holds.
     pub(crate) fn len(&self) -> io::Result<u64> {
         match &self.0 {
             Kind::System(file) => Ok(file.metadata()?.len()),
@@ -217,7 +215,7 @@ impl File {
         }
     }
 
-    /// Makes it `len` bytes long; new ones are zero.
+    /// Truncates the file or extends it with zeros.
     pub(crate) fn set_len(&self, len: u64) -> io::Result<()> {
         match &self.0 {
             Kind::System(file) => file.set_len(len),
@@ -226,7 +224,7 @@ impl File {
         }
     }
 
-    /// Fills `out` with the bytes from `at` on. An error when there are not as many.
+    /// Fills `out` from offset `at`. Fails if the file is too short.
     pub(crate) fn read_at(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
         match &self.0 {
             Kind::System(file) => read_at(file, at, out),
@@ -235,7 +233,7 @@ impl File {
         }
     }
 
-    /// Writes all of `bytes` from `at` on.
+    /// Writes all of `bytes` at offset `at`.
     pub(crate) fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
         match &self.0 {
             Kind::System(file) => write_at(file, at, bytes),
@@ -249,7 +247,7 @@ impl File {
         self.write_at(0, bytes)
     }
 
-    /// Brings what was written to the disk, and all that the system knows of the file.
+    /// Syncs the data and all metadata.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         match &self.0 {
             Kind::System(file) => file.sync_all(),
@@ -258,7 +256,7 @@ impl File {
         }
     }
 
-    /// Brings what was written to the disk, and what is needed to find it there.
+    /// Syncs the data and only the metadata needed to read it.
     pub(crate) fn sync_data(&self) -> io::Result<()> {
         match &self.0 {
             Kind::System(file) => file.sync_data(),
@@ -268,7 +266,7 @@ impl File {
     }
 }
 
-/// A place in a simulated file, all of which is in memory.
+/// Converts an offset for a simulated file, which is held entirely in memory.
 #[cfg(any(test, feature = "sim"))]
 fn place(at: u64) -> io::Result<usize> {
     usize::try_from(at).map_err(|_| io::ErrorKind::FileTooLarge.into())

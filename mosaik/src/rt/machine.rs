@@ -1,9 +1,9 @@
 //! A simulated machine, and the process that runs on it.
 //!
-//! Every task of a simulated network is polled inside the [`Process`] that it belongs to. That is how the
-//! rest of this module finds the clock, the randomness and the disk of the machine, how a machine can be
-//! paused (its tasks are not polled) and how a process is killed (its tasks are dropped, and what their
-//! destructors still want to do comes to nothing).
+//! Every task of a simulated network is polled inside its [`Process`]. The rest of `rt` finds the
+//! machine's clock, random generator and disk through the current process. Pausing a machine stops
+//! polling its tasks. Killing a process drops its tasks, and any work that their destructors start
+//! has no effect.
 
 use std::{
     any::Any,
@@ -31,16 +31,16 @@ use super::{Instant, disk::Disk, lock};
 
 /// Wall clock of a machine without skew when its world begins: an arbitrary day, in milliseconds since 1970.
 const FIRST_DAY: u64 = 1_750_000_000_000;
-/// Polls of one process at one moment of virtual time beyond which it is taken for stuck.
+/// A process counts as stuck after this number of polls at one instant of virtual time.
 const MAX_POLLS: u64 = 20_000_000;
 
 thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
-    /// What those find who belong to no process of the simulated world that runs on this thread.
+    /// The machine for code that runs in this thread's simulated world but outside any process.
     static OUTSIDE: RefCell<Option<Machine>> = const { RefCell::new(None) };
 }
 
-/// What a task died of.
+/// The panic payload of a task.
 pub(crate) type Panic = Box<dyn Any + Send>;
 
 /// A simulated machine. Clones are the same machine.
@@ -75,7 +75,7 @@ struct Progress {
 }
 
 impl Machine {
-    /// A machine with a seed of its own. `panics` gets what its tasks die of.
+    /// Creates a machine. Panics of its tasks are sent to `panics`.
     pub(crate) fn new(name: &str, ip: IpAddr, seed: u64, panics: mpsc::Sender<Panic>) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let disk = Disk::new(random.random());
@@ -97,39 +97,37 @@ impl Machine {
         }
     }
 
-    /// The machine whose clock, chance and disk the caller has to use, if it is simulated.
+    /// Returns the machine whose clock, random generator and disk the caller must use, if
+    /// simulated.
     pub(crate) fn current() -> Option<Self> {
         let process = Process::current().map(|process| process.machine);
         process.or_else(|| OUTSIDE.with_borrow(Clone::clone))
     }
 
-    /// Makes `machine` the one of everybody on this thread who belongs to no process; returns the one
-    /// before.
+    /// Sets the machine for code on this thread that runs outside any process. Returns the previous
+    /// machine.
     pub(crate) fn set_outside(machine: Option<Self>) -> Option<Self> {
         OUTSIDE.replace(machine)
     }
 
-    /// What it is called.
     pub(crate) fn name(&self) -> &str {
         &self.shared.name
     }
 
-    /// Its address.
     pub(crate) fn ip(&self) -> IpAddr {
         self.shared.ip
     }
 
-    /// Its disk.
     pub(crate) fn disk(&self) -> &Disk {
         &self.shared.disk
     }
 
-    /// Sets by how much its wall clock is ahead of the world's, in milliseconds.
+    /// Sets how far the wall clock is ahead of the world's clock, in milliseconds.
     pub(crate) fn set_skew(&self, millis: i64) {
         self.shared.skew.store(millis, Ordering::Relaxed);
     }
 
-    /// Its wall clock, in milliseconds since 1970.
+    /// The skewed wall clock, in milliseconds since 1970.
     pub(super) fn unix_millis(&self) -> u64 {
         let elapsed = super::now().duration_since(self.shared.began).as_millis();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
@@ -139,12 +137,11 @@ impl Machine {
             .saturating_add_signed(skew)
     }
 
-    /// Its source of chance.
     pub(super) fn random(&self) -> MutexGuard<'_, StdRng> {
         lock(&self.shared.random)
     }
 
-    /// Stops polling its tasks, or goes on.
+    /// Stops or resumes polling the machine's tasks.
     pub(crate) fn set_paused(&self, paused: bool) {
         let waiting = {
             let mut pause = lock(&self.shared.pause);
@@ -159,7 +156,7 @@ impl Machine {
         }
     }
 
-    /// Starts a process on it.
+    /// Starts a new process.
     pub(crate) fn boot(&self) -> Process {
         Process {
             machine: self.clone(),
@@ -168,7 +165,7 @@ impl Machine {
         }
     }
 
-    /// Whether its tasks stand still; then `waker` is woken when they go on.
+    /// If the machine is paused, registers `waker` to be woken on resume and returns true.
     fn is_paused(&self, waker: &Waker) -> bool {
         let mut pause = lock(&self.shared.pause);
         if pause.paused {
@@ -181,7 +178,7 @@ impl Machine {
     /// Counts a poll.
     ///
     /// # Panics
-    /// When tasks of the machine keep each other busy for ever without time passing.
+    /// Panics on a livelock, in which tasks keep waking each other without time passing.
     fn count_poll(&self) {
         let now = super::now();
         let mut progress = lock(&self.shared.progress);
@@ -219,12 +216,11 @@ impl Process {
         CURRENT.with_borrow(Clone::clone)
     }
 
-    /// The machine that it runs on.
     pub(crate) fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// Runs `future` as a task of the process, until that is killed.
+    /// Spawns a task that is dropped when the process is killed.
     pub(crate) fn spawn(
         &self,
         future: impl Future<Output = ()> + Send + 'static,
@@ -238,10 +234,10 @@ impl Process {
         self.machine.shared.runtime.spawn(task)
     }
 
-    /// Ends it on the spot: its tasks are dropped.
+    /// Drops all tasks of the process immediately.
     pub(crate) async fn kill(&self) {
         self.killed.cancel();
-        // Those who stand still must see it too.
+        // Paused tasks must also see the cancellation.
         let waiting = std::mem::take(&mut lock(&self.machine.shared.pause).waiting);
         for waker in waiting {
             waker.wake();
@@ -255,7 +251,7 @@ impl Process {
     }
 }
 
-/// Restores what was current before.
+/// Restores the previous current process on drop.
 struct Entered(Option<Process>);
 
 impl Drop for Entered {
@@ -304,7 +300,7 @@ impl<F: Future<Output = ()>> Future for Scoped<F> {
                 let panics = self.process.machine.shared.panics.clone();
                 match panics.try_send(panic) {
                     Ok(()) => Poll::Ready(()),
-                    // Others have failed already, or nobody listens.
+                    // The channel is full of earlier panics, or closed.
                     Err(error) => resume_unwind(error.into_inner()),
                 }
             }
@@ -313,7 +309,7 @@ impl<F: Future<Output = ()>> Future for Scoped<F> {
 }
 
 impl<F> Scoped<F> {
-    /// Drops the future inside its process, whose machine its destructors may ask for.
+    /// Drops the future inside its process, because destructors may use the current machine.
     fn end(&mut self) {
         let _entered = self.process.enter();
         self.future = None;

@@ -1,7 +1,8 @@
-//! The only clock, the only timers, the only place that spawns tasks, blocks and draws random numbers.
+//! The crate's only access to clocks, timers, task spawning, blocking work and randomness.
 //!
-//! Everything else reads time, chance and files through here, so that a simulated run can replace them, and
-//! so that a dropped network can find all its tasks. Clippy's `disallowed-methods` holds that.
+//! All other modules get time, randomness and files from here. A simulation can therefore replace
+//! them, and a dropped network can find all its tasks. Clippy's `disallowed-methods` enforces this
+//! rule.
 #![expect(
     clippy::disallowed_methods,
     reason = "this module is what the others call instead"
@@ -39,7 +40,7 @@ pub(crate) use tasks::Tasks;
 pub(crate) use testing::simulated;
 pub(crate) use tokio::time::{Instant, error::Elapsed};
 
-/// Locks `mutex`, also after a panic of whoever held it: for state that is whole at every point.
+/// Locks `mutex`, ignoring poisoning. Use only for state that is consistent at every point.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -62,22 +63,18 @@ pub(crate) fn unix_millis() -> u64 {
         })
 }
 
-/// Waits for `duration`.
 pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Waits until `deadline`.
 pub(crate) async fn sleep_until(deadline: Instant) {
     tokio::time::sleep_until(deadline).await;
 }
 
-/// Runs `future`, giving up after `limit`.
 pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
     tokio::time::timeout(limit, future).await
 }
 
-/// Runs `future`, giving up at `deadline`.
 pub(crate) async fn timeout_at<F: Future>(
     deadline: Instant,
     future: F,
@@ -85,12 +82,10 @@ pub(crate) async fn timeout_at<F: Future>(
     tokio::time::timeout_at(deadline, future).await
 }
 
-/// A random number.
 pub(crate) fn random_u64() -> u64 {
     u64::from_le_bytes(random_bytes())
 }
 
-/// Random bytes.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     Random.fill_bytes(&mut bytes);
@@ -99,12 +94,12 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
 
 /// The generator of all random numbers.
 ///
-/// A simulated machine draws from its seed, everything else from the operating system. Keys, boot numbers and nonces
-/// must be unique. A generator inside the process would repeat them, because a fork or a restored machine image copies
-/// its state.
+/// A simulated machine draws from its seed, everything else from the operating system. Keys,
+/// incarnations and nonces must be unique. An in-process generator would repeat them, because a
+/// fork or a restored machine image copies its state.
 ///
 /// # Panics
-/// When the operating system has no random numbers.
+/// Panics if the operating system cannot provide random numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Random;
 
@@ -132,12 +127,12 @@ impl TryRng for Random {
     }
 }
 
-/// A duration between half of `around` and one and a half times it.
+/// Returns a random duration between 0.5 and 1.5 times `around`.
 pub(crate) fn jitter(around: Duration) -> Duration {
     around.mul_f64(Random.random_range(0.5..1.5))
 }
 
-/// Runs `future` as a task of no network and no simulated machine, as long as there is a runtime.
+/// Spawns a task that belongs to no network or simulated machine. Does nothing without a runtime.
 #[cfg(any(test, feature = "sim"))]
 pub(crate) fn outside(future: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -145,29 +140,29 @@ pub(crate) fn outside(future: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Runs `work` on a thread of its own. The end of the program waits for what [`blocking`] runs, but not for this: use it
-/// for what may block for long, such as the look-up of a name.
+/// Runs `work` on a dedicated thread. Unlike [`blocking`], this does not delay program exit. Use it
+/// for calls that can block for a long time, such as DNS lookups.
 ///
 /// # Errors
-/// When the operating system has no thread for it, or it panics.
+/// Fails if the thread cannot be spawned or `work` panics.
 pub(crate) async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
     let thread = std::thread::Builder::new().name("mosaik aside".into());
-    // Nobody is left to tell if the caller has given up.
+    // If the caller was cancelled, the result is discarded.
     thread.spawn(move || drop(done.send(work())))?;
     result.await.map_err(std::io::Error::other)
 }
 
-/// Runs `work` where it may block.
+/// Runs `work` on the blocking thread pool.
 ///
 /// # Panics
-/// Passes on a panic of `work`.
+/// Propagates a panic of `work`.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(any(test, feature = "sim"))]
     if let Some(machine) = Machine::current() {
-        // A thread would run beside virtual time; what it costs is counted instead.
+        // A thread would run outside virtual time. Run inline and sleep for the I/O time instead.
         let disk = machine.disk();
         disk.moves().await;
         let done = work();
@@ -178,8 +173,8 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
         Ok(value) => value,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            // Blocking work cannot be aborted once it runs; before that only a runtime that is
-            // shutting down cancels it, and then this future is not polled again.
+            // Running blocking work cannot be aborted. Only a runtime shutdown cancels queued work,
+            // and then this future is not polled again.
             Err(_) => std::future::pending().await,
         },
     }

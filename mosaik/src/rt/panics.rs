@@ -1,8 +1,8 @@
 //! Catches panics without waiting for their backtraces.
 //!
-//! With `RUST_BACKTRACE=1`, std finds the names of all functions on the stack before a panic unwinds. In a large debug
-//! build that takes seconds, for which whatever caught the panic would stand still. So a panic that is caught here only
-//! notes the stack; another thread finds the names and prints them.
+//! With `RUST_BACKTRACE=1`, std resolves all stack symbols before a panic unwinds. In a large debug
+//! build, that stalls the panicking thread for seconds. So a panic caught here only captures the
+//! stack, and another thread resolves and prints the symbols.
 
 use std::{
     any::Any,
@@ -23,10 +23,10 @@ thread_local! {
     static CATCHES: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether a thread prints a backtrace. Noting another stack would wait for it.
+/// Whether a thread is printing a backtrace. Capturing another stack would block on that thread.
 static PRINTS: AtomicBool = AtomicBool::new(false);
 
-/// Runs `run`, and returns its panic.
+/// Calls `run` and returns the payload if it panics.
 pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -40,13 +40,14 @@ pub(crate) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send
     outcome
 }
 
-/// Has panics that are caught here reported by another thread, unless the program reports panics by itself.
+/// Installs a hook that reports caught panics on another thread, unless the program has its own
+/// hook.
 fn install() {
     if thread::panicking() {
         return;
     }
     let current = panic::take_hook();
-    // Without a hook of the program's, this is std's own.
+    // The first `take_hook` restored the default hook, so this call returns it.
     let default = panic::take_hook();
     if !is_same(&*current, &*default) {
         panic::set_hook(current);
@@ -60,7 +61,7 @@ fn install() {
 
 type Hook = dyn Fn(&PanicHookInfo<'_>) + Sync + Send;
 
-/// Whether two hooks are one function. Neither may hold data: then their addresses tell them apart.
+/// Whether two hooks are the same function. Only zero-sized hooks are compared, by address.
 fn is_same(one: &Hook, other: &Hook) -> bool {
     size_of_val(one) == 0 && size_of_val(other) == 0 && std::ptr::eq(one, other)
 }
@@ -85,7 +86,7 @@ fn report(info: &PanicHookInfo<'_>) {
 }
 
 fn print(text: &str) {
-    // Nobody is left to tell when standard error is gone.
+    // A failed write to standard error cannot be reported anywhere.
     drop(writeln!(io::stderr().lock(), "{text}"));
 }
 
@@ -95,7 +96,7 @@ mod tests {
 
     use super::*;
 
-    /// How much data the hook of this process holds. The hook stays.
+    /// Returns the size of the current panic hook, which stays installed.
     fn current() -> usize {
         let hook = panic::take_hook();
         let size = size_of_val(&*hook);
@@ -103,7 +104,7 @@ mod tests {
         size
     }
 
-    // One test, since there is one hook.
+    // This is a single test because the panic hook is global.
     #[test]
     fn only_the_hook_of_std_is_replaced() {
         let reported = Arc::new(AtomicUsize::new(0));

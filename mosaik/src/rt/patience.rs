@@ -1,4 +1,4 @@
-//! Notices waits that take long.
+//! Detects long waits.
 
 use std::{pin::pin, time::Duration};
 
@@ -9,17 +9,17 @@ use super::{Tasks, timeout};
 /// How long a wait lasts before its cause is logged.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Notices once that a wait takes longer than [`PATIENCE`]. The wait may consist of several futures.
+/// Reports once when a wait exceeds [`PATIENCE`]. The wait may span several futures.
 #[derive(Debug)]
 pub(crate) struct Patience<'a> {
-    /// Where the timer runs: whoever waits may do so in a runtime without timers, or in none.
+    /// Runs the timer, because the caller may have no runtime, or a runtime without timers.
     tasks: &'a Tasks,
     timer: Option<oneshot::Receiver<()>>,
     is_over: bool,
 }
 
 impl<'a> Patience<'a> {
-    /// Has its timer run among these tasks. Once they are cancelled, nothing is noticed any more.
+    /// The timer runs in `tasks`. Once `tasks` is cancelled, long waits are no longer reported.
     pub(crate) fn new(tasks: &'a Tasks) -> Self {
         Self {
             tasks,
@@ -35,7 +35,7 @@ impl<'a> Patience<'a> {
         }
         let mut future = pin!(future);
         let (tasks, timer) = (self.tasks, &mut self.timer);
-        // What is there already starts no timer.
+        // Start the timer lazily, so that a ready future needs none.
         let passed = async { timer.get_or_insert_with(|| start(tasks)).await };
         tokio::select! {
             biased;
@@ -51,12 +51,12 @@ impl<'a> Patience<'a> {
     }
 }
 
-/// Starts a timer that ends early if nobody waits for it.
+/// Starts a timer that stops early if the receiver is dropped.
 fn start(tasks: &Tasks) -> oneshot::Receiver<()> {
     let (mut passed, timer) = oneshot::channel();
     tasks.spawn(async move {
         if timeout(PATIENCE, passed.closed()).await.is_err() {
-            // Nobody may wait any more just now.
+            // The receiver may have just been dropped.
             passed.send(()).unwrap_or_default();
         }
     });
@@ -105,7 +105,7 @@ mod tests {
             scope.spawn(|| network.block_on(stopped));
             let noticed = Notify::new();
             let late = || noticed.notify_one();
-            // Moved into here, so that the thread ends also if this panics.
+            // Moved into the scope, so that the thread also stops on a panic.
             let _stop = stop;
             bare.block_on(Patience::new(&tasks).wait(noticed.notified(), late));
         });

@@ -1,7 +1,7 @@
 //! The tasks of one network, cancelled and awaited together.
 //!
-//! A task finds the set that it belongs to with [`Tasks::current`], so that a library that spawns tasks of its
-//! own, as openraft does, spawns them into the set of whoever called it.
+//! A task finds its set with [`Tasks::current`]. This lets a library such as openraft spawn tasks
+//! into its caller's set.
 
 use std::future::Future;
 
@@ -20,7 +20,7 @@ use tracing::Instrument as _;
 use super::machine::Process;
 
 tokio::task_local! {
-    /// The set that the running task belongs to, or that its caller put it in.
+    /// The set of the running task, or the set entered with `Tasks::scope`.
     static CURRENT: Tasks;
 }
 
@@ -29,17 +29,17 @@ tokio::task_local! {
 pub(crate) struct Tasks {
     runtime: Handle,
     tracker: TaskTracker,
-    /// Who else counts the tasks: the sets that this one is nested in.
+    /// The trackers of the enclosing sets, which also count this set's tasks.
     outer: Vec<TaskTracker>,
     token: CancellationToken,
     span: tracing::Span,
-    /// The simulated process that they belong to.
+    /// The simulated process that owns the tasks.
     #[cfg(any(test, feature = "sim"))]
     process: Option<Process>,
 }
 
 impl Tasks {
-    /// An empty set whose tasks run inside `span`, on the runtime that this is called on.
+    /// Creates an empty set whose tasks run inside `span` on the current runtime.
     pub(crate) fn new(span: tracing::Span) -> Self {
         Self {
             runtime: Handle::current(),
@@ -57,7 +57,8 @@ impl Tasks {
         CURRENT.try_with(Clone::clone).ok()
     }
 
-    /// A set that can be cancelled alone, and is with this one. Its tasks count as this one's.
+    /// Creates a set that can be cancelled separately and is also cancelled with `self`. Both sets
+    /// share one task tracker.
     pub(crate) fn child(&self) -> Self {
         Self {
             token: self.token.child_token(),
@@ -65,7 +66,8 @@ impl Tasks {
         }
     }
 
-    /// A set that can be cancelled and awaited alone, and is both with this one.
+    /// Creates a set that can be cancelled and awaited separately. Cancelling or awaiting `self`
+    /// includes the new set.
     pub(crate) fn nested(&self) -> Self {
         let mut outer = self.outer.clone();
         outer.push(self.tracker.clone());
@@ -76,7 +78,7 @@ impl Tasks {
         }
     }
 
-    /// Runs `future` in the caller's task, as one whose [`current`](Self::current) set is this.
+    /// Runs `future` in the caller's task, with `self` as the [`current`](Self::current) set.
     pub(crate) fn scope<F: Future>(&self, future: F) -> TaskLocalFuture<Self, F> {
         CURRENT.scope(self.clone(), future)
     }
@@ -86,7 +88,8 @@ impl Tasks {
         self.spawn_boxed(Box::pin(future));
     }
 
-    /// What tokio adds to a task, some hundred functions, is compiled for this one type, and not anew for each future.
+    /// Boxing lets tokio's task machinery, some hundred functions, compile once instead of per
+    /// future type.
     fn spawn_boxed(&self, future: BoxFuture<'static, ()>) {
         let token = self.token.clone();
         let outer: Vec<TaskTrackerToken> = self.outer.iter().map(TaskTracker::token).collect();
@@ -96,14 +99,15 @@ impl Tasks {
                 () = token.cancelled() => {}
                 () = future => {}
             }
-            // Last, so that nobody who counts the task takes it for gone while parts of it are left.
+            // Drop the tokens last, so that enclosing sets count the task until its future is
+            // dropped.
             drop(outer);
         };
         drop(self.start(self.tracker.track_future(task)));
     }
 
-    /// Runs `future` to its end, whatever becomes of the set; for what ends the set itself. Dropping the
-    /// handle does not end it.
+    /// Runs `future` to completion even if the set is cancelled or the handle is dropped. Use it
+    /// for the task that shuts the set down.
     pub(crate) fn spawn_uncancelled(
         &self,
         future: impl Future<Output = ()> + Send + 'static,
@@ -120,7 +124,6 @@ impl Tasks {
         self.runtime.spawn(task)
     }
 
-    /// Whether the set is cancelled.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.token.is_cancelled()
     }
@@ -141,7 +144,7 @@ impl Tasks {
         self.tracker.wait().await;
     }
 
-    /// Number of tasks that run.
+    /// The number of running tasks.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.tracker.len()
@@ -159,7 +162,7 @@ mod tests {
         Tasks::new(tracing::Span::none())
     }
 
-    /// A task that runs until its set is cancelled; says that it began, and drops the sender when it is gone.
+    /// Spawns a task that runs until cancelled. The receivers signal its start and its drop.
     fn forever(tasks: &Tasks) -> (oneshot::Receiver<()>, oneshot::Receiver<()>) {
         let (begin, began) = oneshot::channel();
         let (end, ended) = oneshot::channel();
@@ -228,7 +231,6 @@ mod tests {
         set.wait().await;
     }
 
-    /// What a set is asked to spawn after it was cancelled does not run.
     #[tokio::test]
     async fn a_cancelled_set_runs_nothing() {
         let set = tasks();

@@ -1,7 +1,7 @@
-//! A value that many tasks watch; they see the latest, not every one.
+//! A deterministic watch channel. Receivers see only the latest value.
 //!
-//! Like the watch channel of tokio, with one difference that a simulation needs: those who wait are woken in
-//! the order in which they began to wait, where tokio draws it at random.
+//! Tokio's watch channel wakes receivers in random order. This channel wakes them in the order in
+//! which they started waiting, as the simulation requires.
 
 use std::{
     fmt,
@@ -14,7 +14,7 @@ use std::{
 
 use tokio::sync::Notify;
 
-/// A sender and a receiver of one value, which begins as `value` and counts as seen.
+/// Creates a channel. The initial `value` counts as seen.
 pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let sender = Sender::new(value);
     let receiver = sender.subscribe();
@@ -43,7 +43,7 @@ impl<T> Shared<T> {
     }
 }
 
-/// Changes the value. Clones share it; dropping the last tells the receivers.
+/// The sending half. Dropping the last clone closes the channel and wakes the receivers.
 pub(crate) struct Sender<T> {
     shared: Arc<Shared<T>>,
 }
@@ -62,7 +62,7 @@ impl<T> Sender<T> {
         }
     }
 
-    /// A receiver that has seen the value as it is.
+    /// Creates a receiver for which the current value counts as seen.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
         self.shared.receivers.fetch_add(1, Ordering::Relaxed);
         Receiver {
@@ -71,10 +71,10 @@ impl<T> Sender<T> {
         }
     }
 
-    /// Puts `value` in the place of what was there, if anybody watches.
+    /// Replaces the value if there is a receiver.
     ///
     /// # Errors
-    /// When nobody does: then the value is left as it was, and `value` comes back.
+    /// If there is no receiver, returns `value` and leaves the channel unchanged.
     pub(crate) fn send(&self, value: T) -> Result<(), T> {
         if self.shared.receivers.load(Ordering::Acquire) == 0 {
             return Err(value);
@@ -83,7 +83,7 @@ impl<T> Sender<T> {
         Ok(())
     }
 
-    /// Puts `value` in the place of what was there, which is returned.
+    /// Replaces the value and returns the previous value.
     pub(crate) fn send_replace(&self, mut value: T) -> T {
         self.send_modify(|current| std::mem::swap(current, &mut value));
         value
@@ -97,7 +97,8 @@ impl<T> Sender<T> {
         });
     }
 
-    /// Changes the value in place; receivers hear of it if `modify` says so, and so does the caller.
+    /// Changes the value in place. Notifies receivers if `modify` returns true, and returns that
+    /// result.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let modified = {
             let mut slot = self.shared.write();
@@ -111,7 +112,7 @@ impl<T> Sender<T> {
         modified
     }
 
-    /// The value as it is. Not to be held across an await.
+    /// Borrows the current value. Do not hold the guard across an await.
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
         Ref(self.shared.read())
     }
@@ -146,31 +147,31 @@ impl<T: fmt::Debug> fmt::Debug for Sender<T> {
     }
 }
 
-/// Watches the value. A clone has seen what this one has.
+/// The receiving half. A clone inherits the last seen version.
 pub(crate) struct Receiver<T> {
     shared: Arc<Shared<T>>,
     seen: u64,
 }
 
 impl<T> Receiver<T> {
-    /// The value as it is, without marking it as seen. Not to be held across an await.
+    /// Borrows the value without marking it as seen. Do not hold the guard across an await.
     pub(crate) fn borrow(&self) -> Ref<'_, T> {
         Ref(self.shared.read())
     }
 
-    /// The value as it is, marked as seen. Not to be held across an await.
+    /// Borrows the value and marks it as seen. Do not hold the guard across an await.
     pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let slot = self.shared.read();
         self.seen = slot.version;
         Ref(slot)
     }
 
-    /// Takes the value as it is for news.
+    /// Marks the current value as unseen.
     pub(crate) fn mark_changed(&mut self) {
         self.seen = self.shared.read().version.wrapping_sub(1);
     }
 
-    /// Takes the value as it is for seen.
+    /// Marks the current value as seen.
     pub(crate) fn mark_unchanged(&mut self) {
         self.seen = self.shared.read().version;
     }
@@ -178,15 +179,15 @@ impl<T> Receiver<T> {
     /// Waits for a value that was not seen, and marks it as seen. Cancel-safe.
     ///
     /// # Errors
-    /// When there is none and all senders are gone.
+    /// Fails if there is no unseen value and all senders are dropped.
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
         changed(&self.shared, &mut self.seen).await
     }
 
-    /// Waits until the value is as `wanted`, and marks it as seen. Cancel-safe.
+    /// Waits until the value satisfies `wanted`, and marks it as seen. Cancel-safe.
     ///
     /// # Errors
-    /// When it is not and all senders are gone.
+    /// Fails if the value does not satisfy `wanted` and all senders are dropped.
     pub(crate) async fn wait_for(
         &mut self,
         mut wanted: impl FnMut(&T) -> bool,
@@ -245,10 +246,10 @@ impl<T: fmt::Debug> fmt::Debug for Receiver<T> {
 
 /// All senders are gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("nobody changes the value any more")]
+#[error("watch channel closed")]
 pub(crate) struct Closed;
 
-/// The value, locked against changes.
+/// A read guard for the value.
 pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, Slot<T>>);
 
 impl<T> Deref for Ref<'_, T> {
