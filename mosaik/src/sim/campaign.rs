@@ -1,4 +1,4 @@
-//! Runs a scenario under many seeds, and makes a failure easy to look into.
+//! Runs a scenario under many seeds and shrinks failing schedules.
 
 use std::{
     any::Any,
@@ -17,22 +17,25 @@ const SEED: &str = "MOSAIK_SIM_SEED";
 const SEEDS: &str = "MOSAIK_SIM_SEEDS";
 /// The variable that names the faults of the schedule to keep, by number.
 const FAULTS: &str = "MOSAIK_SIM_FAULTS";
-/// The variable that has every seed run twice.
+/// The variable that makes every seed run twice.
 const TWICE: &str = "MOSAIK_SIM_TWICE";
-/// Every so manieth seed is run twice anyway.
+/// Seeds divisible by this number always run twice, to check determinism.
 const TWICE_EVERY: u64 = 10;
-/// Runs that shortening a schedule may take.
+/// The maximum number of runs spent on shrinking a schedule.
 const MAX_SHORTENING: usize = 60;
 
-/// Runs a scenario under many seeds, each with a schedule of faults of its own.
+/// Runs a scenario under many seeds, each with its own fault schedule.
 ///
-/// When a seed fails, the schedule is shortened as long as it still fails, and the panic says what is left
-/// of it, with the command that repeats just that run. Every tenth seed is run twice, and must send the
-/// same things at the same times.
+/// When a seed fails, faults are removed from the schedule as long as the run still fails. The
+/// panic message lists the remaining faults and the command that reproduces the run. Every tenth
+/// seed runs twice and must send the same data at the same times.
 ///
-/// Environment variables: `MOSAIK_SIM_SEED` names the one seed to run, `MOSAIK_SIM_SEEDS` says how many
-/// from the first, `MOSAIK_SIM_FAULTS` which faults of the schedule to keep, such as `0,3`;
-/// `MOSAIK_SIM_TWICE` has every seed run twice.
+/// Environment variables:
+///
+/// - `MOSAIK_SIM_SEED`: the only seed to run.
+/// - `MOSAIK_SIM_SEEDS`: the number of seeds to run, starting at the first.
+/// - `MOSAIK_SIM_FAULTS`: the indices of the faults to keep, such as `0,3`.
+/// - `MOSAIK_SIM_TWICE`: if set, every seed runs twice.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     hosts: usize,
@@ -41,7 +44,7 @@ pub struct Campaign {
 }
 
 impl Campaign {
-    /// A campaign in worlds of so many hosts: `n1`, `n2` and so on.
+    /// Creates a campaign whose worlds have `hosts` hosts, named `n1`, `n2` and so on.
     pub fn new(hosts: usize) -> Self {
         Self {
             hosts,
@@ -50,25 +53,27 @@ impl Campaign {
         }
     }
 
-    /// Which seeds to run. Default: 0 to 99.
+    /// Sets the seeds to run. Default: 0 to 99.
     #[must_use]
     pub fn seeds(mut self, seeds: Range<u64>) -> Self {
         self.seeds = seeds;
         self
     }
 
-    /// What goes wrong. Default: [`Nemesis::default`].
+    /// Sets the generator of faults. Default: [`Nemesis::default`].
     #[must_use]
     pub fn nemesis(mut self, nemesis: Nemesis) -> Self {
         self.nemesis = nemesis;
         self
     }
 
-    /// Runs `scenario` with each seed. It makes the schedule happen with [`Schedule::carry_out`], and panics
-    /// when something is not as it should be. Returns the number of seeds.
+    /// Runs `scenario` with each seed and returns the number of seeds.
+    ///
+    /// The scenario must inject the faults with [`Schedule::carry_out`], and panic if a check
+    /// fails.
     ///
     /// # Panics
-    /// When a seed fails.
+    /// Panics if a seed fails.
     pub fn run(&self, scenario: impl Fn(&World, &Schedule)) -> u64 {
         let (seeds, keep) = (self.chosen(), numbers(FAULTS));
         let every = if env::var_os(TWICE).is_some() {
@@ -114,7 +119,7 @@ impl Campaign {
         }
     }
 
-    /// Shortens the schedule and says how to repeat the failure.
+    /// Shrinks the schedule, then panics with the command that reproduces the failure.
     fn fail(
         &self,
         seed: u64,
@@ -125,7 +130,7 @@ impl Campaign {
         let mut kept: Vec<usize> = (0..schedule.steps().len()).collect();
         let mut why = why;
         let mut attempts = 0;
-        // Without each in turn, the last first: what happened last is the likeliest to matter.
+        // Try removing each fault, starting with the last, which is the most likely to matter.
         let mut at = kept.len();
         while at > 0 && attempts < MAX_SHORTENING {
             at -= 1;
@@ -153,7 +158,7 @@ impl Campaign {
     }
 }
 
-/// Runs the scenario once; yields its digest, or what it panicked with.
+/// Runs the scenario once. Returns the world's digest or the panic message.
 fn attempt(
     hosts: usize,
     seed: u64,
@@ -175,13 +180,13 @@ fn text(panic: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "a panic without a message".into())
 }
 
-/// The command that runs the test that this is called from, as far as the environment tells.
+/// Infers from the environment the command that runs the current test.
 fn command() -> String {
     let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
     let binary = env::current_exe().unwrap_or_default();
     let binary = binary.file_stem().unwrap_or(Path::new("").as_os_str());
     let binary = binary.to_string_lossy();
-    // Cargo puts a digest behind the name.
+    // Cargo appends a hash to the name.
     let target = binary.rsplit_once('-').map_or(&*binary, |(name, _)| name);
     let target = if target == package.replace('-', "_") {
         "--lib".into()

@@ -25,8 +25,8 @@ const PORT: u16 = 4000;
 
 /// A host in a [`World`](super::World). Clones are the same host.
 ///
-/// What runs on it runs as one process, from its first task on until it [crashes](Self::crash); after that,
-/// the next task or [`restart`](Self::restart) begins another.
+/// All tasks on a host form one process, which lasts from the first task until the host
+/// [crashes](Self::crash). The next task or [`restart`](Self::restart) then starts a new process.
 #[derive(Clone)]
 pub struct Host {
     inner: Arc<Inner>,
@@ -40,7 +40,7 @@ struct Inner {
     program: Mutex<Option<Program>>,
 }
 
-/// What is run at each start.
+/// The program that runs at each start.
 type Program = Arc<dyn Fn(Host) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The host crashed before the task was done.
@@ -63,33 +63,33 @@ impl Host {
         }
     }
 
-    /// What it is called.
+    /// The name that the host was created with.
     pub fn name(&self) -> &str {
         self.inner.machine.name()
     }
 
-    /// Its address.
+    /// The host's simulated IP address.
     pub fn ip(&self) -> IpAddr {
         self.inner.machine.ip()
     }
 
-    /// A key that the seed and the name decide, for the peer that lives here.
+    /// The secret key for this host's node, derived from the seed and the host name.
     pub fn key(&self) -> SecretKey {
         self.inner.key.clone()
     }
 
-    /// The peer with that key.
+    /// The peer id that belongs to the host's key.
     pub fn peer(&self) -> PeerId {
         self.inner.key.peer()
     }
 
-    /// Where that peer is when it was built with [`builder`](Self::builder).
+    /// The address of a node built with [`builder`](Self::builder).
     pub fn addr(&self) -> PeerAddr {
         PeerAddr::new(self.peer()).with_ip(self.socket())
     }
 
-    /// Options of a node that has the host's [key](Self::key) and [address](Self::addr), and starts from
-    /// `peers`.
+    /// Returns a builder for a node with the host's [key](Self::key) and [address](Self::addr),
+    /// which bootstraps from `peers`.
     pub fn builder<'a>(
         &self,
         network: impl Into<NetworkId>,
@@ -102,10 +102,10 @@ impl Host {
             .bootstrap(peers.map(Self::addr))
     }
 
-    /// Runs `future` on the host, and waits for what comes of it.
+    /// Runs `future` on the host and returns its output.
     ///
     /// # Errors
-    /// When the host crashes before.
+    /// Fails if the host crashes before `future` completes.
     pub async fn run<F>(&self, future: F) -> Result<F::Output, Crashed>
     where
         F: Future + Send + 'static,
@@ -114,7 +114,7 @@ impl Host {
         let (sender, receiver) = oneshot::channel();
         self.spawn(async move {
             if sender.send(future.await).is_err() {
-                tracing::trace!("nobody waits for it any more");
+                tracing::trace!("task output discarded: the caller was cancelled");
             }
         });
         receiver.await.map_err(|_| Crashed)
@@ -130,7 +130,7 @@ impl Host {
         drop(process.spawn(future));
     }
 
-    /// Starts a program, and again at each [`restart`](Self::restart).
+    /// Runs `program` now and after each [`restart`](Self::restart).
     pub fn start<F>(&self, program: impl Fn(Self) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -140,13 +140,13 @@ impl Host {
         self.spawn(program(self.clone()));
     }
 
-    /// Whether anything was started on it since it last crashed.
+    /// Whether a task was started since the last crash.
     pub fn is_up(&self) -> bool {
         lock(&self.inner.process).is_some()
     }
 
-    /// Takes the power away: its tasks are dropped, nobody is told, and of what was not synced to the disk
-    /// chance decides what is left. Nothing happens to a host that is not up.
+    /// Simulates a power loss. Tasks are dropped, peers are not notified, and unsynced writes
+    /// survive at random. Does nothing if the host is down.
     pub async fn crash(&self) {
         let process = lock(&self.inner.process).take();
         if let Some(process) = process {
@@ -157,7 +157,7 @@ impl Host {
         }
     }
 
-    /// Crashes it, and forgets its program.
+    /// Kills the host's process and removes its program.
     pub(super) async fn end(&self) {
         *lock(&self.inner.program) = None;
         let process = lock(&self.inner.process).take();
@@ -167,7 +167,7 @@ impl Host {
         }
     }
 
-    /// Crashes it if it is up, and starts its program anew, if it has one.
+    /// Crashes the host if it is up, then starts its program again, if it has one.
     pub async fn restart(&self) {
         self.crash().await;
         let program = lock(&self.inner.program).clone();
@@ -176,26 +176,26 @@ impl Host {
         }
     }
 
-    /// Stops everything on it, as a virtual machine that is moved or a long pause of the operating system
-    /// does. Time goes on meanwhile.
+    /// Freezes the host, like a virtual machine migration or a long operating system pause. Time
+    /// continues to pass.
     pub fn pause(&self) {
         self.inner.machine.set_paused(true);
         self.inner.fabric.set_paused(self.ip(), true);
     }
 
-    /// Lets it go on.
+    /// Resumes a paused host.
     pub fn resume(&self) {
         self.inner.fabric.set_paused(self.ip(), false);
         self.inner.machine.set_paused(false);
     }
 
-    /// Sets its wall clock `ahead` milliseconds before the world's, or behind if negative. Monotonic clocks
-    /// are not affected.
+    /// Sets the wall clock `ahead` milliseconds ahead of the world's clock, or behind if negative.
+    /// Monotonic clocks are not affected.
     pub fn set_clock(&self, ahead: i64) {
         self.inner.machine.set_skew(ahead);
     }
 
-    /// Its disk, to do things to.
+    /// Returns a handle for injecting disk faults.
     pub fn disk(&self) -> Disk {
         Disk { host: self.clone() }
     }
@@ -215,79 +215,80 @@ impl fmt::Debug for Host {
     }
 }
 
-/// The disk of a [`Host`]: what goes wrong with it.
+/// Injects faults into the disk of a [`Host`].
 ///
-/// Data directories of nodes that run on the host lie on it. What was written and not synced may be there
-/// after a crash, in part or not at all; what a failed sync was to bring there is not.
+/// The disk holds the data directories of the host's nodes. Unsynced writes may survive a crash
+/// completely, partly or not at all. Writes whose sync failed never survive.
 #[derive(Clone, Debug)]
 pub struct Disk {
     host: Host,
 }
 
-/// What was on a [`Disk`] at one moment.
+/// A snapshot of the synced contents of a [`Disk`].
 #[derive(Clone, Debug)]
 pub struct DiskImage(rt::disk::Image);
 
 impl Disk {
-    /// Lets every write and sync fail, or none any more.
+    /// Makes every write and sync fail with `error`. `None` clears the fault.
     pub fn fail_writes(&self, error: Option<io::ErrorKind>) {
         self.disk().set_faults(|faults| faults.write_error = error);
     }
 
-    /// Lets every read fail, or none any more.
+    /// Makes every read fail with `error`. `None` clears the fault.
     pub fn fail_reads(&self, error: Option<io::ErrorKind>) {
         self.disk().set_faults(|faults| faults.read_error = error);
     }
 
-    /// Lets no more than so many bytes fit, in all files together; `None` for any number.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk().set_faults(|faults| faults.capacity = bytes);
     }
 
-    /// Lets nothing move for so long.
+    /// Blocks all I/O for `duration`.
     pub fn stall(&self, duration: Duration) {
         let until = rt::now() + duration;
         let stall = |faults: &mut rt::disk::Faults| faults.stalled_until = Some(until);
         self.disk().set_faults(stall);
     }
 
-    /// Lets each sync take so long. Default: a millisecond.
+    /// Sets the duration of each sync. Default: 1 ms.
     pub fn set_sync_latency(&self, latency: Duration) {
         self.disk()
             .set_faults(|faults| faults.sync_latency = latency);
     }
 
-    /// Lets so many more changes (writes, syncs, new and renamed files) work and none after them, as when the
-    /// power is cut between two. [Crash](Host::crash) the host to go on.
+    /// Cuts the power after `changes` more changes (writes, syncs, file creations and renames). All
+    /// I/O then fails until you [crash](Host::crash) the host.
     pub fn cut_power_after(&self, changes: u64) {
         self.disk()
             .set_faults(|faults| faults.cut_after = Some(changes));
     }
 
-    /// Lets so many more changes work, and fail from then on until the disk is [repaired](Self::repair).
+    /// Allows `changes` more changes, then fails all writes until the disk is
+    /// [repaired](Self::repair).
     pub fn fail_writes_after(&self, changes: u64, error: io::ErrorKind) {
         let fault = Some((changes, error));
         self.disk().set_faults(|faults| faults.fail_after = fault);
     }
 
-    /// Takes all faults back.
+    /// Clears all faults.
     pub fn repair(&self) {
         self.disk()
             .set_faults(|faults| *faults = Default::default());
     }
 
-    /// What is on it and synced, to be [restored](Self::restore) later, on this disk or another.
+    /// Takes a snapshot of the synced contents, which can be [restored](Self::restore) on any disk.
     pub fn image(&self) -> DiskImage {
         DiskImage(self.disk().image())
     }
 
-    /// Puts an image in the place of everything that is on it, as when a machine is set up again from a backup.
-    /// Files that are open are lost to those who have them open.
+    /// Replaces all contents with `image`, like restoring a backup. Open file handles become
+    /// invalid.
     pub fn restore(&self, image: &DiskImage) {
         self.disk().restore(&image.0);
     }
 
-    /// Loses everything that is on it.
+    /// Erases all contents.
     pub fn wipe(&self) {
         self.disk().wipe();
     }

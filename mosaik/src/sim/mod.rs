@@ -1,9 +1,8 @@
 //! Whole networks in one test: simulated hosts, links, disks and clocks, in virtual time, with faults.
 //!
-//! What runs in a [`World`] is the code that ships. Only what lies below it is replaced: sockets by a
-//! simulated network, files by simulated disks, clocks and chance by the world's own. A minute of an idle
-//! network takes a fraction of a second, a test is an ordinary `#[test]`, and whatever it finds can be
-//! found again, because everything that happens follows from a seed.
+//! A [`World`] runs the production code. Only sockets, files, clocks and randomness are simulated.
+//! A test is an ordinary `#[test]`, and a minute of an idle network takes a fraction of a second.
+//! Every failure is reproducible, because a seed determines the whole run.
 //!
 //! # A first world
 //!
@@ -37,35 +36,36 @@
 //! });
 //! ```
 //!
-//! The future given to [`World::run`] is the *scenario*: who watches the world and does things to it. What
-//! is to run *on a host*, and so to stop when the host is paused and to vanish when it crashes, goes through
-//! [`Host::run`], [`Host::spawn`] or [`Host::start`]. A program that was given to `start` begins anew at
-//! [`Host::restart`]. Handles that a program gives to the scenario work there too, until its host crashes; what is
-//! asked of them after that is not answered.
+//! The future given to [`World::run`] is the *scenario*, which observes and controls the world. To
+//! run code *on a host*, use [`Host::run`], [`Host::spawn`] or [`Host::start`]. Such code stops
+//! while the host is paused and is dropped when the host crashes. [`Host::restart`] runs the
+//! program given to `start` again. The scenario can use a program's handles until its host crashes.
+//! After that, requests through these handles get no answer.
 //!
 //! # What can go wrong
 //!
 //! | | |
 //! |---|---|
 //! | links | latency, jitter, loss, reordering, bandwidth ([`Conditions`]), for all or for one way; cuts in one direction or both; partitions |
-//! | hosts | [crash](Host::crash) and restart, with the disk as it was last synced and chance deciding about the rest; [pause](Host::pause) |
+//! | hosts | [crash](Host::crash) and restart, where synced data survives and unsynced data survives at random; [pause](Host::pause) |
 //! | disks | [stalls](Disk::stall), errors of reads and of writes, full disks, slow syncs, a [power cut](Disk::cut_power_after) between any two changes, torn writes at a crash, loss of everything, an [older image](Disk::restore) in its place |
 //! | clocks | wall clocks that are [wrong, and jump](Host::set_clock) |
 //!
-//! Links behave as QUIC over such links does: what is lost is sent again and arrives later, the bytes of one
-//! stream stay in order while streams overtake each other, a peer that is not heard of for four seconds is
-//! given up, and that a connection was closed may go unheard. Two things are more regular than over UDP:
+//! Connections behave like QUIC. Lost data is retransmitted and arrives later. Each stream stays in
+//! order, but streams can overtake each other. A connection times out after four seconds of
+//! silence, and a close notification can be lost. Two things are more regular than over UDP:
 //!
-//! - A simulated connection is given up exactly four seconds after the link broke. A real one is given up four seconds after
-//!   the last packet, or after the first one that this side sent behind that: three to five seconds after the link broke.
-//! - A peer that does not answer is dialed five times a second. Over UDP the pauses grow to two seconds, so that it is
-//!   found up to two seconds after the link is back.
+//! - A simulated connection times out exactly four seconds after the link breaks. A real timeout
+//!   starts at the last packet received, or at the first packet sent after that. So a real
+//!   connection times out three to five seconds after the link breaks.
+//! - An unresponsive peer is dialed five times per second. Over UDP the back-off grows to two
+//!   seconds, so reconnecting can take that long after the link recovers.
 //!
 //! # Many seeds
 //!
-//! A [`Nemesis`] draws a [`Schedule`] of faults from a seed, and a [`Campaign`] runs a scenario with many.
-//! When one fails, it leaves out faults for as long as it still fails, and prints what is left with the
-//! command that repeats it:
+//! A [`Nemesis`] generates a [`Schedule`] of faults from a seed, and a [`Campaign`] runs a scenario
+//! with many seeds. When a seed fails, the campaign removes faults as long as the run still fails.
+//! The campaign then prints the remaining faults and the command that reproduces the run:
 //!
 //! ```
 //! use mosaik::sim::{Campaign, Schedule, World};
@@ -90,26 +90,28 @@
 //! });
 //! ```
 //!
-//! A schedule can also be written down: [`Schedule::with`].
+//! To write a schedule by hand, use [`Schedule::with`].
 //!
 //! # Histories
 //!
-//! [`history`] records what clients ask and are answered, and checks that it could have been one copy of the
-//! state, with every operation taking effect once and at one moment (linearizability), that what was
-//! acknowledged is there and there once, and that nobody read what was stale.
+//! [`history`] records client requests and answers. Its checks verify linearizability: every
+//! operation takes effect once, at one instant, as if on a single copy of the state. They also
+//! detect stale reads, and acknowledged operations that were lost or duplicated.
 //!
 //! # What a seed decides
 //!
-//! Everything, as long as the scenario and the programs keep to it. [`World::digest`] tells two runs apart, a
-//! campaign compares it for every tenth seed. What a test must not do:
+//! The seed decides everything, provided that the scenario and the programs are deterministic.
+//! [`World::digest`] distinguishes runs, and a campaign compares digests for every tenth seed. A
+//! test must not:
 //!
 //! - read the clock of the operating system, or draw random numbers elsewhere than from
 //!   [`World::random`];
 //! - leave the thread, with `std::thread` or `spawn_blocking`;
-//! - use `tokio::select!` without `biased`, or `tokio::sync::watch` with several receivers: both draw lots
-//!   that no seed decides;
+//! - use `tokio::select!` without `biased`, or `tokio::sync::watch` with several receivers: both
+//!   use unseeded randomness;
 //! - iterate a `HashMap` with the default hasher where the order matters;
-//! - spawn with `tokio::spawn` what is to end with a host: it belongs to the scenario.
+//! - use `tokio::spawn` for a task that must end with its host: such a task belongs to the
+//!   scenario.
 //!
 //! Virtual time has a resolution of one millisecond, that of tokio's timers.
 

@@ -1,4 +1,4 @@
-//! Draws schedules of faults.
+//! Generates random fault schedules.
 
 use std::time::Duration;
 
@@ -6,39 +6,39 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::{Conditions, Fault, Schedule};
 
-/// Shortest time that is drawn around: that of the clock.
+/// The lower bound for configured durations: the clock's resolution.
 const TICK: Duration = Duration::from_millis(1);
-/// Furthest that a clock is set, in milliseconds: a day.
+/// The maximum clock skew in milliseconds: one day.
 const MAX_CLOCK: i64 = 24 * 3600 * 1000;
 
-/// What kinds of faults happen, how often, and for how long.
+/// The kinds, frequency and duration of random faults.
 ///
-/// The weights say how often a kind happens beside the others; 0 for never.
+/// Each weight is the relative frequency of one kind of fault. A weight of 0 disables the kind.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Nemesis {
     /// Some hosts are cut off from the others. Default: 4.
     pub partition: u32,
-    /// Nothing passes from one host to another. Default: 2.
+    /// Traffic from one host to another is dropped. Default: 2.
     pub one_way: u32,
-    /// The way between two hosts, or between all, loses, delays and reorders. Default: 2.
+    /// One link or all links lose, delay and reorder packets. Default: 2.
     pub degrade: u32,
     /// A host crashes, and is started again. Default: 4.
     pub crash: u32,
     /// A host crashes and loses its disk. Default: 0.
     pub wipe: u32,
-    /// A host stands still. Default: 2.
+    /// A host is paused. Default: 2.
     pub pause: u32,
     /// A wall clock is wrong, by up to a day. Default: 1.
     pub clock: u32,
     /// A disk stalls, fails or is full. Default: 0.
     pub disk: u32,
-    /// Mean time between the begins of two faults. Default: 4 s.
+    /// The mean time between the starts of two faults. Default: 4 s.
     pub every: Duration,
-    /// How long a fault lasts at least. Default: 100 ms.
+    /// The minimum duration of a fault. Default: 100 ms.
     pub shortest: Duration,
-    /// How long a fault lasts at most. Default: 10 s.
+    /// The maximum duration of a fault. Default: 10 s.
     pub longest: Duration,
-    /// How long faults begin. Default: 30 s.
+    /// The period during which new faults start. Default: 30 s.
     pub duration: Duration,
 }
 
@@ -74,7 +74,7 @@ enum Kind {
 }
 
 impl Nemesis {
-    /// Draws a schedule for hosts of these names; the same seed draws the same.
+    /// Generates a schedule for the named hosts. The same seed gives the same schedule.
     pub fn schedule(&self, seed: u64, hosts: &[String]) -> Schedule {
         let mut random = StdRng::seed_from_u64(seed);
         let mut schedule = Schedule::new();
@@ -84,7 +84,7 @@ impl Nemesis {
             if at >= self.duration {
                 return schedule;
             }
-            // Short faults are as interesting as long ones, so their logarithm is drawn.
+            // Short faults are as interesting as long faults, so durations are log-uniform.
             let shortest = self.shortest.max(TICK).as_secs_f64();
             let longest = self.longest.as_secs_f64().max(shortest);
             let exponent = random.random_range(0.0..=1.0);

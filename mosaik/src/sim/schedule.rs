@@ -1,4 +1,4 @@
-//! What goes wrong in a world, and when: a value that can be drawn, written down, printed and shortened.
+//! Fault schedules, which can be generated, written by hand, printed and shrunk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,29 +12,29 @@ use crate::rt;
 /// Longer than any schedule.
 const FOR_EVER: Duration = Duration::from_secs(1 << 32);
 
-/// Something that goes wrong. Hosts are given by name.
+/// A fault to inject. Hosts are identified by name.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// Nothing passes between these hosts and all others.
+    /// Traffic between these hosts and all other hosts is dropped.
     Partition(Vec<String>),
-    /// Nothing passes from the first host to the second.
+    /// Traffic from the first host to the second is dropped.
     OneWay(String, String),
-    /// The ways between two hosts, or between all if none are given, are like that.
+    /// The conditions apply to the link between two hosts, or to all links if `None`.
     Degrade(Option<(String, String)>, Conditions),
-    /// The host is down; its program is started again at the end.
+    /// The host is down. Its program restarts when the fault ends.
     Crash(String),
     /// As [`Crash`](Self::Crash), and its disk is lost too.
     CrashAndWipe(String),
-    /// The host stands still.
+    /// The host is paused.
     Pause(String),
-    /// The host's wall clock is so many milliseconds ahead, or behind if negative.
+    /// The host's wall clock is ahead by this number of milliseconds, or behind if negative.
     Clock(String, i64),
-    /// Nothing moves on the host's disk.
+    /// All I/O on the host's disk blocks.
     DiskStall(String),
     /// Writes and syncs on the host's disk fail.
     DiskError(String),
-    /// Nothing more fits on the host's disk.
+    /// The host's disk has no free space.
     DiskFull(String),
 }
 
@@ -56,14 +56,14 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A fault, from when and for how long.
+/// A fault with its start time and duration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// When it begins, from the begin of the schedule.
+    /// The start time, relative to the start of the schedule.
     pub at: Duration,
-    /// How long it lasts.
+    /// The duration of the fault.
     pub lasts: Duration,
-    /// What goes wrong.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
@@ -74,20 +74,20 @@ impl fmt::Display for Step {
     }
 }
 
-/// Faults in the order in which they begin. They may overlap: what any of them breaks is broken for as long
-/// as one of them lasts.
+/// Faults in order of start time. If faults overlap, a link or host recovers only when the last
+/// fault that affects it ends.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Schedule {
     steps: Vec<Step>,
 }
 
 impl Schedule {
-    /// Nothing goes wrong.
+    /// Creates a schedule without faults.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a fault.
+    /// Adds a fault that starts `at` after the start of the schedule.
     #[must_use]
     pub fn with(mut self, at: Duration, lasts: Duration, fault: Fault) -> Self {
         self.steps.push(Step { at, lasts, fault });
@@ -95,12 +95,12 @@ impl Schedule {
         self
     }
 
-    /// Its faults.
+    /// Returns the faults in order of start time.
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 
-    /// Only the faults with these numbers, counted from 0.
+    /// Returns a schedule with only the faults at these zero-based indices.
     #[must_use]
     pub fn only(&self, numbers: &[usize]) -> Self {
         let steps = numbers.iter().filter_map(|n| self.steps.get(*n));
@@ -109,13 +109,13 @@ impl Schedule {
         }
     }
 
-    /// When the last fault is over.
+    /// Returns the time at which the last fault ends.
     pub fn ends(&self) -> Duration {
         let ends = self.steps.iter().map(|step| step.at + step.lasts);
         ends.max().unwrap_or_default()
     }
 
-    /// Lets it happen to the hosts of `world`; completes when all is over and mended.
+    /// Injects the faults into `world`. Completes when all faults have ended and been repaired.
     pub async fn carry_out(&self, world: &World) {
         let mut times: BTreeSet<Duration> = BTreeSet::new();
         for step in &self.steps {
@@ -147,7 +147,7 @@ impl fmt::Display for Schedule {
     }
 }
 
-/// What a schedule has broken and not mended yet.
+/// The faults currently applied to the world.
 #[derive(Debug, Default)]
 struct Inflicted {
     cut: BTreeSet<(String, String)>,
@@ -159,7 +159,7 @@ struct Inflicted {
 }
 
 impl Inflicted {
-    /// Breaks what `active` says and mends what it does not say any more.
+    /// Applies the `active` faults and repairs all others.
     async fn become_like(&mut self, world: &World, active: &[&Fault]) {
         let hosts = world
             .hosts()

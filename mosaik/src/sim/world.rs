@@ -22,28 +22,28 @@ use crate::{
     transport::memory::Fabric,
 };
 
-/// Virtual time after which a run is taken for hung, unless said otherwise: an hour.
+/// The default virtual time after which a run counts as hung: one hour.
 pub const DEFAULT_LIMIT: Duration = Duration::from_secs(3600);
-/// Panics that are kept; the first is the one that fails the run.
+/// The maximum number of queued panics. The first panic fails the run.
 const MAX_PANICS: usize = 16;
 
 /// A simulated world.
 ///
-/// It has a clock of its own, which jumps ahead whenever nobody has anything to do, and all its chances
-/// come from one seed: the same seed gives the same run. Everything happens on the thread that calls
+/// The virtual clock jumps ahead whenever all tasks are idle. All randomness comes from one seed,
+/// so the same seed gives the same run. Everything runs on the thread that calls
 /// [`run`](Self::run).
 ///
-/// Clones are the same world, which ends with the one that [`new`](Self::new) made.
+/// Clones share the world. The world ends when the value returned by [`new`](Self::new) is dropped.
 pub struct World {
     inner: Arc<Inner>,
-    /// Whether this is the one that `new` made.
+    /// Whether this handle came from `new` rather than `clone`.
     is_first: bool,
 }
 
 struct Inner {
     seed: u64,
     fabric: Fabric,
-    /// What the scenario finds, which belongs to no host.
+    /// The machine of the scenario, which belongs to no host.
     outside: Machine,
     began: Instant,
     limit: Mutex<Duration>,
@@ -51,15 +51,16 @@ struct Inner {
     random: Mutex<StdRng>,
     panics: Mutex<mpsc::Receiver<Panic>>,
     tell_panic: mpsc::Sender<Panic>,
-    /// Gone once the world has ended.
+    /// `None` once the world has ended.
     runtime: Mutex<Option<Arc<Runtime>>>,
 }
 
 impl World {
-    /// An empty world in which [`Conditions::lan`] hold everywhere.
+    /// Creates an empty world with [`Conditions::lan`] on all links.
     ///
     /// # Panics
-    /// When the operating system has nothing left for a runtime, or when called inside of one.
+    /// Panics if the operating system lacks the resources for a runtime, or if called inside a
+    /// runtime.
     pub fn new(seed: u64) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -93,14 +94,14 @@ impl World {
         }
     }
 
-    /// Runs `scenario` to its end, and the world with it. It belongs to no host: it is who watches the
-    /// world and does things to it. May be called again; what the hosts run goes on then.
+    /// Runs the world until `scenario` completes. The scenario observes and controls the world and
+    /// belongs to no host. If `run` is called again, the hosts' tasks continue.
     ///
     /// # Panics
     /// When anything that runs in the world panics, when the scenario takes longer than the
     /// [limit](Self::set_limit) in virtual time, or when the world has ended.
     pub fn run<F: Future>(&self, scenario: F) -> F::Output {
-        let runtime = self.inner.runtime().expect("a world that has not ended");
+        let runtime = self.inner.runtime().expect("the world has ended");
         let _ambient = self.inner.enter();
         let limit = *lock(&self.inner.limit);
         let mut panics = lock(&self.inner.panics);
@@ -120,7 +121,7 @@ impl World {
         })
     }
 
-    /// What its chances come from.
+    /// The seed from which all randomness in this world derives.
     pub fn seed(&self) -> u64 {
         self.inner.seed
     }
@@ -137,12 +138,13 @@ impl World {
         rt::now().duration_since(self.inner.began)
     }
 
-    /// Waits, in virtual time. For drivers of a world; who waits for something to come true waits for that.
+    /// Sleeps in virtual time. Use this to pace a scenario; to wait for a condition, await the
+    /// condition itself.
     pub async fn sleep(&self, duration: Duration) {
         rt::sleep(duration).await;
     }
 
-    /// A random number from `range` that the seed decides.
+    /// Returns a seeded random number in `range`.
     ///
     /// # Panics
     /// When the range is empty.
@@ -150,20 +152,20 @@ impl World {
         lock(&self.inner.random).random_range(range)
     }
 
-    /// A random time from nothing to `longest` that the seed decides, in whole milliseconds.
+    /// Returns a seeded random duration from zero to `longest`, in whole milliseconds.
     pub fn random_duration(&self, longest: Duration) -> Duration {
         let millis = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
         Duration::from_millis(self.random(0..millis.saturating_add(1)))
     }
 
-    /// A digest of everything that was sent in this world until now: what, when, and between whom. Two runs
-    /// of one seed have the same.
+    /// Returns a digest of the content, time, sender and receiver of all traffic so far. Two runs
+    /// with the same seed have the same digest.
     pub fn digest(&self) -> String {
         let trace = self.inner.fabric.trace();
         data_encoding::HEXLOWER.encode(&trace[..16])
     }
 
-    /// The host of that name, made if there is none yet.
+    /// Returns the host with this name, creating it if needed.
     ///
     /// # Panics
     /// When the world has ended.
@@ -175,10 +177,10 @@ impl World {
         let number = u32::try_from(hosts.len() + 1).unwrap_or(u32::MAX);
         let first = Ipv4Addr::new(192, 0, 2, 0).to_bits();
         let ip = IpAddr::V4(Ipv4Addr::from_bits(first.wrapping_add(number)));
-        // What a host draws must not depend on how many there are.
+        // A host's random numbers must not depend on the number of hosts.
         let seed = blake3::derive_key("mosaik/sim/host/1", name.as_bytes());
         let seed = u64::from_le_bytes(seed[..8].try_into().unwrap_or_default()) ^ self.inner.seed;
-        let runtime = self.inner.runtime().expect("a world that has not ended");
+        let runtime = self.inner.runtime().expect("the world has ended");
         let _entered = runtime.enter();
         let machine = Machine::new(name, ip, seed, self.inner.tell_panic.clone());
         let host = Host::new(machine, self.inner.fabric.clone(), seed);
@@ -186,38 +188,38 @@ impl World {
         host
     }
 
-    /// So many hosts: `n1`, `n2` and so on.
+    /// Returns `count` hosts named `n1`, `n2` and so on, creating them if needed.
     pub fn make_hosts(&self, count: usize) -> Vec<Host> {
         (1..=count).map(|n| self.host(&format!("n{n}"))).collect()
     }
 
-    /// All hosts, by name.
+    /// Returns all hosts, sorted by name.
     pub fn hosts(&self) -> Vec<Host> {
         lock(&self.inner.hosts).values().cloned().collect()
     }
 
-    /// What passes between hosts for which nothing else is said.
+    /// Sets the default conditions of all links.
     pub fn set_conditions(&self, conditions: Conditions) {
         self.inner.fabric.set_conditions(conditions);
     }
 
-    /// What passes from one host to another, one way; `None` for what is said for all.
+    /// Overrides the conditions of one direction of a link. `None` restores the default.
     pub fn set_link(&self, from: &Host, to: &Host, conditions: Option<Conditions>) {
         self.inner.fabric.set_way(from.ip(), to.ip(), conditions);
     }
 
-    /// Lets nothing pass between two hosts, in either direction.
+    /// Drops all traffic between two hosts, in both directions.
     pub fn cut(&self, a: &Host, b: &Host) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Lets nothing pass from one host to another; what the other says still arrives.
+    /// Drops all traffic from `from` to `to`. The opposite direction is not affected.
     pub fn cut_one_way(&self, from: &Host, to: &Host) {
         self.set_cut(from, to, true);
     }
 
-    /// Joins two hosts again, in both directions.
+    /// Restores the link between two hosts, in both directions.
     pub fn heal(&self, a: &Host, b: &Host) {
         self.set_cut(a, b, false);
         self.set_cut(b, a, false);
@@ -227,7 +229,7 @@ impl World {
         self.inner.fabric.set_cut(from.ip(), to.ip(), cut);
     }
 
-    /// Cuts all hosts of one side off from all of the other.
+    /// Cuts every link between a host in `one` and a host in `other`.
     pub fn partition(&self, one: &[Host], other: &[Host]) {
         for a in one {
             for b in other {
@@ -277,7 +279,7 @@ impl Inner {
         lock(&self.runtime).clone()
     }
 
-    /// Takes everything away. Programs may hold the world themselves.
+    /// Tears down all hosts explicitly, because their programs may hold clones of the world.
     fn end(&self) {
         let Some(runtime) = lock(&self.runtime).take() else {
             return;
@@ -285,7 +287,7 @@ impl Inner {
         let _ambient = self.enter();
         let hosts: Vec<_> = lock(&self.hosts).values().cloned().collect();
         runtime.block_on(async {
-            // Nothing goes on while one after the other is taken away.
+            // Pause all hosts first, so that none runs during the teardown.
             for host in &hosts {
                 host.pause();
             }
@@ -296,7 +298,7 @@ impl Inner {
         lock(&self.hosts).clear();
     }
 
-    /// Makes this the world of the thread.
+    /// Makes this world the thread's current world.
     fn enter(&self) -> Ambient {
         Ambient {
             fabric: Fabric::set_ambient(Some(self.fabric.clone())),
@@ -305,7 +307,7 @@ impl Inner {
     }
 }
 
-/// Makes what was before a thread's own again at its end.
+/// Restores the thread's previous world on drop.
 struct Ambient {
     fabric: Option<Fabric>,
     outside: Option<Machine>,

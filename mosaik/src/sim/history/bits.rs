@@ -1,21 +1,21 @@
-//! Sets of small numbers, as bits.
+//! Bit sets for the linearizability search.
 
 const WORD: usize = u64::BITS as usize;
 
 /// A set of numbers below a bound.
 ///
-/// It knows its full words at the bottom and its empty words at the top, so that a copy of what lies
-/// between stays short however far a search has come.
+/// The set tracks its leading full words and trailing empty words. A packed copy omits both, so it
+/// stays short as the search advances.
 #[derive(Clone, Debug)]
 pub(super) struct Bits {
     words: Vec<u64>,
-    /// All words before it are full.
+    /// All words before this index are full.
     full: usize,
-    /// All words from it on are empty.
+    /// All words from this index on are empty.
     end: usize,
 }
 
-/// A copy of a set, without the words at either end that go without saying.
+/// A copy of a set without its leading full words and trailing empty words.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Packed {
     full: usize,
@@ -32,12 +32,10 @@ impl Bits {
         }
     }
 
-    /// Whether a number is in it.
     pub(super) fn contains(&self, number: usize) -> bool {
         self.words[number / WORD] & mask(number) != 0
     }
 
-    /// Adds a number.
     pub(super) fn insert(&mut self, number: usize) {
         let word = number / WORD;
         self.words[word] |= mask(number);
@@ -47,7 +45,6 @@ impl Bits {
         }
     }
 
-    /// Removes a number.
     pub(super) fn remove(&mut self, number: usize) {
         let word = number / WORD;
         self.words[word] &= !mask(number);
@@ -57,7 +54,6 @@ impl Bits {
         }
     }
 
-    /// A copy.
     pub(super) fn pack(&self) -> Packed {
         Packed {
             full: self.full,
@@ -67,7 +63,6 @@ impl Bits {
 }
 
 impl Packed {
-    /// Whether every number of this set is in the other.
     pub(super) fn is_subset(&self, other: &Self) -> bool {
         let end = self.full + self.words.len();
         (0..end).all(|index| self.word(index) & !other.word(index) == 0)

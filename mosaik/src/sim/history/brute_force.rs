@@ -1,4 +1,4 @@
-//! The checks against each other and against brute force, on random tiny histories.
+//! Compares the checks with each other and with brute force, on tiny random histories.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -13,23 +13,23 @@ use super::{
     samples::{Store, StoreOp, StoreRet},
 };
 
-/// Enough to have found every mistake that was tried.
+/// Enough cases to find every bug that was deliberately injected.
 const CASES: u32 = 5_000;
 
 type StoreOperation = Operation<StoreOp, StoreRet>;
 
-/// How one operation comes about.
+/// The parameters of one generated operation.
 #[derive(Clone, Debug)]
 struct Plan {
     op: StoreOp,
     invoked: u64,
     length: u64,
-    /// Where in its interval it takes effect, in tenths.
+    /// The point in the interval at which the operation takes effect, in tenths.
     point: u64,
     fate: Fate,
-    /// What the client is told in place of the truth.
+    /// A response that replaces the correct response.
     lie: Option<StoreRet>,
-    /// By how much the position that the client is told is off.
+    /// An error added to the position in the response.
     shift: u64,
 }
 
@@ -37,9 +37,9 @@ struct Plan {
 enum Fate {
     Answered,
     Refused,
-    /// It takes effect, and nobody is told.
+    /// The operation takes effect, but the client gets no response.
     Silent,
-    /// Nothing happens, and nobody is told.
+    /// The operation has no effect, and the client gets no response.
     Vanished,
 }
 
@@ -80,7 +80,7 @@ fn plans() -> impl Strategy<Value = Vec<Plan>> {
     prop::collection::vec(plan, 0..=6)
 }
 
-/// What the clients record, and the log behind it.
+/// Returns the clients' history and the corresponding log.
 fn play(plans: &[Plan]) -> (Vec<StoreOperation>, Vec<(u64, OperationId)>) {
     let mut order: Vec<usize> = (0..plans.len()).collect();
     order.sort_by_key(|i| plans[*i].invoked * 10 + plans[*i].length * plans[*i].point);
@@ -115,8 +115,8 @@ fn play(plans: &[Plan]) -> (Vec<StoreOperation>, Vec<(u64, OperationId)>) {
     (operations, log)
 }
 
-/// Whether any order of any choice of the uncertain operations, and all that were answered, explains the
-/// answers.
+/// Whether some order of all answered operations and a subset of the uncertain operations explains
+/// the answers.
 fn brute_force(operations: &[StoreOperation]) -> bool {
     let of = |unknown: bool| {
         let chosen = operations.iter().filter(move |operation| {
@@ -161,7 +161,7 @@ fn explains(order: &[&StoreOperation]) -> bool {
         })
 }
 
-/// That a violation says the truth: its order explains its answers, and what is stuck does not fit.
+/// Whether the violation's order explains its answers, and none of its stuck operations fits.
 fn is_sound(violation: &Violation, operations: &[StoreOperation]) -> bool {
     let Violation::NotLinearizable { placed, stuck, .. } = violation else {
         return false;
@@ -177,7 +177,8 @@ fn is_sound(violation: &Violation, operations: &[StoreOperation]) -> bool {
     explains(&order) && ends_well && !stuck.is_empty() && stuck.iter().all(misfit)
 }
 
-/// Runs a property on random plans; it returns whether the history passed, and both must be common.
+/// Runs `property` on random plans. The property returns whether the history passed; both results
+/// must be common.
 fn for_each_history(property: impl Fn(&[Plan]) -> Result<bool, TestCaseError>) {
     let (passed, failed) = (Cell::new(0u32), Cell::new(0u32));
     let config = Config {

@@ -4,8 +4,8 @@ use std::fmt;
 
 /// The 64-bit hash FNV-1a (Fowler, Noll and Vo; RFC 9923), over text that is written to it.
 ///
-/// It finds accidental differences, not deliberate ones. `std`'s `DefaultHasher` would not do: it may be
-/// another algorithm in the next release.
+/// The hash detects only accidental differences. `DefaultHasher` is unsuitable because its
+/// algorithm can change between Rust releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Digest(u64);
 
@@ -13,12 +13,10 @@ const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const PRIME: u64 = 0x0000_0100_0000_01b3;
 
 impl Digest {
-    /// The digest of nothing.
     pub(super) fn new() -> Self {
         Self(OFFSET_BASIS)
     }
 
-    /// The digest of what was written.
     pub(super) fn finish(self) -> u64 {
         self.0
     }

@@ -1,4 +1,4 @@
-//! What was answered was applied, once, and nothing else.
+//! Checks that operations are applied exactly once.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -11,14 +11,14 @@ use super::{
     violation::Violation,
 };
 
-/// Checks that every operation that was answered was applied exactly once, and every other at most once,
-/// or never if it was refused.
+/// Checks that every answered operation was applied exactly once. A refused operation must never be
+/// applied, and an operation of unknown outcome at most once.
 ///
-/// `applied` names the operations in the order in which a replica applied them; positions in a violation
-/// count it from 0. Reads that were answered [`Position::After`] an entry are no part of it; leave other
-/// reads that do not pass through the log out of `operations`.
+/// `applied` lists the operations in the order in which a replica applied them. Positions in a
+/// violation are zero-based indices into this list. Reads answered with [`Position::After`] do not
+/// appear in `applied`. Omit any other reads that bypass the log from `operations`.
 ///
-/// This needs neither model nor positions; [`check_log`](super::check_log) includes it.
+/// This check needs no model or positions. [`check_log`](super::check_log) includes it.
 ///
 /// ```
 /// use mosaik::sim::history::{History, Violation, check_exactly_once};
@@ -47,11 +47,11 @@ pub fn check_exactly_once<O: Debug, R: Debug>(
     Ok(report)
 }
 
-/// Where each operation of a log is, if it holds what it must, once.
+/// Runs the exactly-once check and returns the log position of each operation.
 ///
 /// # Errors
 ///
-/// Those of [`check_exactly_once`].
+/// See [`check_exactly_once`].
 pub(super) fn applied<O: Debug, R: Debug>(
     operations: &[Operation<O, R>],
     log: &[(u64, OperationId)],

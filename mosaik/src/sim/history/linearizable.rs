@@ -1,4 +1,4 @@
-//! The check of a history by itself: is there an order that explains the answers?
+//! Checks linearizability without a log, by searching for an order that explains the answers.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use super::{
     violation::Violation,
 };
 
-/// Most configurations that [`check_linearizable`] explores for one key.
+/// The maximum number of configurations that [`check_linearizable`] explores per key.
 ///
-/// A configuration takes about 250 bytes and a copy of the state: some 250 MB for a small one, and some
-/// seconds, before the search gives up.
+/// A configuration takes about 250 bytes plus a copy of the state. With a small state, the search
+/// gives up after about 250 MB and a few seconds.
 pub const DEFAULT_LIMIT: u64 = 1_000_000;
 
 /// Checks that a history is linearizable: that every operation seems to take effect at one instant
 /// between its invocation and its completion (Herlihy and Wing, 1990).
 ///
-/// An operation that failed has no effect. One of unknown outcome may take effect once, at any time after
-/// its invocation, or never.
+/// A failed operation has no effect. An operation of unknown outcome may take effect once, at any
+/// time after its invocation, or never.
 ///
 /// ```
 /// use mosaik::sim::history::{History, Model, Violation, check_linearizable};
@@ -69,17 +69,17 @@ pub const DEFAULT_LIMIT: u64 = 1_000_000;
 ///
 /// # Method
 ///
-/// The search of Wing and Gong (*Testing and verifying concurrent objects*, 1993) with the memoisation of
-/// Lowe (*Testing for linearizability*, 2017), key by key. The problem is NP-complete (Gibbons and Korach,
-/// *Testing shared memories*, 1997). What makes it slow is many operations on one key at a time, and many
-/// of unknown outcome that change the state: time is linear in the length of a usual history, but may
-/// double with each of those.
+/// Each key is checked with the search of Wing and Gong (*Testing and verifying concurrent
+/// objects*, 1993). The search uses the memoisation of Lowe (*Testing for linearizability*, 2017).
+/// The problem is NP-complete (Gibbons and Korach, *Testing shared memories*, 1997). For a typical
+/// history, time is linear in its length. Each concurrent operation on a key, and each write of
+/// unknown outcome, can double the time.
 ///
 /// # Errors
 ///
-/// [`Violation::NotLinearizable`] for the first key of which no order explains the answers.
-/// [`Violation::TooHard`] if there is none such, but a search came to its limit, [`DEFAULT_LIMIT`].
-/// [`Violation::Malformed`] if an id is used twice or an operation completes before it begins.
+/// - [`Violation::NotLinearizable`] for the first key whose answers no order explains.
+/// - [`Violation::TooHard`] if no such key was found, but a search reached [`DEFAULT_LIMIT`].
+/// - [`Violation::Malformed`] if an id is used twice or an operation completes before it begins.
 pub fn check_linearizable<M: Model>(
     model: &M,
     operations: &[Operation<M::Op, M::Ret>],
@@ -87,14 +87,14 @@ pub fn check_linearizable<M: Model>(
     check_linearizable_within(model, operations, DEFAULT_LIMIT)
 }
 
-/// As [`check_linearizable`], exploring up to `limit` configurations a key.
+/// Like [`check_linearizable`], but explores up to `limit` configurations per key.
 ///
-/// A configuration is what has been placed so far and the state it makes. So that the limit bounds time
-/// too, 64 operations that were tried count as one more.
+/// A configuration is the set of operations ordered so far and the resulting state. Every 64
+/// attempted operations count as one more configuration, so the limit also bounds time.
 ///
 /// # Errors
 ///
-/// Those of [`check_linearizable`].
+/// See [`check_linearizable`].
 pub fn check_linearizable_within<M: Model>(
     model: &M,
     operations: &[Operation<M::Op, M::Ret>],
@@ -119,14 +119,14 @@ pub fn check_linearizable_within<M: Model>(
     too_hard.map_or(Ok(report), Err)
 }
 
-/// Searches an order for one part, and returns what it took.
+/// Searches for an order of one part, and returns the cost in steps.
 fn search<M: Model>(
     model: &M,
     key: &M::Key,
     part: &Part<'_, M>,
     limit: u64,
 ) -> Result<u64, Violation> {
-    // An order seldom needs two uncertain operations in a row, and is found much sooner where none are.
+    // An order rarely needs consecutive uncertain operations, and excluding them is much faster.
     let mut search = Search::new(model, key, part, Chains::None);
     let mut verdict = search.run(limit);
     let mut steps = search.cost();

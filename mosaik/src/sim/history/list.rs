@@ -1,18 +1,16 @@
-//! The events of a search in a doubly linked list, from which an operation is lifted and put back.
+//! A doubly linked list of events, from which the search lifts (removes) and restores operations.
 //!
-//! Lifting takes constant time, and so does putting back in the opposite order (Knuth, *Dancing links*,
-//! 2000). Lowe (*Testing for linearizability*, 2017) does the search of Wing and Gong so.
+//! Lifting takes constant time, as does restoring in reverse order (Knuth, *Dancing links*, 2000).
+//! Lowe (*Testing for linearizability*, 2017) uses this structure for the search of Wing and Gong.
 
-/// What a place of the list holds; operations are numbered by invocation.
+/// An event of the operation with this index. Operations are indexed in invocation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// An operation began.
     Invoked(usize),
-    /// An operation was over.
     Completed(usize),
 }
 
-/// Names a place of the list. One after the last event is the end, which holds none.
+/// An index into the list. The index after the last event is the end sentinel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place(usize);
 
@@ -20,17 +18,17 @@ pub(super) struct Place(usize);
 #[derive(Debug)]
 pub(super) struct List {
     events: Vec<Event>,
-    /// Of each operation, the places of its two events.
+    /// The indices of each operation's invocation and completion.
     places: Vec<(usize, usize)>,
-    /// The end is linked too: it closes the ring.
+    /// Includes the end sentinel, which closes the ring.
     next: Vec<usize>,
     previous: Vec<usize>,
 }
 
 impl List {
-    /// The list of operations with these stamps of invocation and completion, ordered by invocation.
+    /// Builds the list from `(invoked, completed)` timestamps, which are sorted by invocation.
     ///
-    /// Of equal stamps invocations come first: what is not certainly ordered is concurrent.
+    /// At equal timestamps, invocations come first, so that the operations count as concurrent.
     pub(super) fn new(intervals: &[(u64, u64)]) -> Self {
         let stamps = intervals.iter().enumerate();
         let mut stamped: Vec<(u64, bool, usize)> = stamps
@@ -57,34 +55,31 @@ impl List {
         }
     }
 
-    /// The first place.
     pub(super) fn first(&self) -> Place {
         Place(self.next[self.events.len()])
     }
 
-    /// The place behind one.
     pub(super) fn after(&self, place: Place) -> Place {
         Place(self.next[place.0])
     }
 
-    /// What a place holds; nothing at the end.
+    /// Returns `None` at the end of the list.
     pub(super) fn event(&self, place: Place) -> Option<Event> {
         self.events.get(place.0).copied()
     }
 
-    /// Where an operation begins.
     pub(super) fn invocation(&self, operation: usize) -> Place {
         Place(self.places[operation].0)
     }
 
-    /// Takes an operation out.
+    /// Unlinks both events of an operation.
     pub(super) fn lift(&mut self, operation: usize) {
         let (invoked, completed) = self.places[operation];
         self.unlink(invoked);
         self.unlink(completed);
     }
 
-    /// Puts the operation back that was lifted last, of those that still are.
+    /// Restores a lifted operation. Operations must be restored in reverse order of lifting.
     pub(super) fn put_back(&mut self, operation: usize) {
         let (invoked, completed) = self.places[operation];
         self.relink(completed);

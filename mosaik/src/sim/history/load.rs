@@ -1,4 +1,4 @@
-//! Large histories: what a check takes stays small, and what it cannot decide it says.
+//! Tests that checks of large histories stay cheap, or report that they cannot decide.
 //!
 //! Bounds are in steps, not in seconds, so that they hold on any machine.
 
@@ -10,14 +10,14 @@ use super::{
     samples::{Store, StoreOp, StoreRet},
 };
 
-/// A run of clients that ask one after the other, each its own, against a store that never errs.
+/// Concurrent clients that each send sequential requests to a correct store.
 struct Workload {
     clients: u64,
     operations: usize,
     keys: u8,
-    /// Operations of unknown outcome in a thousand; half of them take effect.
+    /// Operations of unknown outcome per thousand. Half of them take effect.
     unknown: u32,
-    /// Makes a write of a key, given a number that is not used twice.
+    /// Generates a write from a key and a unique number.
     writes: fn(&mut StdRng, u8, u64) -> StoreOp,
 }
 
@@ -44,7 +44,7 @@ fn mixed(random: &mut StdRng, key: u8, unique: u64) -> StoreOp {
 type Recorded = (Vec<Operation<StoreOp, StoreRet>>, Vec<(u64, OperationId)>);
 
 impl Workload {
-    /// The history, and the log behind it.
+    /// Returns the history and the corresponding log.
     fn run(&self, seed: u64) -> Recorded {
         let mut random = StdRng::seed_from_u64(seed);
         let mut free_at = vec![0; self.clients as usize];
@@ -111,7 +111,7 @@ fn usual(writes: fn(&mut StdRng, u8, u64) -> StoreOp) -> Workload {
     }
 }
 
-/// Makes one read in the middle see a value that never was.
+/// Makes one read in the middle return a value that was never written.
 fn spoil(operations: &mut [Operation<StoreOp, StoreRet>]) -> OperationId {
     let is_read =
         |one: &Operation<StoreOp, StoreRet>| Store.is_read(one.op()) && one.completed().is_some();
@@ -197,7 +197,7 @@ fn unknown_writes_that_nobody_saw_do_not_explode() {
 
 #[test]
 fn what_is_too_hard_is_said() {
-    // Sums of distinct amounts: which of them happened is a knapsack.
+    // Deciding which of these distinct amounts were added is a knapsack problem.
     let mut operations: Vec<_> = (0..40)
         .map(|i| Operation::new(i.into(), i, StoreOp::Add(0, 1 << i), 0))
         .collect();
@@ -212,7 +212,7 @@ fn what_is_too_hard_is_said() {
         unknown: 40,
     };
     assert_eq!(violation, expected);
-    // A proof on another key stands above it.
+    // A proven violation on another key takes precedence.
     let read = Operation::new(41.into(), 40, StoreOp::Get(1), 0);
     operations.push(read.ok(1, StoreRet::Value(3)));
     let violation = check_linearizable_within(&Store, &operations, 1_000).unwrap_err();

@@ -1,4 +1,4 @@
-//! The check of a history against the replicated log that explains it.
+//! Checks a history against the replicated log.
 
 use std::{
     collections::{BTreeMap, HashMap, btree_map::Entry},
@@ -17,14 +17,14 @@ use super::{
 
 /// Checks a history against the log of operations that a replica applied.
 ///
-/// Where there is a log there is nothing to search: the log is the order. The check takes O(n log n) for
-/// n operations, whatever their number on one key and however many are of unknown outcome, and it is
-/// sharper than [`check_linearizable`](super::check_linearizable): every answer must be right *at its
-/// place*. A history that passes is linearizable.
+/// The log defines the order, so no search is needed. The check takes O(n log n) for n operations,
+/// regardless of their keys and outcomes. This check is stricter than
+/// [`check_linearizable`](super::check_linearizable): every answer must be correct *at its log
+/// position*. A history that passes is linearizable.
 ///
-/// `log` holds the position and the name of each operation that was applied, in the order of application.
-/// There may be holes, where the system logs entries of its own. Take it from the replica that is furthest
-/// ahead when the run is over, and compare the others' with [`check_prefix`](super::check_prefix).
+/// `log` holds the position and id of each applied operation, in order. Positions may have gaps
+/// where the system logs its own entries. Use the log of the most advanced replica at the end of
+/// the run. Compare the other replicas' logs with [`check_prefix`](super::check_prefix).
 ///
 /// ```
 /// use mosaik::sim::history::{History, Model, Position, Violation, check_log};
@@ -70,18 +70,18 @@ use super::{
 ///
 /// # Errors
 ///
-/// The first of these that does not hold:
+/// Returns the violation of the first rule that does not hold:
 ///
-/// - The history can be: else [`Violation::Malformed`]. Every answer must have a [`Position`], and what is
-///   answered [`Position::After`] must not change the state.
-/// - The positions of the log increase: [`Violation::Disordered`].
-/// - It holds only what was invoked ([`Violation::Phantom`]) and not refused
-///   ([`Violation::Resurrected`]), and that once ([`Violation::Doubled`]).
-/// - Everything that was answered as an entry is there ([`Violation::Lost`]), at the position that the
-///   answer gave, and no read is ([`Violation::Moved`]).
-/// - What was over before another operation began stands before it: [`Violation::OutOfOrder`],
+/// - The history is well-formed: [`Violation::Malformed`]. Every answer must have a [`Position`],
+///   and an operation answered with [`Position::After`] must not change the state.
+/// - Log positions increase: [`Violation::Disordered`].
+/// - Each logged operation was invoked ([`Violation::Phantom`]), was not refused
+///   ([`Violation::Resurrected`]), and appears once ([`Violation::Doubled`]).
+/// - Each operation answered as an entry is in the log: [`Violation::Lost`].
+/// - Each entry is at the position in its answer, and no read is logged: [`Violation::Moved`].
+/// - An operation that completed before another began is ordered first: [`Violation::OutOfOrder`],
 ///   [`Violation::Stale`].
-/// - The model, taken through the log, gives every answer: [`Violation::WrongAnswer`].
+/// - Replaying the log on the model reproduces every answer: [`Violation::WrongAnswer`].
 pub fn check_log<M: Model>(
     model: &M,
     operations: &[Operation<M::Op, M::Ret>],
@@ -120,7 +120,7 @@ fn check_increasing(log: &[(u64, OperationId)]) -> Result<(), Violation> {
     }
 }
 
-/// That every answer's position is where the operation is.
+/// Checks that the position in each answer matches the log.
 fn check_places<O: Debug, R: Debug>(
     operations: &[Operation<O, R>],
     applied: &HashMap<OperationId, u64>,
@@ -138,7 +138,7 @@ fn check_places<O: Debug, R: Debug>(
     Ok(())
 }
 
-/// A model on its way through a log.
+/// Replays a log on a model.
 struct Replay<'a, M: Model> {
     model: &'a M,
     states: BTreeMap<M::Key, M::State>,

@@ -1,12 +1,12 @@
-//! Histories of what clients asked and were answered, and checks that a system kept its promise.
+//! Records client requests and answers, and checks them for linearizability.
 //!
-//! A replicated system promises to behave as if there were one copy of it. Whether it does, under
-//! crashes, partitions and retries, shows in what its clients see. So record that, say what one copy
-//! would answer, and let a check compare:
+//! A replicated system must look like a single copy to its clients, even under crashes, partitions
+//! and retries. To test this, record the clients' operations and compare them with a model of a
+//! single copy:
 //!
-//! 1. Clients record into one [`History`]: [`invoke`](History::invoke) before they ask, and on the
-//!    [`Pending`] what came of it. Only a refusal that is certain is [`failed`](Pending::failed); a
-//!    timeout is [`unknown`](Pending::unknown).
+//! 1. Clients share one [`History`]. They call [`invoke`](History::invoke) before each request and
+//!    record the outcome on the returned [`Pending`]. Only a definite refusal is
+//!    [`failed`](Pending::failed); a timeout is [`unknown`](Pending::unknown).
 //! 2. A [`Model`] is the system as a sequential program, usually a few lines.
 //! 3. A check takes the model and the [`operations`](History::operations), and returns a [`Report`] or a
 //!    [`Violation`] that names the operations at fault.
@@ -20,9 +20,9 @@
 //! | [`check_exactly_once`] | a replica's log | lost, doubled, refused and yet applied |
 //! | [`check_prefix`] | the logs of several replicas | the first place where they differ |
 //!
-//! A history that passes [`check_log`] is linearizable: where there is a log, prefer it. The search of
-//! [`check_linearizable`] asks nothing of the system, and is slow only where many operations on one key
-//! are under way at a time.
+//! A history that passes [`check_log`] is linearizable, so prefer that check if a log is available.
+//! [`check_linearizable`] needs no support from the system. Its search is slow only if many
+//! operations on one key are concurrent.
 //!
 //! # Example
 //!
@@ -76,14 +76,15 @@
 //!
 //! # Two runs of one seed
 //!
-//! [`History::digest`] is equal for equal histories, in any process. A simulation that is run twice with
-//! one seed must give one digest; where it does not, something in it is not simulated.
+//! [`History::digest`] is equal for equal histories, in any process. Two runs with the same seed
+//! must give the same digest. A difference means that something in the run is not simulated.
 //!
 //! # Inside
 //!
-//! `recorder` makes `operation`s; `model`, `report` and `violation` are what every check speaks in.
-//! `linearizable` splits a history into `part`s by key, and has `search` order each over `list`, `bits`
-//! and `visited`. `log` checks a log with `exactly_once` and `real_time`. `prefix` stands by itself.
+//! `recorder` produces `operation`s. `model`, `report` and `violation` hold the types that the
+//! checks share. `linearizable` splits a history into `part`s by key. `search` orders each part
+//! using `list`, `bits` and `visited`. `log` checks a log with `exactly_once` and `real_time`.
+//! `prefix` is independent.
 
 mod bits;
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! What a system is supposed to do, as a sequential program.
+//! The expected behaviour of a system, as a sequential program.
 
 use std::{fmt::Debug, hash::Hash};
 
-/// The sequential specification of a system: what it would answer if there were one copy of it and one
-/// client at a time.
+/// The sequential specification of a system: its behaviour with a single copy and one client at a
+/// time.
 ///
 /// ```
 /// use mosaik::sim::history::Model;
@@ -46,15 +46,16 @@ use std::{fmt::Debug, hash::Hash};
 /// }
 /// ```
 pub trait Model {
-    /// What clients ask for. Equal operations must do the same.
+    /// A client request. Equal operations must have the same effect.
     type Op: PartialEq + Debug;
-    /// What they are answered.
+    /// The answer to a request.
     type Ret: PartialEq + Debug;
-    /// Names an independent part of the state; `()` if there is but one.
+    /// Identifies an independent part of the state. Use `()` if there is only one part.
     ///
-    /// A history is linearizable if and only if its part for each key is (locality: Herlihy and Wing,
-    /// *Linearizability: a correctness condition for concurrent objects*, 1990), and many short searches
-    /// are much faster than a long one. So make parts as small as operations allow.
+    /// A history is linearizable if and only if each key's history is (locality: Herlihy and Wing,
+    /// *Linearizability: a correctness condition for concurrent objects*, 1990). Many short
+    /// searches are much faster than one long search, so make parts as small as the operations
+    /// allow.
     type Key: Ord + Clone + Debug;
     /// The state of one part. The search keeps many copies.
     type State: Clone + Eq + Hash;
@@ -65,14 +66,15 @@ pub trait Model {
     /// The state of a part before any operation.
     fn initial(&self, key: &Self::Key) -> Self::State;
 
-    /// Does what is asked, and answers. It must depend on nothing but its arguments.
+    /// Applies `op` to `state` and returns the answer. The result must depend only on the
+    /// arguments.
     fn apply(&self, state: &mut Self::State, op: &Self::Op) -> Self::Ret;
 
-    /// Whether an operation can never change any state. Saying `false` is always right, and slower; a
-    /// wrong `true` makes verdicts wrong.
+    /// Whether `op` can never change any state. Returning `false` is always safe, but slower. A
+    /// wrong `true` causes wrong verdicts.
     ///
-    /// A read of unknown outcome has no effect that anybody could see, so the search leaves it out. One
-    /// that was answered is placed as soon as its answer fits.
+    /// The search ignores reads of unknown outcome, because they have no visible effect. An
+    /// answered read is ordered as soon as its answer matches the state.
     fn is_read(&self, op: &Self::Op) -> bool {
         let _ = op;
         false

@@ -1,11 +1,10 @@
-//! An operation of a client: what was asked, when, and what came of it.
+//! A client operation: its request, timestamps and outcome.
 
 use std::fmt;
 
-/// Names an operation of a history.
+/// Identifies an operation in a history.
 ///
-/// A recorder numbers operations from 0. Where operations are built by hand any numbers do, as long as
-/// none is used twice.
+/// A recorder numbers operations from 0. Operations built by hand can use any unique numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperationId(u64);
 
@@ -27,12 +26,12 @@ impl fmt::Display for OperationId {
     }
 }
 
-/// Where in the replicated log an operation took place, as its answer says.
+/// The position of an operation in the replicated log, according to its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Position {
-    /// It is the entry with this index.
+    /// The operation is the log entry with this index.
     Entry(u64),
-    /// It is not in the log: a read of the state that all entries up to this index make.
+    /// The operation is an unlogged read of the state after all entries up to this index.
     After(u64),
 }
 
@@ -45,32 +44,32 @@ impl fmt::Display for Position {
     }
 }
 
-/// What a client knows of its operation in the end.
+/// The result of an operation, as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome<R> {
-    /// It was answered: it took effect, once, between its invocation and its completion.
+    /// The operation was answered. It took effect once, between invocation and completion.
     Ok {
-        /// Stamp of the answer.
+        /// The timestamp of the answer.
         completed: u64,
         /// The answer.
         ret: R,
-        /// Where in the log, if the answer says so.
+        /// The log position, if the answer includes it.
         position: Option<Position>,
     },
-    /// It was refused: it never took effect, and never will.
+    /// The operation was refused. It has not taken effect and never will.
     Failed {
-        /// Stamp of the refusal.
+        /// The timestamp of the refusal.
         completed: u64,
     },
-    /// Nobody knows. It may take effect once at any time after its invocation, even long after its
-    /// client gave up, or never.
+    /// The operation may take effect once or never. The effect can occur at any time after
+    /// invocation, even long after the client gave up.
     Unknown,
 }
 
 /// One operation of a history.
 ///
-/// [`History`](super::History) makes them. Build them by hand to check a recording of another kind, such
-/// as the merged logs of real processes:
+/// [`History`](super::History) records operations. Build them by hand to check other recordings,
+/// such as the merged logs of real processes:
 ///
 /// ```
 /// use mosaik::sim::history::{Operation, OperationId, Position};
@@ -83,9 +82,9 @@ pub enum Outcome<R> {
 /// assert!(!write.precedes(&lost), "equal stamps are concurrent");
 /// ```
 ///
-/// Stamps are of any unit. They must come from one clock, or from clocks whose error is taken off each
-/// `invoked` and put onto each `completed`: an interval that is too long weakens the check, one that is
-/// too short makes it accuse the innocent.
+/// Timestamps can use any unit. If they come from several clocks, subtract the clock error from
+/// each `invoked` and add it to each `completed`. An interval that is too long weakens the check.
+/// An interval that is too short causes false violations.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operation<O, R> {
     id: OperationId,
@@ -96,7 +95,7 @@ pub struct Operation<O, R> {
 }
 
 impl<O, R> Operation<O, R> {
-    /// An operation that `client` invoked at the stamp `invoked`; its outcome is unknown.
+    /// Creates an operation of unknown outcome that `client` invoked at time `invoked`.
     ///
     /// The client is a label. Operations of one client may overlap.
     pub fn new(id: OperationId, client: u64, op: O, invoked: u64) -> Self {
@@ -109,7 +108,7 @@ impl<O, R> Operation<O, R> {
         }
     }
 
-    /// The same operation, answered with `ret` at the stamp `completed`.
+    /// Marks the operation as answered with `ret` at time `completed`.
     #[must_use]
     pub fn ok(self, completed: u64, ret: R) -> Self {
         self.with_outcome(Outcome::Ok {
@@ -119,7 +118,7 @@ impl<O, R> Operation<O, R> {
         })
     }
 
-    /// The same operation, answered with `ret` at the stamp `completed`, and told its place in the log.
+    /// Marks the operation as answered with `ret` and a log position at time `completed`.
     #[must_use]
     pub fn ok_at(self, completed: u64, ret: R, position: Position) -> Self {
         self.with_outcome(Outcome::Ok {
@@ -129,38 +128,38 @@ impl<O, R> Operation<O, R> {
         })
     }
 
-    /// The same operation, refused at the stamp `completed`: it definitely did not happen.
+    /// Marks the operation as refused at time `completed`: it definitely had no effect.
     #[must_use]
     pub fn failed(self, completed: u64) -> Self {
         self.with_outcome(Outcome::Failed { completed })
     }
 
-    /// Its name.
+    /// The operation's id, unique within its history.
     pub fn id(&self) -> OperationId {
         self.id
     }
 
-    /// Who invoked it.
+    /// The client that invoked the operation.
     pub fn client(&self) -> u64 {
         self.client
     }
 
-    /// What was asked.
+    /// The client's request.
     pub fn op(&self) -> &O {
         &self.op
     }
 
-    /// Stamp of the invocation.
+    /// The timestamp of the invocation.
     pub fn invoked(&self) -> u64 {
         self.invoked
     }
 
-    /// What its client knows of it.
+    /// The outcome as the client knows it.
     pub fn outcome(&self) -> &Outcome<R> {
         &self.outcome
     }
 
-    /// Stamp of the answer or the refusal, if there was one.
+    /// The timestamp of the answer or refusal, if there was one.
     pub fn completed(&self) -> Option<u64> {
         match &self.outcome {
             Outcome::Ok { completed, .. } | Outcome::Failed { completed } => Some(*completed),
@@ -176,7 +175,7 @@ impl<O, R> Operation<O, R> {
         }
     }
 
-    /// Where in the log, if it was answered and the answer says so.
+    /// The log position, if there is an answer that includes it.
     pub fn position(&self) -> Option<Position> {
         match &self.outcome {
             Outcome::Ok { position, .. } => *position,
@@ -184,8 +183,8 @@ impl<O, R> Operation<O, R> {
         }
     }
 
-    /// Whether it was over before the other began. Neither of two concurrent operations precedes the
-    /// other; equal stamps are concurrent.
+    /// Whether `self` completed before `other` began. Neither of two concurrent operations precedes
+    /// the other. Equal timestamps count as concurrent.
     pub fn precedes(&self, other: &Self) -> bool {
         self.completed()
             .is_some_and(|completed| completed < other.invoked)
@@ -200,7 +199,7 @@ impl<O, R> Operation<O, R> {
     }
 }
 
-/// On one line: name, client, what was asked and answered, and the stamps.
+/// Formats the id, client, request, answer and timestamps on one line.
 impl<O: fmt::Debug, R: fmt::Debug> fmt::Display for Operation<O, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

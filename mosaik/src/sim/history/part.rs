@@ -1,4 +1,4 @@
-//! The operations on one independent part of the state, as the search wants them.
+//! The operations on one independent part of the state, prepared for the search.
 
 use super::{
     model::Model,
@@ -6,22 +6,21 @@ use super::{
     violation::{Stuck, Violation, Witness},
 };
 
-/// How far back to look for an equal operation of unknown outcome. To miss one costs time only.
+/// How far back to search for an equal operation of unknown outcome. A miss only costs time.
 const TWIN_LOOKBACK: usize = 256;
 
-/// An operation of a model.
 pub(super) type OperationOf<M> = Operation<<M as Model>::Op, <M as Model>::Ret>;
 
 /// One operation of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// One that was answered.
+    /// The index of an answered operation.
     Certain(usize),
-    /// One of unknown outcome.
+    /// The index of an operation of unknown outcome.
     Uncertain(usize),
 }
 
-/// The operations on one part of the state; both lists are by invocation.
+/// The operations on one part of the state. Both lists are sorted by invocation.
 pub(super) struct Part<'a, M: Model> {
     /// The operations that must be placed.
     pub(super) certain: Vec<Certain<'a, M>>,
@@ -39,13 +38,13 @@ pub(super) struct Certain<'a, M: Model> {
 /// An operation that may have taken effect.
 pub(super) struct Uncertain<'a, M: Model> {
     pub(super) operation: &'a OperationOf<M>,
-    /// The one before it that is equal. The two are interchangeable, so this one is tried only when that
-    /// one is used.
+    /// The previous equal operation. The two are interchangeable, so this operation is tried only
+    /// after its twin is used.
     pub(super) twin: Option<usize>,
 }
 
 impl<'a, M: Model> Part<'a, M> {
-    /// The operations of a part, without those that have no effect.
+    /// Builds a part, dropping operations that have no effect.
     pub(super) fn new(model: &M, operations: Vec<&'a OperationOf<M>>) -> Self {
         let mut part = Self {
             certain: Vec::new(),
@@ -81,7 +80,7 @@ impl<'a, M: Model> Part<'a, M> {
             .collect()
     }
 
-    /// What a step asks for, and what was answered if that is known.
+    /// Returns the step's request and, if known, its answer.
     pub(super) fn step(&self, step: Step) -> (&'a M::Op, Option<&'a M::Ret>) {
         match step {
             Step::Certain(index) => {
@@ -92,9 +91,9 @@ impl<'a, M: Model> Part<'a, M> {
         }
     }
 
-    /// Shows why the order `best`, the longest that was found, cannot go on.
+    /// Explains why `best`, the longest order found, cannot be extended.
     pub(super) fn explain(&self, model: &M, key: &M::Key, best: &[Step]) -> Violation {
-        // Uncertain operations at the end were tried in vain.
+        // Drop trailing uncertain operations, which explain no answer.
         let is_certain = |step: &Step| matches!(step, Step::Certain(_));
         let end = best.iter().rposition(is_certain).map_or(0, |last| last + 1);
         let placed = &best[..end];
@@ -113,7 +112,7 @@ impl<'a, M: Model> Part<'a, M> {
         }
     }
 
-    /// The certain operations that real time allows behind `placed`, by completion.
+    /// The certain operations that real time allows right after `placed`, sorted by completion.
     fn next(&self, placed: &[Step]) -> Vec<&Certain<'a, M>> {
         let mut is_left = vec![true; self.certain.len()];
         for step in placed {

@@ -1,15 +1,15 @@
-//! Replicas apply the same.
+//! Checks that replicas apply the same entries.
 
 use std::fmt::Debug;
 
 use super::violation::Violation;
 
-/// Checks that of any two of these logs one is a prefix of the other: that replicas apply the same
-/// entries in the same order, some further than others.
+/// Checks that, of any two logs, one is a prefix of the other. Replicas must apply the same entries
+/// in the same order, but may lag.
 ///
-/// An entry is whatever tells two entries apart: a position and an id, or a position and a digest of the
-/// state. A replica that was restored from a snapshot has not applied what the snapshot holds: let the
-/// snapshot carry the log, or compare such a replica apart, from there on.
+/// `E` can be any value that identifies an entry, such as a position with an id or a state digest.
+/// A replica restored from a snapshot has not applied the snapshot's entries. Either include the
+/// log in the snapshot, or compare that replica separately from the snapshot onward.
 ///
 /// ```
 /// use mosaik::sim::history::{Violation, check_prefix};

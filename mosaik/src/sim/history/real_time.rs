@@ -1,4 +1,4 @@
-//! Real time against the log: what was over before another operation began stands before it.
+//! Checks real-time order: an operation that completed before another began comes first in the log.
 
 use std::{collections::HashMap, fmt::Debug};
 
@@ -9,11 +9,12 @@ use super::{
 
 /// Checks that positions agree with real time, in O(n log n).
 ///
-/// An operation of unknown outcome that is in the log is never over, but it did begin.
+/// A logged operation of unknown outcome has an invocation time but never completes.
 ///
 /// # Errors
 ///
-/// [`Violation::Stale`] for a read, [`Violation::OutOfOrder`] for an entry that stands too early.
+/// [`Violation::Stale`] for a read, or [`Violation::OutOfOrder`] for an entry, that is ordered too
+/// early.
 pub(super) fn check<O: Debug, R: Debug>(
     operations: &[Operation<O, R>],
     applied: &HashMap<OperationId, u64>,
@@ -49,8 +50,8 @@ pub(super) fn check<O: Debug, R: Debug>(
     Ok(())
 }
 
-/// Reads come between the entry that they are after and the next. Reads of one state are in no order;
-/// two entries never share a place.
+/// A read ranks between the last entry that it saw and the next entry. Reads of the same state rank
+/// equally; two entries never do.
 fn rank(position: Position) -> (u64, bool) {
     match position {
         Position::Entry(index) => (index, false),
@@ -104,7 +105,7 @@ mod tests {
                     Kind::Applied | Kind::Lost => start,
                 });
             }
-            // Reads stand half-way between entries.
+            // Reads rank halfway between entries.
             let place = |(_, _, index, kind): &Timed| match kind {
                 Kind::Entry | Kind::Applied => Some(2 * index),
                 Kind::Read => Some(2 * index + 1),

@@ -10,13 +10,13 @@ use super::{
     operation::{Operation, OperationId, Outcome, Position},
 };
 
-/// Most operations that a [`History::new`] takes.
+/// The maximum number of operations in a history created by [`History::new`].
 pub const DEFAULT_CAPACITY: usize = 1_000_000;
 
-/// What the clients of a system asked and were answered, in the order in which it happened.
+/// A chronological record of client requests and answers.
 ///
-/// A handle, cheap to clone and shared between threads and tasks. Note an invocation *before* the request
-/// is sent and a completion *after* the answer has arrived:
+/// The handle is cheap to clone and can be shared between threads and tasks. Record an invocation
+/// *before* sending the request, and a completion *after* receiving the answer:
 ///
 /// ```
 /// use mosaik::sim::history::History;
@@ -32,8 +32,8 @@ pub const DEFAULT_CAPACITY: usize = 1_000_000;
 /// assert_eq!(history.operations()[0].ret(), Some(&7));
 /// ```
 ///
-/// Stamps are sequence numbers, given when something is noted: no clock is read, so that two runs of one
-/// seed record the same history.
+/// Timestamps are sequence numbers assigned during recording. No clock is read, so two runs with
+/// the same seed record the same history.
 pub struct History<O, R> {
     recording: Arc<Mutex<Recording<O, R>>>,
 }
@@ -63,7 +63,7 @@ impl<O, R> History<O, R> {
         }
     }
 
-    /// Notes that `client` is about to ask for `op`.
+    /// Records that `client` is about to request `op`.
     ///
     /// # Panics
     ///
@@ -72,7 +72,7 @@ impl<O, R> History<O, R> {
         let mut recording = self.lock();
         let capacity = recording.capacity;
         if recording.operations.len() >= capacity {
-            // The other clients' notes are still good.
+            // Unlock before panicking: the other clients' records are still valid.
             drop(recording);
             panic!("the history is full: it takes {capacity} operations, see `with_capacity`");
         }
@@ -92,12 +92,13 @@ impl<O, R> History<O, R> {
         self.lock().operations.len()
     }
 
-    /// Whether there are none yet.
+    /// Whether no operation has been invoked yet.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The operations so far, by invocation. Those that are still pending are of unknown outcome.
+    /// Returns the operations so far, in invocation order. Pending operations have an unknown
+    /// outcome.
     pub fn operations(&self) -> Vec<Operation<O, R>>
     where
         O: Clone,
@@ -106,10 +107,10 @@ impl<O, R> History<O, R> {
         self.lock().operations.clone()
     }
 
-    /// A number that tells two histories apart: FNV-1a over everything that was noted.
+    /// Returns an FNV-1a hash of all recorded operations, for comparing histories.
     ///
-    /// It is the same on every platform and in every run, for as long as the [`Debug`](fmt::Debug) forms
-    /// of `O` and `R` are. Beware of a `HashMap` in them: its order differs between runs.
+    /// The hash is stable across platforms and runs if the [`Debug`](fmt::Debug) output of `O` and
+    /// `R` is stable. Avoid `HashMap` in these types, because its order differs between runs.
     pub fn digest(&self) -> u64
     where
         O: fmt::Debug,
@@ -117,7 +118,7 @@ impl<O, R> History<O, R> {
     {
         let mut digest = Digest::new();
         for operation in &self.lock().operations {
-            writeln!(digest, "{operation}").expect("a digest takes everything");
+            writeln!(digest, "{operation}").expect("writing to a digest cannot fail");
         }
         digest.finish()
     }
@@ -164,7 +165,7 @@ impl<O, R> fmt::Debug for History<O, R> {
 
 /// An operation that was invoked and has not completed.
 ///
-/// Dropped, it stays of unknown outcome, as if its client had crashed.
+/// Dropping this value leaves the outcome unknown, as if the client had crashed.
 #[must_use = "an operation that nobody completes is of unknown outcome"]
 pub struct Pending<O, R> {
     history: History<O, R>,
@@ -173,12 +174,13 @@ pub struct Pending<O, R> {
 }
 
 impl<O, R> Pending<O, R> {
-    /// The operation's name. Let it travel with the request, for replicas to note what they apply.
+    /// Returns the operation's id. Send it with the request, so that replicas can record the
+    /// operations they apply.
     pub fn id(&self) -> OperationId {
         self.id
     }
 
-    /// It was answered: it took effect.
+    /// Records that the operation took effect and returned `ret`.
     pub fn ok(self, ret: R) {
         self.complete(|completed| Outcome::Ok {
             completed,
@@ -187,7 +189,8 @@ impl<O, R> Pending<O, R> {
         });
     }
 
-    /// It was answered: it took effect at `position` of the replicated log.
+    /// Records that the operation took effect at `position` in the replicated log and returned
+    /// `ret`.
     pub fn ok_at(self, ret: R, position: Position) {
         self.complete(|completed| Outcome::Ok {
             completed,
@@ -196,12 +199,13 @@ impl<O, R> Pending<O, R> {
         });
     }
 
-    /// It definitely did not happen, and will not.
+    /// Records that the operation has not taken effect and never will.
     pub fn failed(self) {
         self.complete(|completed| Outcome::Failed { completed });
     }
 
-    /// It may have happened, may yet happen, or may never: a timeout, a lost connection.
+    /// Leaves the outcome unknown, as after a timeout or lost connection. The operation may take
+    /// effect at any time, or never.
     pub fn unknown(self) {
         drop(self);
     }
@@ -288,7 +292,7 @@ mod tests {
         };
         assert_eq!(record(1), record(1));
         assert_ne!(record(1), record(2));
-        // Fixed for good: digests of earlier runs are compared with.
+        // This value must never change, because digests are compared with earlier runs.
         assert_eq!(record(1), 0x3488_e97b_14ed_2b72);
     }
 

@@ -1,4 +1,4 @@
-//! What a check has looked at, for a test to see that it was not nothing.
+//! Statistics of a check, so that a test can detect a vacuous pass.
 
 use std::{collections::HashSet, fmt::Debug};
 
@@ -7,9 +7,9 @@ use super::{
     violation::Violation,
 };
 
-/// What a history that passed consists of, and what the check took.
+/// The operation counts of a history that passed, and the cost of the check.
 ///
-/// A test should look at it: a history of nothing but failed operations passes.
+/// Tests should assert on the counts, because a history of only failed operations also passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
@@ -21,13 +21,12 @@ pub struct Report {
     pub unknown: usize,
     /// Independent parts of the state that were checked; 0 without a model.
     pub keys: usize,
-    /// What it took: configurations explored by a search, operations replayed from a log; 0 without a
-    /// model.
+    /// The number of configurations searched or operations replayed; 0 without a model.
     pub steps: u64,
 }
 
 impl Report {
-    /// Counts the operations, and refuses those that no history can contain.
+    /// Counts the operations. Fails if any operation is malformed.
     pub(super) fn of<O: Debug, R: Debug>(
         operations: &[Operation<O, R>],
     ) -> Result<Self, Violation> {

@@ -2,7 +2,7 @@
 
 use super::model::Model;
 
-/// Numbers by key, 0 at first.
+/// A map from keys to numbers, which start at 0.
 #[derive(Debug)]
 pub(super) struct Store;
 
@@ -12,7 +12,7 @@ pub(super) enum StoreOp {
     Put(u8, u64),
     /// Key, old, new.
     CompareAndSet(u8, u64, u64),
-    /// Answers the sum.
+    /// Returns the new value.
     Add(u8, u64),
 }
 
@@ -109,7 +109,7 @@ pub(super) struct Bank;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum BankOp {
-    /// From, to, amount; refused if there is less.
+    /// From, to, amount. Refused if the balance is too low.
     Transfer(usize, usize, u64),
     Balances,
 }

@@ -8,15 +8,15 @@ use super::{
     visited::Visited,
 };
 
-/// How many operations tried, or configurations compared, cost as much as a configuration.
+/// The number of attempts or comparisons that cost as much as one configuration.
 const TRIES: u64 = 64;
 
 /// A depth-first search through the orders of one part's operations.
 ///
-/// It leaves out what cannot help. Among the configurations from which an order can be completed, take
-/// one with the shortest completion, and of those one that used the fewest uncertain operations. None of
-/// the shortcuts below cuts it off: each is justified by another such configuration that would be
-/// shorter, or as short and have used fewer.
+/// Pruning never loses a solution. Among the configurations that can be completed, take one with
+/// the shortest completion, breaking ties by fewest uncertain operations used. Each pruning rule
+/// applies only if a better configuration exists by that measure. So no rule prunes the chosen
+/// configuration.
 pub(super) struct Search<'a, M: Model> {
     model: &'a M,
     part: &'a Part<'a, M>,
@@ -36,20 +36,20 @@ pub(super) struct Search<'a, M: Model> {
 /// Whether an order may have several uncertain operations in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Chains {
-    /// No: each must be followed at once by a certain one that needs it. Orders may be missed.
+    /// Each uncertain operation must directly precede a certain operation that needs it. The search
+    /// may miss valid orders.
     None,
-    /// Yes.
+    /// Consecutive uncertain operations are allowed.
     Any,
 }
 
-/// What a search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// An order that explains the answers.
+    /// An order explains the answers.
     Found,
-    /// There is no such order; this one comes furthest.
+    /// No order explains the answers. Holds the longest partial order found.
     Refuted(Vec<Step>),
-    /// Nothing within its limit.
+    /// The search reached its limit.
     GivenUp,
 }
 
@@ -61,7 +61,8 @@ struct Frame<S> {
     forced: bool,
 }
 
-/// Where to go on in a configuration: certain operations first, uncertain ones where they end.
+/// The next candidate step in a configuration. Certain operations are tried before uncertain
+/// operations.
 #[derive(Clone, Copy)]
 struct Cursor {
     place: Place,
@@ -70,14 +71,13 @@ struct Cursor {
 
 enum Attempt {
     Taken,
-    /// This step leads nowhere.
+    /// This step cannot lead to a solution.
     Rejected,
-    /// Neither this step nor any other leads anywhere.
+    /// No step from this configuration can lead to a solution.
     DeadEnd,
 }
 
 impl<'a, M: Model> Search<'a, M> {
-    /// A search that has not begun.
     pub(super) fn new(model: &'a M, key: &M::Key, part: &'a Part<'a, M>, chains: Chains) -> Self {
         let state = model.initial(key);
         let placed = Bits::new(part.certain.len());
@@ -100,7 +100,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Searches until it knows or has cost more than `limit`.
+    /// Searches until there is a verdict or the cost exceeds `limit`.
     pub(super) fn run(&mut self, limit: u64) -> Verdict {
         let mut cursor = self.start();
         while self.list.event(self.list.first()).is_some() {
@@ -118,7 +118,7 @@ impl<'a, M: Model> Search<'a, M> {
         Verdict::Found
     }
 
-    /// What it took so far: configurations, and tries in proportion.
+    /// The configurations visited so far, plus attempts and comparisons divided by `TRIES`.
     pub(super) fn cost(&self) -> u64 {
         self.visited.len() + (self.tries + self.visited.comparisons()) / TRIES
     }
@@ -130,7 +130,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Takes the next step that may lead somewhere, if there is one.
+    /// Takes the next viable step. Returns false if there is none.
     fn advance(&mut self, cursor: &mut Cursor) -> bool {
         while let Some(event) = self.list.event(cursor.place) {
             let attempt = match event {
@@ -176,14 +176,14 @@ impl<'a, M: Model> Search<'a, M> {
         }
         let is_idle = state == self.state;
         if is_idle && answer.is_none() {
-            // Used or not, it makes no difference.
+            // An uncertain operation that changes nothing cannot help.
             return Attempt::Rejected;
         }
         if answer.is_none() && self.chains == Chains::None && !self.is_needed(op, &state) {
             return Attempt::Rejected;
         }
-        // A read that fits can as well be placed at once. A write that happens to change nothing cannot:
-        // it may be needed later, where it would.
+        // A matching read can be placed immediately. A write that changes nothing here cannot,
+        // because it may be needed to change a later state.
         let forced = is_idle && self.model.is_read(op);
         if self.is_wasteful(op, answer, &state) || !self.enter(step, &state) {
             return if forced {
@@ -201,8 +201,8 @@ impl<'a, M: Model> Search<'a, M> {
         Attempt::Taken
     }
 
-    /// Whether the last step used an uncertain operation of which this one, to `state`, leaves no trace:
-    /// the same is reached without it.
+    /// Whether the last step was an uncertain operation without which `op` gives the same `state`
+    /// and answer.
     fn is_wasteful(&self, op: &M::Op, answer: Option<&M::Ret>, state: &M::State) -> bool {
         let Some(frame) = self.path.last() else {
             return false;
@@ -214,8 +214,8 @@ impl<'a, M: Model> Search<'a, M> {
         without == *state && answer.is_none_or(|answer| *answer == ret)
     }
 
-    /// Whether a certain operation can follow the uncertain `op`, which leads to `state`, and could not as
-    /// well follow without it or come before it.
+    /// Whether some certain operation needs to follow the uncertain `op`, which leads to `state`.
+    /// There is no need if skipping `op` or swapping the two gives the same result.
     fn is_needed(&mut self, op: &M::Op, state: &M::State) -> bool {
         if let Some(Step::Uncertain(_)) = self.path.last().map(|frame| frame.step) {
             return false;
@@ -246,7 +246,7 @@ impl<'a, M: Model> Search<'a, M> {
         (state, ret)
     }
 
-    /// Marks a step as taken, unless it leads to where the search has been.
+    /// Marks a step as taken, unless it leads to a visited configuration.
     fn enter(&mut self, step: Step, state: &M::State) -> bool {
         self.mark(step);
         let (placed, used) = (self.placed.pack(), self.used.pack());
@@ -259,7 +259,7 @@ impl<'a, M: Model> Search<'a, M> {
         is_new
     }
 
-    /// Takes back the last step in whose place another can be tried, and returns where to go on.
+    /// Backtracks to the last step that has alternatives, and returns the cursor to resume from.
     fn undo(&mut self) -> Option<Cursor> {
         self.best.consider(&self.path, self.placed_len);
         loop {
@@ -320,12 +320,12 @@ impl<'a, M: Model> Search<'a, M> {
     }
 }
 
-/// The order that places the most certain operations, of those that were found.
+/// The order with the most certain operations found so far.
 #[derive(Default)]
 struct Best {
     steps: Vec<Step>,
     certain: usize,
-    /// How many of its first steps are the path's too: what keeps copying cheap.
+    /// The length of the prefix shared with the current path, which need not be copied again.
     shared: usize,
 }
 

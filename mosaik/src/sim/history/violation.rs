@@ -4,30 +4,30 @@ use std::fmt::{self, Debug};
 
 use super::operation::{Operation, OperationId, Position};
 
-/// Most operations of an order that a message shows; the last ones matter.
+/// The maximum number of operations of an order in a message. The last operations are shown.
 const SHOWN: usize = 12;
 
 /// Why a history did not pass.
 ///
-/// Two kinds say nothing about the system: [`TooHard`](Self::TooHard) and
-/// [`Malformed`](Self::Malformed); see [`Violation::is_inconclusive`]. Each of the others proves that it
-/// broke its promise, or that the model does not describe it.
+/// [`TooHard`](Self::TooHard) and [`Malformed`](Self::Malformed) say nothing about the system; see
+/// [`Violation::is_inconclusive`]. Every other variant proves that the system is faulty or that the
+/// model does not describe it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Violation {
-    /// No order of the operations explains the answers. Look at what is stuck: its answers and the
-    /// model's differ at the end of the longest order that was found.
+    /// No order of the operations explains the answers. Start with `stuck`: these answers differ
+    /// from the model's at the end of the longest order found.
     #[error("{}", render_not_linearizable(key, placed, stuck))]
     NotLinearizable {
-        /// The part of the state.
+        /// The key of the affected part of the state.
         key: String,
-        /// The longest order that explains its answers, of those that were found.
+        /// The longest valid order that was found.
         placed: Vec<Witness>,
-        /// The operations that real time allows next, by completion. None of them fits; the first was
-        /// the first to be over.
+        /// The operations that real time allows next, earliest completion first. None matches the
+        /// model.
         stuck: Vec<Stuck>,
     },
-    /// The search was given up: neither proved nor refuted. Record fewer operations a key, fewer of
+    /// The search reached its limit without a verdict. Record fewer operations per key or fewer of
     /// unknown outcome, or raise the limit with
     /// [`check_linearizable_within`](super::check_linearizable_within).
     #[error(
@@ -35,96 +35,96 @@ pub enum Violation {
          it has {ok} operations that were answered and {unknown} of unknown outcome"
     )]
     TooHard {
-        /// The part of the state.
+        /// The key of the affected part of the state.
         key: String,
-        /// What was allowed.
+        /// The maximum number of configurations.
         limit: u64,
         /// How many operations were answered.
         ok: usize,
         /// How many operations are of unknown outcome, reads not counted.
         unknown: usize,
     },
-    /// No recording can contain this; correct the recorder.
+    /// The history is invalid. Fix the code that records it.
     #[error("the history is malformed: {operation}: {reason}")]
     Malformed {
-        /// The operation.
+        /// The invalid operation.
         operation: Witness,
-        /// What is wrong with it.
+        /// Why the operation is invalid.
         reason: &'static str,
     },
     /// An operation was answered but is not in the log.
     #[error("lost: {operation} is not in the log")]
     Lost {
-        /// The operation.
+        /// The missing operation.
         operation: Witness,
     },
     /// An operation is in the log more than once.
     #[error("doubled: {operation} was applied at {first} and again at {second}")]
     Doubled {
-        /// The operation.
+        /// The duplicated operation.
         operation: Witness,
-        /// Where it is first.
+        /// The log position of the first occurrence.
         first: u64,
-        /// Where it is again.
+        /// The log position of the second occurrence.
         second: u64,
     },
-    /// An operation is in the log elsewhere than its answer said.
+    /// An operation's log position differs from the position in its answer.
     #[error("moved: {operation} was applied at {applied}")]
     Moved {
-        /// The operation, and where its answer saw it.
+        /// The operation, with the position in its answer.
         operation: Witness,
-        /// Where it is.
+        /// The actual log position.
         applied: u64,
     },
     /// An operation that was refused is in the log.
     #[error("resurrected: {operation} was applied at {position}")]
     Resurrected {
-        /// The operation.
+        /// The refused operation.
         operation: Witness,
-        /// Where it is.
+        /// The operation's log position.
         position: u64,
     },
-    /// Something is in the log that no client asked for.
+    /// The log contains an operation that no client invoked.
     #[error("phantom: {id}, applied at {position}, was never invoked")]
     Phantom {
-        /// Its name.
+        /// The id found in the log.
         id: OperationId,
-        /// Where it is.
+        /// The operation's log position.
         position: u64,
     },
     /// The positions of a log do not increase.
     #[error("disordered: the log goes on from entry {previous} with entry {position}")]
     Disordered {
-        /// The position before.
+        /// The preceding position.
         previous: u64,
-        /// The position that is not above it.
+        /// The position that is not greater than `previous`.
         position: u64,
     },
-    /// An operation took effect before another that was over when it began.
+    /// `second` took effect before `first`, although `first` completed before `second` began.
     #[error("out of order: {second} stands before {first}, which was over when it began")]
     OutOfOrder {
         /// The earlier operation by time.
         first: Witness,
-        /// The earlier one by position.
+        /// The earlier operation by log position.
         second: Witness,
     },
-    /// A read did not see what had already been answered when it began.
+    /// A read missed an operation that completed before the read began.
     #[error("stale: {read} does not see {newer}, which was over when it began")]
     Stale {
-        /// The read.
+        /// The stale read.
         read: Witness,
-        /// What it should have seen: a write, or a read of a later state.
+        /// The missed operation: a write, or a read of a later state.
         newer: Witness,
     },
-    /// An operation got another answer than the log gives.
+    /// An operation's answer differs from the result of replaying the log.
     #[error("wrong answer: {operation}, but the log gives {expected}")]
     WrongAnswer {
         /// The operation, and the answer that it got.
         operation: Witness,
-        /// The answer that it should have got.
+        /// The model's answer.
         expected: String,
     },
-    /// Two replicas applied different things.
+    /// Two replicas applied different entries.
     #[error(
         "diverged: number {at} is {} on replica {}, and {} on replica {}",
         entries.0, replicas.0, entries.1, replicas.1
@@ -134,31 +134,32 @@ pub enum Violation {
         at: usize,
         /// Indices of the two logs.
         replicas: (usize, usize),
-        /// What each has there.
+        /// The entry of each log at that index.
         entries: (String, String),
     },
 }
 
-/// An operation as a message shows it.
+/// An operation, formatted for a violation message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Witness {
-    /// Its name.
+    /// The operation's id in the history.
     pub id: OperationId,
-    /// All of it, on one line.
+    /// The whole operation on one line.
     pub text: String,
 }
 
-/// An operation that does not fit, and what would.
+/// An operation whose answer differs from the model's answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Stuck {
     /// The operation, and the answer that it got.
     pub operation: Witness,
-    /// What the model answers.
+    /// The model's answer.
     pub expected: String,
 }
 
 impl Violation {
-    /// Whether this says nothing about the system: the search was given up, or the recording is wrong.
+    /// Whether the violation says nothing about the system, because the search gave up or the
+    /// history is malformed.
     pub fn is_inconclusive(&self) -> bool {
         matches!(self, Self::TooHard { .. } | Self::Malformed { .. })
     }
@@ -180,7 +181,7 @@ impl Violation {
         }
     }
 
-    /// That `second` does not stand behind `first`, which preceded it.
+    /// The violation for `second` being ordered before `first`, which preceded it in real time.
     pub(super) fn unordered<O: Debug, R: Debug>(
         first: &Operation<O, R>,
         second: &Operation<O, R>,

@@ -1,4 +1,4 @@
-//! The configurations that a search has been in.
+//! The configurations that a search has visited.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -7,11 +7,11 @@ use std::{
 
 use super::bits::Packed;
 
-/// The configurations that a search has been in: which certain operations are placed, the state, and
-/// which uncertain operations were used to get there.
+/// A set of configurations. Each consists of the placed certain operations, the state, and the
+/// uncertain operations used.
 ///
-/// One that used more uncertain operations than another, for the same, can do nothing that the other
-/// cannot, and counts as visited.
+/// If a configuration differs from a visited configuration only by using additional uncertain
+/// operations, it allows nothing new and counts as visited.
 #[derive(Debug)]
 pub(super) struct Visited<S> {
     used: HashMap<(Packed, S), Vec<Packed>>,
@@ -20,7 +20,6 @@ pub(super) struct Visited<S> {
 }
 
 impl<S: Eq + Hash> Visited<S> {
-    /// None yet.
     pub(super) fn new() -> Self {
         Self {
             used: HashMap::new(),
@@ -48,7 +47,6 @@ impl<S: Eq + Hash> Visited<S> {
         true
     }
 
-    /// Number of configurations.
     pub(super) fn len(&self) -> u64 {
         self.len
     }

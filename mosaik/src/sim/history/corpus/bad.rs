@@ -1,4 +1,4 @@
-//! Faults. The two checks see different things: a search sees answers, a log also places.
+//! Faulty histories. The search sees only answers, while the log check also sees positions.
 
 use super::{
     super::{
@@ -19,7 +19,7 @@ use super::{
 
 const NOT_LINEARIZABLE: &str = "not linearizable";
 
-/// Name, story, and what the search and the check of the log say.
+/// Each row: name, history function, expected search verdict, expected log verdict.
 macro_rules! cases {
     ($($name:literal, $story:ident, $search:expr, $log:expr;)*) => {
         [$(Case { name: $name, story: $story, search: $search, log: $log }),*]
@@ -41,8 +41,8 @@ pub(super) const CASES: [Case; 29] = cases![
     "two transfers spend the same", double_spend, NOT_LINEARIZABLE, "wrong answer";
     "an acknowledged and read write is undone", undone_write, NOT_LINEARIZABLE, "lost";
     "a client's writes change places", reordered_writes, NOT_LINEARIZABLE, "out of order";
-    "a read sees what is not yet asked", future_read, NOT_LINEARIZABLE, "out of order";
-    "a read sees what nobody asked", thin_air, NOT_LINEARIZABLE, "wrong answer";
+    "a read sees a write before its invocation", future_read, NOT_LINEARIZABLE, "out of order";
+    "a read sees a value that was never written", thin_air, NOT_LINEARIZABLE, "wrong answer";
     "an unknown write appears and disappears", flickering_write, NOT_LINEARIZABLE, "wrong answer";
     "an unknown write takes effect before it", early_unknown, NOT_LINEARIZABLE, "out of order";
     "an update is lost", lost_update, NOT_LINEARIZABLE, "wrong answer";
@@ -51,7 +51,7 @@ pub(super) const CASES: [Case; 29] = cases![
     "a replica behind serves a read", replica_behind, NOT_LINEARIZABLE, "stale";
     "a write is elsewhere than answered", moved_write, "passes", "moved";
     "a read is in the log", logged_read, "passes", "moved";
-    "the log holds what nobody asked", phantom, "passes", "phantom";
+    "the log holds an operation that was never invoked", phantom, "passes", "phantom";
     "the log goes back", disordered, "passes", "disordered";
     "two entries share a position", shared_position, "passes", "disordered";
     "a read is ahead of its position", early_read, "passes", "wrong answer";

@@ -1,4 +1,4 @@
-//! Near misses: what looks like a fault, and is none.
+//! Near misses: valid histories that resemble faulty histories.
 
 use super::{
     super::{
@@ -25,8 +25,8 @@ macro_rules! cases {
 
 pub(super) const CASES: [Case; 21] = cases![
     "nothing happened", nothing;
-    "a read under way with a write sees the old value", concurrent_read_old;
-    "a read under way with a write sees the new value", concurrent_read_new;
+    "a read concurrent with a write sees the old value", concurrent_read_old;
+    "a read concurrent with a write sees the new value", concurrent_read_new;
     "overlapping reads of a write go either way", overlapping_reads;
     "a refused write is not seen", failed_write;
     "an unknown write never appears", unknown_never;

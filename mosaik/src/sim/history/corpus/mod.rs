@@ -9,7 +9,8 @@ use super::{
     History, Model, OperationId, Position, Report, Violation, check_linearizable, check_log,
 };
 
-/// A history, and what each check must say to it: `passes`, or what the violation's message starts with.
+/// A history with the expected verdict of each check: `passes`, or the start of the violation
+/// message.
 struct Case {
     name: &'static str,
     story: fn() -> Verdicts,
@@ -17,7 +18,6 @@ struct Case {
     log: &'static str,
 }
 
-/// What the two checks say to a history.
 struct Verdicts {
     search: Result<Report, Violation>,
     log: Result<Report, Violation>,
