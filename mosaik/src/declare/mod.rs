@@ -1,9 +1,8 @@
-//! What a binary declares: the topics and groups that `#[mosaik::stream]` and
-//! `#[mosaik::group]` register at link time.
+//! The topics and groups that `#[mosaik::stream]` and `#[mosaik::group]` register at link time.
 //!
-//! A declaration is data: a name, where it stands, its options and a way to trace its schema. The
-//! attribute macros submit each to a link-time registry, [`declarations`] lists them, and building a
-//! network checks that no two of a kind share a name and differ in schema.
+//! A declaration holds a name, a source location, options and a schema source. The attribute macros
+//! submit each declaration to a link-time registry, which [`declarations`] lists. Building a
+//! network checks that declarations of the same kind and name have the same schema.
 
 mod once;
 mod registry;

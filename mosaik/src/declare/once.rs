@@ -4,7 +4,6 @@ use std::{any::TypeId, collections::HashMap, sync::Mutex};
 
 use crate::rt::lock;
 
-/// Results by type.
 pub(crate) type Known<V> = Mutex<HashMap<TypeId, V>>;
 
 /// Returns the result for a type from the cache. `find` computes it the first time.

@@ -11,7 +11,7 @@ use super::{
     topic::{Declaration, GenericDecl, GroupDecl, Location, TopicDecl},
 };
 
-/// What an expansion hands to the link-time registry.
+/// An entry that a macro expansion submits to the link-time registry.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Submission {
@@ -27,7 +27,7 @@ pub enum Submission {
 
 inventory::collect!(Submission);
 
-/// The kind and the type: one type may be several things.
+/// The declaration kind and the type. One type can have declarations of several kinds.
 type Key = (&'static str, TypeId);
 
 fn key(declaration: &Declaration) -> Key {
@@ -49,8 +49,8 @@ static DECLARED: LazyLock<HashMap<Key, Declaration>> = LazyLock::new(|| {
 /// Instances of generic declarations, registered on first use.
 static INSTANCES: Mutex<BTreeMap<Key, Declaration>> = Mutex::new(BTreeMap::new());
 
-/// Everything that this binary declares, by name: what is linked in, and the instances of generic
-/// declarations that were used so far.
+/// Returns all declarations of this binary, sorted by name. Instances of generic declarations are
+/// included once they have been used.
 pub fn declarations() -> Vec<Declaration> {
     let instances = INSTANCES.lock().unwrap_or_else(PoisonError::into_inner);
     let declared = DECLARED.values().chain(instances.values());
@@ -83,7 +83,7 @@ pub fn generic_origin(type_name: &str) -> Option<&'static GenericDecl> {
 /// Registers an instance of a generic declaration on its first use.
 ///
 /// # Errors
-/// When another declaration has the name and a different schema.
+/// Fails if another declaration has the same name and a different schema.
 pub(crate) fn register_instance(decl: Declaration) -> Result<(), ConflictError> {
     if DECLARED.contains_key(&key(&decl)) {
         return Ok(());
@@ -100,11 +100,12 @@ pub(crate) fn register_instance(decl: Declaration) -> Result<(), ConflictError> 
     Ok(())
 }
 
-/// Checks that topics which share a name share a schema too, and groups and stores, which have names in common, a kind
-/// and a schema.
+/// Checks that declarations with the same name have the same kind and schema.
+///
+/// Groups and stores share one namespace. Topics have their own.
 ///
 /// # Errors
-/// Names both places of the first conflict.
+/// Returns the first conflict, with the locations of both declarations.
 pub fn check_declarations() -> Result<(), ConflictError> {
     let mut seen: BTreeMap<(bool, &str), Declaration> = BTreeMap::new();
     for decl in declarations() {
@@ -118,12 +119,12 @@ pub fn check_declarations() -> Result<(), ConflictError> {
     Ok(())
 }
 
-/// The name, and whether it is that of a group: a store is one.
+/// Returns the namespace (`true` for groups and stores) and the name.
 fn name(decl: &Declaration) -> (bool, &'static str) {
     (!matches!(decl, Declaration::Topic(_)), decl.name())
 }
 
-/// The type, and what it is.
+/// Formats the kind and type name for an error message.
 fn of_kind(decl: &Declaration) -> Box<str> {
     format!("{} `{}`", decl.kind(), decl.type_name()).into()
 }
@@ -159,40 +160,41 @@ fn compare(first: &Declaration, second: &Declaration) -> Result<(), ConflictErro
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConflictError {
-    /// Give one of the two another `name = "…"`, or make them one type.
+    /// Two declarations share a name but not a schema. Rename one with `name = "…"`, or use a
+    /// single type.
     #[error(
         "{what} is declared as `{}` at {} and differently as `{}` at {}: {difference}; \
          give one of them another name with `name = \"…\"`",
         first.0, first.1, second.0, second.1
     )]
     Schemas {
-        /// What both are, and the name that both have.
+        /// The shared kind and name.
         what: Box<str>,
-        /// Type and place of the first.
+        /// The type and location of the first declaration.
         first: (&'static str, Location),
-        /// Type and place of the second.
+        /// The type and location of the second declaration.
         second: (&'static str, Location),
         /// How their schemas differ.
         difference: String,
     },
-    /// Give one of the two another `name = "…"`: a store is a group, too.
+    /// A group and a store share a name, but a store is also a group. Rename one with `name = "…"`.
     #[error(
         "`{name}` is declared as the {} at {} and as the {} at {}, which cannot both be there; \
          give one of them another name with `name = \"…\"`",
         first.0, first.1, second.0, second.1
     )]
     Kinds {
-        /// The name that both have.
+        /// The shared name.
         name: Box<str>,
-        /// Kind and type of the first, and its place.
+        /// The kind, type and location of the first declaration.
         first: (Box<str>, Location),
-        /// Kind and type of the second, and its place.
+        /// The kind, type and location of the second declaration.
         second: (Box<str>, Location),
     },
-    /// State a schema by hand, as the source says.
+    /// A schema cannot be traced for comparison. State it by hand, as `source` explains.
     #[error("the schema of the declaration at {location} cannot be compared: {source}")]
     Untraceable {
-        /// Where the declaration stands.
+        /// The source location of the declaration.
         location: Location,
         /// Why its schema cannot be traced.
         source: SchemaError,

@@ -1,4 +1,4 @@
-//! What is declared of a topic or a group: name, place, schema source and options.
+//! Topic and group declarations: name, location, schema source and options.
 
 use std::{any::TypeId, fmt, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::tickets::RequiredTickets;
 
 /// A type with a `#[mosaik::stream]` declaration.
 pub trait Declared: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Its declaration.
+    /// Returns the topic declaration of this type.
     fn declaration() -> TopicDecl;
 }
 
@@ -18,15 +18,15 @@ pub trait Declared: Serialize + DeserializeOwned + Send + Sync + 'static {
 pub struct TopicDecl {
     /// The name on the wire, by default `<crate name>/<type name>`.
     pub name: &'static str,
-    /// The Rust type, for people.
+    /// The name of the Rust type, for display.
     pub type_name: &'static str,
     /// The Rust type, for look-up by type.
     pub type_id: TypeId,
-    /// Where it is declared.
+    /// The source location of the declaration.
     pub location: Location,
     /// How the type's schema is found.
     pub schema: SchemaSource,
-    /// What else the declaration says.
+    /// The options set in the declaration.
     pub options: TopicOptions,
 }
 
@@ -43,7 +43,7 @@ impl SchemaSource {
     /// Traces or derives the schema.
     ///
     /// # Errors
-    /// When the type cannot be traced; the error says what to do.
+    /// Fails if the type cannot be traced. The error explains the fix.
     pub fn resolve(&self, name: &str) -> Result<Schema, SchemaError> {
         match self {
             Self::Traced(trace) => trace(),
@@ -66,7 +66,7 @@ impl fmt::Debug for SchemaSource {
 pub struct Location {
     /// The file, as the compiler saw it.
     pub file: &'static str,
-    /// The line, from one.
+    /// The line number, starting at one.
     pub line: u32,
 }
 
@@ -76,12 +76,12 @@ impl fmt::Display for Location {
     }
 }
 
-/// What happens when the slowest consumer would fall behind the buffer.
+/// The policy for when the slowest consumer fills the buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lag {
-    /// The producer's `send` waits; a consumer that takes nothing for
-    /// [`stall`](TopicOptions::stall) is cut. Nothing is lost on the way.
+    /// The producer's `send` waits, so no datum is lost in transit. A consumer that reads nothing
+    /// for [`stall`](TopicOptions::stall) is disconnected.
     #[default]
     Block,
 }
@@ -94,21 +94,21 @@ pub struct TopicOptions {
     pub capacity: usize,
     /// Bytes buffered for the slowest consumer. Default 4 MiB; one datum always fits.
     pub capacity_bytes: usize,
-    /// What happens when that is full. Default [`Lag::Block`].
+    /// The policy for a full buffer. Default [`Lag::Block`].
     pub lag: Lag,
-    /// How long a consumer may take nothing while others wait for it, before it is cut. Default 5 s.
+    /// A consumer that blocks others and reads nothing for this long is disconnected. Default 5 s.
     pub stall: Duration,
-    /// Most consumers that a producer serves at once. Default 4,096.
+    /// The maximum number of concurrent consumers per producer. Default 4,096.
     pub max_consumers: usize,
     /// Consumers needed before a producer is online. Default 1; with 0 it is online at once.
     pub online_when: usize,
-    /// The tickets that producers and consumers have to carry, each for the other. Default: none. What is on one node is
-    /// not checked.
+    /// The tickets that producers and consumers require of each other. Default: none. Tickets are
+    /// not checked within one node.
     pub tickets: RequiredTickets,
 }
 
 impl TopicOptions {
-    /// The defaults.
+    /// The default options, usable in constants.
     pub const DEFAULT: Self = Self {
         capacity: 16_384,
         capacity_bytes: 4 * 1024 * 1024,
@@ -131,17 +131,17 @@ impl Default for TopicOptions {
 pub struct GroupDecl {
     /// The name on the wire, by default `<crate name>/<type name>`.
     pub name: &'static str,
-    /// The Rust type of its state, for people.
+    /// The name of the state type, for display.
     pub type_name: &'static str,
     /// The Rust type of its state, for look-up by type.
     pub type_id: TypeId,
-    /// Where it is declared.
+    /// The source location of the declaration.
     pub location: Location,
     /// How the schema of its state is found.
     pub schema: SchemaSource,
 }
 
-/// Something that a binary declares.
+/// A topic, group or store that a binary declares.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Declaration {
@@ -171,7 +171,7 @@ impl Declaration {
         }
     }
 
-    /// The Rust type, for people.
+    /// The name of the Rust type, for display.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Topic(topic) => topic.type_name,
@@ -179,7 +179,7 @@ impl Declaration {
         }
     }
 
-    /// The Rust type.
+    /// The id of the declared Rust type.
     pub fn type_id(&self) -> TypeId {
         match self {
             Self::Topic(topic) => topic.type_id,
@@ -187,7 +187,7 @@ impl Declaration {
         }
     }
 
-    /// Where it is declared.
+    /// The source location of the declaration.
     pub fn location(&self) -> Location {
         match self {
             Self::Topic(topic) => topic.location,
@@ -204,24 +204,25 @@ impl Declaration {
     }
 }
 
-/// A generic declaration, known only to refuse look-ups of its instances by type.
+/// A generic declaration. It is registered only so that lookups of its instances by type can be
+/// rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct GenericDecl {
-    /// Name of a type called `Marker`, two blocks `const _: () = {…};` deep beside the declared
-    /// one, as [`std::any::type_name`] spells it. Unlike `module_path!()` it tells the functions
-    /// apart that types are declared in.
+    /// Returns the [`std::any::type_name`] of a `Marker` type, nested in two `const _: () = {…};`
+    /// blocks next to the declared type. Unlike `module_path!()`, this name includes the enclosing
+    /// function.
     pub marker: fn() -> &'static str,
     /// The type's own name.
     pub ident: &'static str,
-    /// Where it is declared.
+    /// The source location of the declaration.
     pub location: Location,
 }
 
 impl GenericDecl {
     /// Whether the type called `type_name` is an instance of this declaration.
     ///
-    /// Types of one name in two blocks of one function have one path, so an instance of either is
-    /// taken for an instance of both.
+    /// Types with the same name in two blocks of a function share a path. An instance of either
+    /// type matches both declarations.
     pub(super) fn has_instance(&self, type_name: &str) -> bool {
         let arguments = (self.marker)()
             .strip_suffix("_::_::Marker")

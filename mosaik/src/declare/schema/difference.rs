@@ -1,4 +1,4 @@
-//! What differs between two schemas, in words.
+//! Describes the difference between two schemas.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -8,15 +8,15 @@ use super::{
     render::expression,
 };
 
-/// Most pairs of types that are compared; what a peer sent may pair up quadratically.
+/// The maximum number of type pairs to compare. A peer's schema can cause quadratically many.
 const MAX_PAIRS: usize = 16 * 1024;
 
 /// The use of the values whose schemas are compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Values travel both ways.
+    /// Values are sent in both directions.
     Exchange,
-    /// Values that were written there are read here. Variants that are appended here make no difference.
+    /// Values are written with `there` and read with `here`, which may append enum variants.
     Reading,
 }
 
@@ -43,7 +43,7 @@ pub(super) fn difference(here: &Table, there: &Table, purpose: Purpose) -> Optio
     None
 }
 
-/// A type here and the one that stands in its place there.
+/// The types at the same position in the two schemas.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair {
     here: Ref,
@@ -52,7 +52,7 @@ struct Pair {
 
 /// A pair to compare.
 struct Step {
-    /// What the pair belongs to: a field, an item, a variant.
+    /// The field, item or variant that contains the pair.
     label: String,
     /// The pair that the label names, of which `pair` is a part.
     whole: Pair,
@@ -123,7 +123,7 @@ fn compare(here: &Table, there: &Table, step: &Step, walk: &mut Walk) -> Option<
             let mine = expression(here, step.whole.here);
             let theirs = expression(there, step.whole.there);
             return Some(if mine == theirs {
-                // Types of one name and different kinds, or a difference that was cut off.
+                // The types share a name but differ in kind, or the differing text was truncated.
                 format!("{} is another `{mine}` here than there", step.label)
             } else {
                 format!("{} is {mine} here and {theirs} there", step.label)
@@ -199,7 +199,7 @@ fn variant_names(variants: &[Variant]) -> Vec<&str> {
         .collect()
 }
 
-/// How two lists of members differ: in what they hold, or else in their order. Members that share a name are the same.
+/// Describes how two member lists differ in content or order. Members match if they share any name.
 fn listing(owner: &str, what: &str, here: &[&str], there: &[&str]) -> Option<String> {
     let (mine, theirs) = (names(here), names(there));
     let lacks = |known: &HashSet<&str>, member: &str| known.is_disjoint(&names(&[member]));
@@ -216,12 +216,12 @@ fn listing(owner: &str, what: &str, here: &[&str], there: &[&str]) -> Option<Str
             "{what} {n} of `{owner}` is `{x}` here and `{y}` there"
         ));
     }
-    // Two members there may be aliases of one here.
+    // Two members of `there` may be aliases of one member of `here`.
     let (here, there) = (here.len(), there.len());
     (here != there).then(|| format!("`{owner}` has {here} {what}s here and {there} there"))
 }
 
-/// All names of these members: one with aliases has several.
+/// Returns all names of `members`, including aliases.
 fn names<'a>(members: &[&'a str]) -> HashSet<&'a str> {
     let names = members.iter().flat_map(|member| member.split(OR));
     names.collect()

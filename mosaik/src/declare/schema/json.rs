@@ -1,7 +1,7 @@
-//! One postcard datum to JSON, by schema alone.
+//! Converts a postcard datum to JSON using only its schema.
 //!
-//! Both the schema and the bytes may come from a faulty peer. Memory is bounded by a budget that
-//! every value, string and key draws on, the stack by a depth.
+//! Both the schema and the bytes may come from a faulty peer. Every value, string and key counts
+//! against a memory budget. A depth limit bounds the stack.
 
 use serde::Deserialize;
 use serde_json::{Map, Number, Value};
@@ -17,7 +17,7 @@ const MAX_JSON: usize = 64 * 1024 * 1024;
 /// How deep values may nest.
 const MAX_DEPTH: usize = 128;
 
-/// What a value costs besides its text, in bytes.
+/// The memory overhead of a value, excluding its text, in bytes.
 const VALUE_COST: usize = 32;
 
 /// Decodes the datum that fills `bytes`.

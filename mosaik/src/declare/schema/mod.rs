@@ -1,8 +1,8 @@
 //! Schemas traced through `Deserialize`, their fingerprints and their differences.
 //!
-//! A schema says what a datum looks like in postcard: the types it is made of, with the names of
-//! fields and variants. Peers compare [`Fingerprint`]s before the first datum; when those differ, the
-//! schemas themselves travel, and [`Schema::difference`] tells people what to look at.
+//! A schema describes the postcard layout of a datum: its types and the names of their fields and
+//! variants. Peers compare [`Fingerprint`]s before the first datum. If the fingerprints differ, the
+//! peers exchange schemas, and [`Schema::difference`] describes the mismatch.
 
 mod difference;
 #[cfg(feature = "cli")]
@@ -32,14 +32,14 @@ const MAX_NAME: usize = 256;
 /// Number of hexadecimal digits in the short form of a fingerprint.
 const SHORT_LEN: usize = 10;
 
-/// What a datum looks like on the wire.
+/// The wire layout of a datum.
 ///
-/// Either traced from the type or, where that is impossible, a version that its author states.
+/// A schema is traced from the type. If tracing is impossible, the author states a version instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schema {
     /// The schema that peers announce and fingerprint.
     kind: Kind,
-    /// The same with the names of members that have aliases, which `kind` calls by their places.
+    /// The schema with the names of aliased members, which `kind` identifies by index.
     named: Option<Table>,
 }
 
@@ -56,17 +56,19 @@ impl Schema {
     /// seen; nothing is serialized.
     ///
     /// # Errors
-    /// When `T` asks the format what comes next (`untagged`, `tag`, `flatten`, `serde_json::Value`), which cannot be
-    /// carried; or when it accepts none of the samples, for which the remedy is `schema = "v1"` on the declaration.
+    /// Fails if `T` needs a self-describing format (`untagged`, `tag`, `flatten`,
+    /// `serde_json::Value`). Such a type cannot be sent. Also fails if `T` rejects all samples; in
+    /// that case, put `schema = "v1"` on the declaration.
     pub fn trace<T: DeserializeOwned>() -> Result<Self, SchemaError> {
         let traced = trace::trace::<T>(trace::MAX_TOTAL_VALUES);
         Self::traced(traced, std::any::type_name::<T>())
     }
 
-    /// Checks that values of `T` can be carried, whose schema is stated. A type that is large or refuses samples passes.
+    /// Checks that a type with a stated schema can be sent. A type that is too large to trace or
+    /// rejects samples passes.
     ///
     /// # Errors
-    /// When postcard cannot carry them.
+    /// Fails if postcard does not support the type.
     pub(crate) fn check_stated<T: DeserializeOwned>() -> Result<(), SchemaError> {
         let traced = trace::trace::<T>(trace::MAX_STATED_VALUES);
         match Self::traced(traced, std::any::type_name::<T>()) {
@@ -75,8 +77,8 @@ impl Schema {
         }
     }
 
-    /// Traces the schema of `T`, and finds out how its values have to be written. Tries few samples if another schema is
-    /// stated: the type may be too large to trace.
+    /// Traces the schema of `T` and infers the rules for writing its values. If the schema is
+    /// stated, tries fewer samples, because the type may be too large to trace.
     pub(crate) fn trace_written<T: Serialize + DeserializeOwned>(
         is_stated: bool,
     ) -> (Result<Self, SchemaError>, Rules) {
@@ -115,7 +117,8 @@ impl Schema {
         Self { kind, named: None }
     }
 
-    /// The schema of a topic whose author vouches for its compatibility with a version.
+    /// Creates a schema from a version string. The author guarantees that types with the same
+    /// version are compatible.
     pub fn stated(name: &str, version: &str) -> Self {
         Self::of_kind(Kind::Stated {
             name: name.into(),
@@ -123,7 +126,8 @@ impl Schema {
         })
     }
 
-    /// The same schema, in which a member with aliases has all its names. Its fingerprint is another one if there are any.
+    /// Returns the schema with all names of its aliased members. If there are aliases, the
+    /// fingerprint changes.
     pub(crate) fn with_aliases(&self) -> Self {
         let named = self.named.clone().map(Kind::Traced);
         Self::of_kind(named.unwrap_or_else(|| self.kind.clone()))
@@ -134,7 +138,6 @@ impl Schema {
         self.named.is_some()
     }
 
-    /// Whether its author vouches for it.
     pub(crate) fn is_stated(&self) -> bool {
         matches!(self.kind, Kind::Stated { .. })
     }
@@ -150,20 +153,21 @@ impl Schema {
         }
     }
 
-    /// The digest that peers compare: equal for equal schemas, whatever binary traced them.
+    /// Returns the digest that peers compare. Equal schemas have equal fingerprints in every
+    /// binary.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint(blake3::derive_key("mosaik/schema/1", &self.encode()))
     }
 
     /// The canonical encoding, which [`decode`](Self::decode) reads.
     pub fn encode(&self) -> Vec<u8> {
-        wire::encode(&self.kind).expect("a schema is made of what postcard can carry")
+        wire::encode(&self.kind).expect("postcard can encode every schema")
     }
 
     /// Reads a schema that a peer sent.
     ///
     /// # Errors
-    /// When the bytes are more than [`MAX_SCHEMA`] or not a schema.
+    /// Fails if the input is longer than [`MAX_SCHEMA`] or is not a valid schema.
     pub fn decode(bytes: &[u8]) -> Result<Self, SchemaError> {
         if bytes.len() > MAX_SCHEMA {
             return Err(SchemaError::TooLarge { len: bytes.len() });
@@ -180,14 +184,14 @@ impl Schema {
         Ok(Self::of_kind(kind))
     }
 
-    /// One sentence on the first difference to `other`, where "here" is this schema and "there" the
-    /// other; `None` when they describe the same data.
+    /// Describes the first difference from `other`, or returns `None` if both describe the same
+    /// data. In the text, "here" means `self` and "there" means `other`.
     pub fn difference(&self, other: &Self) -> Option<String> {
         self.differs(other, Purpose::Exchange)
     }
 
-    /// The same for values that were `written` with another schema, and are only read with this one: its enums may have
-    /// more variants at their ends.
+    /// Like `difference`, for values that were written with `written` and are only read with
+    /// `self`. Enums in `self` may have appended variants.
     pub(crate) fn difference_for_reading(&self, written: &Self) -> Option<String> {
         self.differs(written, Purpose::Reading)
     }
@@ -225,11 +229,11 @@ impl Schema {
     /// Decodes one datum to JSON, the way `serde_json::to_value` would have written it.
     ///
     /// Bytes become arrays of numbers, as `serde_json` writes them. Integers beyond 64 bits become
-    /// strings, and so do keys of maps that are no strings.
+    /// strings, as do map keys of other types.
     ///
     /// # Errors
-    /// When the bytes are not one datum of this schema, nest or grow beyond what is sensible to show,
-    /// or when the schema is stated by hand.
+    /// Fails if the bytes are not exactly one datum of this schema, or exceed the depth or size
+    /// limit. Also fails if the schema is stated by hand.
     #[cfg(feature = "cli")]
     pub fn to_json(&self, bytes: &[u8]) -> Result<serde_json::Value, SchemaError> {
         match &self.kind {
@@ -262,17 +266,17 @@ impl fmt::Display for Kind {
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// The fingerprint with this digest.
+    /// Creates a fingerprint from a raw digest.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The digest.
+    /// Returns the raw digest.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The first hexadecimal digits, for people.
+    /// Returns the first ten hexadecimal digits, for display.
     pub fn short(&self) -> String {
         let mut digits = HEXLOWER.encode(&self.0);
         digits.truncate(SHORT_LEN);
@@ -296,9 +300,9 @@ impl fmt::Debug for Fingerprint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SchemaError {
-    /// The type asks the format what comes next, or takes only what the format says, as `serde_json::value::RawValue`
-    /// does. postcard cannot answer: it could be sent and not received. Hold such a part as a `String` of JSON, or
-    /// implement `Serialize` and `Deserialize` without `deserialize_any`.
+    /// The type needs a self-describing format, as `serde_json::value::RawValue` does. With
+    /// postcard, its values could be sent but not decoded. Store that part as a `String` of JSON,
+    /// or implement `Serialize` and `Deserialize` without `deserialize_any`.
     #[error(
         "`{type_name}` cannot be carried: it asks the format what comes next, as `untagged`, `tag`, \
          `flatten` and dynamic values such as `serde_json::Value` do, and postcard does not say; \
@@ -308,12 +312,13 @@ pub enum SchemaError {
         /// The type that was traced.
         type_name: &'static str,
     },
-    /// `Serialize` writes other fields than `Deserialize` reads. Change the attributes of the type as the reason says.
+    /// `Serialize` and `Deserialize` use different fields. Change the type's attributes as `reason`
+    /// explains.
     #[error("`{type_name}` cannot be carried: {reason}")]
     Mismatched {
         /// The type that was traced.
         type_name: &'static str,
-        /// The first such field.
+        /// A description of the first mismatched field.
         reason: String,
     },
     /// The type accepts none of the sample values, or is too large or too deep to trace. State a
@@ -325,7 +330,7 @@ pub enum SchemaError {
     Untraceable {
         /// The type that was traced.
         type_name: &'static str,
-        /// What the type objects to.
+        /// Why tracing failed.
         reason: String,
     },
     /// The schema is larger than peers accept. Make the type smaller, or state a version with
@@ -341,8 +346,8 @@ pub enum SchemaError {
     /// The bytes are not a schema. The peer that sent them is faulty or of another version.
     #[error("not a schema: {0}")]
     Malformed(String),
-    /// The schema is stated by hand and says nothing about the bytes. Have the declaration drop
-    /// `schema = "v1"` where its type can be traced.
+    /// The schema is stated by hand and does not describe the bytes. If the type can be traced,
+    /// remove `schema = "v1"` from the declaration.
     #[error("data with a schema that is stated by hand, as `schema = \"v1\"`, cannot be decoded")]
     Opaque,
     /// The bytes are not a datum of the schema. Its producer is faulty.
@@ -351,7 +356,7 @@ pub enum SchemaError {
 }
 
 impl SchemaError {
-    /// Whether values of the type cannot be carried at all, whatever its declaration states.
+    /// Whether the type cannot be sent even with a stated schema.
     pub(crate) fn forbids_carrying(&self) -> bool {
         matches!(self, Self::SelfDescribing { .. } | Self::Mismatched { .. })
     }

@@ -1,6 +1,6 @@
 //! The data model of a schema: a flat table of types that refer to each other by position.
 //!
-//! Flat, so that neither decoding nor comparing one ever recurses as deep as a peer likes.
+//! The table is flat so that a peer cannot cause deep recursion during decoding or comparison.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -61,7 +61,7 @@ pub(super) enum Type {
     },
 }
 
-/// What a struct or a variant holds.
+/// The fields of a struct or variant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Body {
     Unit,
@@ -70,7 +70,6 @@ pub(super) enum Body {
     Struct(Vec<Field>),
 }
 
-/// A field with a name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Field {
     pub(super) name: String,
@@ -85,10 +84,9 @@ pub(super) struct Variant {
 }
 
 impl Table {
-    /// The root's position.
     pub(super) const ROOT: Ref = 0;
 
-    /// Keeps what `root` reaches of `types`, each type once, in canonical order.
+    /// Builds a table of the types reachable from `root`, deduplicated and in canonical order.
     pub(super) fn canonical(types: &[Type], root: Ref) -> Self {
         let (types, classes) = merged(types);
         let root = classes[root as usize];
@@ -112,7 +110,7 @@ impl Table {
         Self { types: table }
     }
 
-    /// Whether every reference has a target and every name is fit to be shown.
+    /// Checks that every reference has a target and every name is safe to print.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.types.is_empty() {
             return Err("it has no types".into());
@@ -129,7 +127,7 @@ impl Table {
         Ok(())
     }
 
-    /// The type at `at`, which [`check`](Self::check) saw.
+    /// Returns the type at `at`, a reference that [`check`](Self::check) has validated.
     pub(super) fn get(&self, at: Ref) -> &Type {
         &self.types[at as usize]
     }
@@ -139,12 +137,12 @@ impl Table {
     }
 }
 
-/// Merges types that look the same to whoever reads a datum: one type a class, which refers to
-/// classes, and the class of each of `types`.
+/// Merges structurally equal types into classes. Returns one type per class, whose references point
+/// to classes, and the class of each input type.
 ///
-/// Starts with all types in one class and splits classes until members agree in their own shape and
-/// in the classes that they refer to, as automata are minimized (Moore, "Gedanken-experiments on
-/// sequential machines", 1956). So recursive types merge too.
+/// Starts with one class and splits classes until their members agree in shape and in the classes
+/// that they reference. This is automaton minimization (Moore, "Gedanken-experiments on sequential
+/// machines", 1956), so recursive types merge too.
 fn merged(types: &[Type]) -> (Vec<Type>, Vec<Ref>) {
     let mut classes: Vec<Ref> = vec![0; types.len()];
     loop {
@@ -166,7 +164,7 @@ fn merged(types: &[Type]) -> (Vec<Type>, Vec<Ref>) {
     }
 }
 
-/// Whether `name` is short and free of what would garble a terminal.
+/// Checks that `name` is short and has no control characters, which would garble a terminal.
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     if name.len() > MAX_NAME {
         return Err(format!("a name in it is longer than {MAX_NAME} bytes"));
@@ -178,7 +176,7 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
 }
 
 impl Type {
-    /// A tuple, or an array where writing out equal items would only be noise.
+    /// Returns a tuple, or a more compact array if there are many items of one type.
     pub(super) fn tuple(items: Vec<Ref>) -> Self {
         const LONGEST_TUPLE: usize = 4;
         match items.first() {

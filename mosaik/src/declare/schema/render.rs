@@ -1,17 +1,17 @@
-//! Types as people read them: `struct Price { symbol: str, cents: u64 }`.
+//! Renders types as text, such as `struct Price { symbol: str, cents: u64 }`.
 
 use super::{
     Type,
     model::{Body, Ref, Table},
 };
 
-/// Longest text, in bytes, after which the rest is cut: what a peer sent may unfold exponentially.
+/// Text is truncated after this number of bytes, because a peer's schema can expand exponentially.
 const MAX_TEXT: usize = 16 * 1024;
 
-/// How deep types without a name are shown inside each other.
+/// The maximum rendered nesting depth of unnamed types.
 const MAX_DEPTH: usize = 16;
 
-/// Every named type of the table, with what it is made of.
+/// Renders the definition of every named type in the table.
 pub(super) fn definitions(table: &Table) -> String {
     let mut text = Text::new(table);
     if table.get(Table::ROOT).name().is_none() {
@@ -29,7 +29,7 @@ pub(super) fn definitions(table: &Table) -> String {
     text.out
 }
 
-/// The type at `at`, named types by their name only.
+/// Renders the type at `at`, without expanding named types.
 pub(super) fn expression(table: &Table, at: Ref) -> String {
     let mut text = Text::new(table);
     text.type_at(at, 0);

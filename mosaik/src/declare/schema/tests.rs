@@ -1,4 +1,4 @@
-//! Tables of types with their schemas, and what hostile bytes do.
+//! Tests of traced schemas and of hostile input.
 
 use std::{
     any::type_name,
@@ -170,7 +170,7 @@ fn untraceable_types_are_told_the_remedy() {
             Err("never good enough")
         }
     }
-    /// Says that JSON would do after it was asked, in words of its own.
+    /// Replaces the error of `deserialize_any` with its own message.
     #[derive(Debug)]
     struct Wordy;
     impl<'de> Deserialize<'de> for Wordy {
@@ -200,7 +200,7 @@ fn untraceable_types_are_told_the_remedy() {
 
 #[test]
 fn type_that_takes_only_a_map_cannot_be_carried() {
-    /// Takes nothing but the map that `serde_json` makes of it.
+    /// Accepts only the map that `serde_json` provides.
     struct RawValue;
     impl<'de> Deserialize<'de> for RawValue {
         fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -429,7 +429,7 @@ fn types_of_one_path_are_told_apart() {
         assert_eq!(type_name::<A>(), type_name::<B>());
         traced::<(A, B)>().to_string()
     }
-    /// Two types of the same path, made of what is given.
+    /// Traces two type definitions that have the same path.
     macro_rules! pair {
         ($one:item $other:item) => {{
             let one = {
@@ -537,7 +537,7 @@ fn hostile_schemas_are_refused() {
     assert!(matches!(error, SchemaError::TooLarge { .. }), "{error}");
 }
 
-/// Schemas that are valid and mean harm: depth, doubling, cycles without end.
+/// Valid but malicious schemas: deep nesting, exponential growth and endless cycles.
 fn bombs() -> Vec<Schema> {
     let chain = |link: fn(u32) -> Type| {
         let mut types: Vec<_> = (1..10_000).map(link).collect();

@@ -1,8 +1,8 @@
 //! Finds out which names are aliases of one field or variant.
 //!
-//! `Deserialize` announces the names of all members in one list, with the aliases among them. It does not say whose they
-//! are. So a trace gives the type one name after the other, as the key of a map or as the name of a variant, and compares
-//! the members that the type takes the names for.
+//! `Deserialize` lists all member names and aliases together, without saying which member an alias
+//! belongs to. So the tracer passes each name to the type, as a map key or variant name, and
+//! compares the resulting members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,17 +18,18 @@ use crate::declare::schema::model::OR;
 /// All names that a type announces for its members, in the order of the members.
 pub(super) type Names = &'static [&'static str];
 
-/// The lists of names that a trace has met.
+/// The name lists seen during a trace.
 #[derive(Default)]
 pub(super) struct Aliases {
-    /// Lists with aliases: they are longer than their types have members.
+    /// Lists that contain aliases, because they have more names than the type has members.
     found: BTreeSet<Names>,
-    /// For each list that the types are asked about, a mark of the member that each name is of. Names without one follow.
+    /// For each list being probed, the member mark of each name probed so far.
     marks: BTreeMap<Names, Vec<u64>>,
 }
 
 impl Aliases {
-    /// Has the next trace ask about the lists that this one has found. `None` if there are none.
+    /// Returns the state for a second trace that probes the lists found, or `None` if there are
+    /// none.
     pub(super) fn asking(&self) -> Option<Self> {
         let marks = self.found.iter().map(|names| (*names, Vec::new()));
         (!self.found.is_empty()).then(|| Self {
@@ -37,7 +38,8 @@ impl Aliases {
         })
     }
 
-    /// The names of `count` members. One with aliases is called by all its names, or by its place if they are not known.
+    /// Returns the names of `count` members. An aliased member gets all its names, or its index if
+    /// the names are unknown.
     pub(super) fn members(&mut self, names: Names, count: usize) -> Vec<String> {
         if names.len() == count {
             return names.iter().map(|name| (*name).to_owned()).collect();
@@ -58,7 +60,7 @@ impl Aliases {
     }
 }
 
-/// Asks a type which member a name is of.
+/// Finds out which member of a type a name refers to.
 pub(super) struct Question<'a> {
     tracer: &'a mut Tracer,
     names: Names,
@@ -66,13 +68,13 @@ pub(super) struct Question<'a> {
 }
 
 impl<'a> Question<'a> {
-    /// The question for the next name of a list, if there is one.
+    /// Returns the probe for the next name in the list, if any.
     pub(super) fn next(tracer: &'a mut Tracer, names: Names) -> Option<Self> {
         let asked = tracer.aliases.marks.get(names)?.len();
         if asked == names.len() {
             return None;
         }
-        // A list comes back with the answer, so that a type which does not answer is asked once.
+        // Only a successful probe reinserts the list, so a failed probe is not repeated.
         let marks = tracer.aliases.marks.remove(names)?;
         Some(Self {
             tracer,
@@ -81,13 +83,13 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// Asks a struct. The trace goes on in the next round.
+    /// Probes a struct. The trace continues in the next round.
     pub(super) fn ask<'de, V: Visitor<'de>>(mut self, visitor: V) -> TraceError {
         drop(visitor.visit_map(&mut self));
         self.end()
     }
 
-    /// Asks whoever tells the members apart. The trace goes on in the next round.
+    /// Probes the seed that identifies a member. The trace continues in the next round.
     pub(super) fn ask_for<'de, S: DeserializeSeed<'de>>(mut self, seed: S) -> TraceError {
         self.answer(seed);
         self.end()
@@ -127,7 +129,8 @@ impl<'de> MapAccess<'de> for &mut Question<'_> {
     }
 }
 
-/// Tells members apart: the derives of serde make an enum of them. Of other types it is the same for all members.
+/// Identifies a member by its discriminant in the enum that serde derives. If `M` is not an enum,
+/// all members get the same mark.
 fn mark<M>(member: &M) -> u64 {
     let mut hasher = DefaultHasher::new();
     mem::discriminant(member).hash(&mut hasher);

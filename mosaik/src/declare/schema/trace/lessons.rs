@@ -1,11 +1,11 @@
-//! The rules for writing values of a type, found by writing samples of them.
+//! Infers the rules for writing a type by serializing samples of it.
 //!
-//! `Deserialize` makes a sample, and `Serialize` writes the sample again. For most types the bytes are those that the
-//! sample was read from. Where the attributes of serde made the two disagree, the samples show how: readers have another
-//! index for a variant, a field is only written or only read, or a field is left out.
+//! `Deserialize` creates a sample, and `Serialize` writes it again. For most types the output
+//! equals the input. If serde attributes make the two disagree, the samples show how. A variant may
+//! have a different index for readers. A field may be only written, only read, or omitted.
 //!
-//! Where samples differ, further ones are written by the rules, and read. If one does not arrive as it was, the rules do not
-//! suffice, and each value has to be read back.
+//! If samples differ, more samples are written with the inferred rules and read back. If any sample
+//! fails to round-trip, the rules are partial, and every value must be read back.
 
 #[cfg(test)]
 mod tests;
@@ -28,13 +28,13 @@ use crate::{
     wire::{self, Field, Numbering, Parts, Rules, Tuple, Unwritable, Written},
 };
 
-/// A field as readers know it: all names of its type, and its place among the fields.
+/// A field as readers identify it: the name list of its type, and its index.
 pub(super) type Place = (Names, usize);
 
-/// Variants, each with the enum that it is of and its index.
+/// Pairs of an enum and a variant index.
 type Variants = Vec<(Key, u32)>;
 
-/// Traces `T` with at most so many sample values, and finds out how its values have to be written.
+/// Traces `T` with at most `most_values` sample values, and infers the rules for writing it.
 pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>(
     most_values: usize,
 ) -> (Result<Traced, TraceError>, Rules) {
@@ -42,7 +42,7 @@ pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>
     let traced = tracer.schema::<T>();
     let mut lessons = Lessons::default();
     if traced.is_ok() {
-        // Apart from the trace for the schema, so that nothing here can change that.
+        // The comparison uses separate traces, so it cannot affect the schema.
         lessons.are_complete = lessons.compare::<T>(&tracer);
     }
     let differs = lessons.differs;
@@ -53,8 +53,8 @@ pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>
     (traced, rules.partial())
 }
 
-/// Whether readers get all samples of `T` as they are written by these rules. Each two places of a value hold different
-/// samples in one of the traces: else nobody would see that they are swapped.
+/// Whether all samples of `T` round-trip under `rules`. Any two positions in a value hold different
+/// samples in at least one trace, which detects swapped fields.
 fn samples_arrive<T: Serialize + DeserializeOwned>(rules: &Rules) -> bool {
     (0..PLACE_BITS).all(|bit| {
         let mut tracer = Tracer::comparing(Choice::Bit(bit), usize::MAX);
@@ -79,35 +79,33 @@ pub(super) struct Read {
     bytes: Vec<u8>,
     /// The enums, each with the index of its variant, in the order in which they were read.
     variants: Variants,
-    /// The fields with names, each before those inside it.
+    /// The named fields, each before its nested fields.
     fields: Vec<ReadField>,
 }
 
-/// A field with a name, and what it was read from.
+/// The input that a named field was read from.
 struct ReadField {
     place: Place,
-    /// Where its bytes begin.
+    /// The field's start offset in `Read::bytes`.
     start: usize,
-    /// The places of its variants.
+    /// The field's range in `Read::variants`.
     variants: Range<usize>,
-    /// The place of the next field that is not inside it.
+    /// The index of the next field that is not nested in this field.
     next: usize,
-    /// Whether readers take a single zero for the same value.
+    /// Whether a single zero byte decodes to the same value.
     is_zero: bool,
 }
 
 impl Read {
-    /// Adds a part.
     pub(super) fn put<P: Serialize>(&mut self, part: &P) {
         wire::encode_onto(part, &mut self.bytes).expect("parts are of types that postcard has");
     }
 
-    /// Adds a variant.
     pub(super) fn put_variant(&mut self, key: Key, index: u32) {
         self.variants.push((key, index));
     }
 
-    /// Begins a field with a name; returns its number.
+    /// Starts a named field and returns its index for `end_field`.
     pub(super) fn begin_field(&mut self, place: Place) -> usize {
         let variants = self.variants.len();
         self.fields.push(ReadField {
@@ -120,7 +118,6 @@ impl Read {
         self.fields.len() - 1
     }
 
-    /// Ends the field with this number.
     pub(super) fn end_field(&mut self, number: usize) {
         let next = self.fields.len();
         let field = &mut self.fields[number];
@@ -133,7 +130,7 @@ impl Read {
         );
     }
 
-    /// Whether the fields and variants have the same names as those that were written.
+    /// Whether the fields and variants were read and written with the same names.
     fn has_names_of(&self, parts: &Parts) -> bool {
         let fields = self.fields.iter().map(|field| {
             let (names, place) = field.place;
@@ -148,8 +145,8 @@ impl Read {
             && variants.eq(written.map(|(name, _, variant)| (*name, Some(*variant))))
     }
 
-    /// Each field that was written or left out, as it was read, and the variants of what was written. `None` if other
-    /// fields were written than read.
+    /// Pairs each written or omitted field with the field that was read. Also returns the variants
+    /// outside omitted fields. Returns `None` if the fields do not match.
     fn matched(&self, parts: &Parts) -> Option<(Vec<&ReadField>, Variants)> {
         let (mut fields, mut variants) = (Vec::new(), Vec::new());
         let (mut next, mut from) = (0, 0);
@@ -168,34 +165,34 @@ impl Read {
     }
 }
 
-/// What is known of a type from the samples so far.
+/// The facts learned about a type from the samples so far.
 #[derive(Default)]
 struct Lessons {
     /// For each variant that was written, the indices that it was read by.
     variants: HashMap<Key, BTreeMap<(u32, &'static str), BTreeSet<u32>>>,
     /// Fields that were written, or left out.
     fields: BTreeSet<Field>,
-    /// What these fields held first.
+    /// The first value seen in each field.
     first: HashMap<Field, Vec<u8>>,
-    /// Fields that held another value later, or hold nothing. They are read, maybe by other names: one that is not read has
-    /// the same value each time.
+    /// Fields that are empty or whose value varied. These fields are read, perhaps under another
+    /// name, because an unread field always has the same value.
     varied: BTreeSet<Field>,
-    /// Fields that were left out where a zero says the same.
+    /// Fields that were omitted when their value was encoded as a zero.
     omissible: BTreeSet<Field>,
-    /// The same fields, as readers know them.
+    /// The `omissible` fields as readers identify them.
     left_out: BTreeSet<Place>,
-    /// Fields that were left out where a zero says something else, or written where it says the same. If these are left
-    /// out, nobody knows why.
+    /// Fields that were omitted with a nonzero value, or written with a zero value. If such a field
+    /// is omitted, its value is unknown.
     required: BTreeSet<Field>,
     /// Tuple structs and tuple variants that were written.
     tuples: BTreeSet<Tuple>,
     /// Variants that were written without a field, or with one that has no name.
     short: BTreeSet<Tuple>,
-    /// Those of both that were in samples which were written as they were read.
+    /// The entries of `tuples` and `short` seen in samples that round-tripped.
     even: BTreeSet<Tuple>,
-    /// Structs and variants with named fields in samples that were not written as they were read.
+    /// Structs and struct variants seen in samples that did not round-trip.
     uneven: BTreeSet<(&'static str, &'static str)>,
-    /// Whether there are samples that were not written as they were read, or by other names.
+    /// Whether any sample was written with different bytes or names than it was read with.
     differs: bool,
     /// Whether there are samples that `Serialize` refuses.
     refused: bool,
@@ -204,7 +201,8 @@ struct Lessons {
 }
 
 impl Lessons {
-    /// Compares samples of `T` with what is written of them. Returns whether there was one of every variant.
+    /// Compares samples of `T` with their serialized form. Returns whether every variant was
+    /// sampled.
     fn compare<T: Serialize + DeserializeOwned>(&mut self, schema: &Tracer) -> bool {
         let mut tracers = Vec::new();
         let mut learn = |choice, most_nested| {
@@ -214,7 +212,8 @@ impl Lessons {
             is_cut
         };
         learn(Choice::First, usize::MAX);
-        // Fields are left out when they are empty. Each is so in one of these traces, while what is around it is not.
+        // Fields are omitted when empty. In one of these traces, each field is empty while its
+        // containers are not.
         for most_nested in 0..MAX_DEPTH {
             if !learn(Choice::Second, most_nested) {
                 break;
@@ -234,8 +233,8 @@ impl Lessons {
         })
     }
 
-    /// Looks whether fields that are left out when they are empty are left out for other values too. Then nobody knows
-    /// what such a field held.
+    /// Checks whether fields that are omitted when empty are also omitted for other values. If so,
+    /// the value of an omitted field is unknown.
     fn try_odd_values<T: Serialize + DeserializeOwned>(&mut self) {
         for place in 0..ODD {
             let mut tracer = Tracer::comparing(Choice::Odd(place), usize::MAX);
@@ -269,7 +268,8 @@ impl Lessons {
                     let variants = self.variants.entry(*key).or_default();
                     let indices = variants.entry((index, variant)).or_default();
                     indices.insert(*read);
-                    // One index that is read by several says that the field written here is another one.
+                    // If one written index maps to several read indices, a different field was
+                    // written here.
                     is_alike &= indices.len() == 1;
                 }
             }
@@ -296,7 +296,7 @@ impl Lessons {
         self.short.extend(parts.short);
     }
 
-    /// Learns when fields are left out, which were read like this.
+    /// Records for which values fields are omitted. `fields` holds the values that were read.
     fn learn_left_out(&mut self, fields: &[&ReadField], parts: &Parts) {
         for (place, field) in parts.fields.iter().enumerate() {
             let zero = fields.get(place).filter(|read| read.is_zero);
@@ -313,7 +313,7 @@ impl Lessons {
         }
     }
 
-    /// What follows from all of it. A type that writes other fields than it reads cannot be carried.
+    /// Derives the rules. A type that writes different fields than it reads is rejected.
     fn conclude(
         self,
         tracer: &Tracer,
@@ -346,7 +346,7 @@ impl Lessons {
         let variants = named.variants.as_ref()?;
         let sampled = self.variants.get(key).into_iter().flatten();
         let sampled = sampled.filter_map(|((index, variant), read)| {
-            // Several indices may be read as one variant. That of `Serialize` is the first choice.
+            // Several indices may decode to one variant. Prefer the index that `Serialize` uses.
             let read = read.get(index).or(read.first())?;
             Some((*index, *variant, *read))
         });
@@ -363,7 +363,7 @@ impl Lessons {
         self.even.contains(tuple) || expected.tuples.contains(tuple)
     }
 
-    /// The first tuple that is never written with all its fields, in words.
+    /// Describes the first tuple that is never written with all its fields.
     fn lacking_tuple(&self, expected: &Expected<'_>) -> Option<String> {
         let written = || self.tuples.iter().chain(&self.short);
         written().find_map(|(name, variant, fields)| {
@@ -381,7 +381,7 @@ impl Lessons {
         })
     }
 
-    /// The first named field that is only written, or only read, in words.
+    /// Describes the first named field that is only written or only read.
     fn one_sided_field(&self, expected: &Expected<'_>) -> Option<String> {
         self.uneven.iter().find_map(|(name, variant)| {
             let read = expected.fields.get(&(*name, *variant))?;
@@ -417,13 +417,13 @@ impl Lessons {
     }
 }
 
-/// Shows `learn` each sample of a trace, as it was read and as it is written. Returns the tracer, and whether samples were
-/// cut off.
+/// Calls `learn` with each sample as read and as written. Returns the tracer, and whether the
+/// nesting limit truncated any sample.
 fn compare<T: Serialize + DeserializeOwned>(
     mut tracer: Tracer,
     mut learn: impl FnMut(&Read, Result<Written, Unwritable>),
 ) -> (Tracer, bool) {
-    // A type may refuse a later sample, or panic. What the earlier ones have shown still holds.
+    // A type may reject a later sample or panic. The results of earlier samples remain valid.
     let compared = rt::caught(|| {
         drop(tracer.run::<T>(&mut |sample: &T, read: &Read| {
             learn(read, Written::new(sample));
@@ -435,9 +435,9 @@ fn compare<T: Serialize + DeserializeOwned>(
 
 /// The fields that readers expect.
 struct Expected<'a> {
-    /// Those with names, by the names of their type and of its variant, if it is an enum.
+    /// Named fields, by type name and variant name (empty for a struct).
     fields: HashMap<(&'a str, &'a str), BTreeSet<&'a str>>,
-    /// The number of those without names.
+    /// The type name, variant name and number of unnamed fields.
     tuples: BTreeSet<(&'a str, &'a str, usize)>,
 }
 

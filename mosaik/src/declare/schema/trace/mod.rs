@@ -1,23 +1,23 @@
 //! Traces a type by deserializing it from samples.
 //!
-//! A round deserializes one value of the root type. On the way, every named type is *explored* the
-//! first time that it is met: options are `Some`, sequences have one item, and what is inside is
-//! written down. Met again it is only *visited*: options are `None`, sequences empty, enums take a
-//! variant that is known to end, so that recursive types come to an end. An enum explores one variant
-//! a round; a variant whose inside is incomplete is taken again, until nothing is left to explore.
+//! Each round deserializes one value of the root type. The first occurrence of a named type is
+//! *explored*: options are `Some`, sequences have one item, and the contents are recorded. Later
+//! occurrences are only *visited*: options are `None`, sequences are empty, and enums use a variant
+//! known to be finite. This makes recursive types terminate. An enum explores one variant per
+//! round. A variant with incomplete contents is repeated until nothing is left to explore.
 //!
 //! A type that refuses a sample is offered the next one in the next round.
 //!
-//! Types are told apart by their Rust names, so two of one serde name do not get mixed up. Two types
-//! may share even that, when they come from two versions of one crate or from two blocks of one
-//! function: then their members' names and their sizes in memory tell them apart. Where those agree
-//! too, one is taken for the other, which a declaration avoids with `schema = "v1"`.
+//! Types are identified by their Rust names, because serde names can collide. Rust names also
+//! collide for types from two versions of a crate or two blocks of a function. Member names and
+//! memory size then distinguish the types. If these also match, the types are treated as one. A
+//! declaration can avoid that with `schema = "v1"`.
 //!
-//! A trace can also compare each sample with what `Serialize` makes of it: see [`lessons`]. If the type has aliases, it is
-//! traced once more with the names of all members: see [`aliases`].
+//! A trace can also compare each sample with its serialized form: see [`lessons`]. A type with
+//! aliases is traced a second time to find all member names: see [`aliases`].
 //!
-//! The method is that of [serde-reflection], whose tracer recurses without end into enums that start
-//! with a recursive variant, and takes instances of one generic type for each other.
+//! The method comes from [serde-reflection]. That crate's tracer recurses forever on enums whose
+//! first variant is recursive, and confuses instances of a generic type.
 //!
 //! [serde-reflection]: https://docs.rs/serde-reflection
 
@@ -48,19 +48,19 @@ use site::Site;
 
 pub(super) use lessons::trace_written;
 
-/// Most rounds of one trace. Each explores a variant or tries another sample.
+/// The maximum number of rounds per trace. Each round explores a variant or tries another sample.
 const MAX_ROUNDS: u32 = 4096;
 
-/// Most values that one round deserializes, nested ones included.
+/// The maximum number of values per round, including nested values.
 const MAX_VALUES: usize = 1 << 20;
 
-/// Most values that all rounds of one trace deserialize.
+/// The maximum number of values per trace.
 pub(super) const MAX_TOTAL_VALUES: usize = 1 << 26;
 
-/// The same, of a type whose schema is stated, maybe since it is too large to trace.
+/// The value limit for a type with a stated schema, which may be too large to trace.
 pub(super) const MAX_STATED_VALUES: usize = 1 << 20;
 
-/// The same, of a trace that compares samples with what is written of them.
+/// The value limit for a trace that compares samples with their serialized form.
 const MAX_COMPARED_VALUES: usize = 1 << 20;
 
 /// How deep the sample values may nest.
@@ -69,27 +69,26 @@ const MAX_DEPTH: usize = 128;
 /// The types that a trace has found.
 #[derive(Debug)]
 pub(super) struct Traced {
-    /// As peers compare them: members of a type with aliases are called by their places.
+    /// The table that peers compare. Members of a type with aliases are named by index.
     pub(super) announced: Table,
-    /// The same types with the names of these members, if there are any.
+    /// The table with the names of aliased members, if there are any.
     pub(super) named: Option<Table>,
 }
 
-/// Traces `T` completely, with at most so many sample values.
+/// Traces `T` completely, with at most `most_values` sample values.
 pub(super) fn trace<T: DeserializeOwned>(most_values: usize) -> Result<Traced, TraceError> {
     Tracer::new(most_values).schema::<T>()
 }
 
-/// Why a trace fails.
 #[derive(Debug)]
 pub(super) enum TraceError {
-    /// The type calls `deserialize_any` or one of its kin, or takes only what the format itself says is next.
+    /// The type needs a self-describing format, for example because it calls `deserialize_any`.
     SelfDescribing,
     /// The type returned an error.
     Refused(String),
-    /// The type asks for too much.
+    /// The type exceeds a limit of the tracer.
     Limit(String),
-    /// The type writes other fields than it reads.
+    /// The type writes different fields than it reads.
     Mismatched(String),
 }
 
@@ -129,8 +128,9 @@ impl serde::de::Error for TraceError {
 
     fn invalid_type(unexpected: Unexpected<'_>, expected: &dyn Expected) -> Self {
         match unexpected {
-            // The type does not take this kind of value, whatever is inside, and postcard has no other for it. So does
-            // `serde_json::value::RawValue`, which asks for a newtype and takes only a map.
+            // The type rejects this kind of value regardless of content, and postcard cannot offer
+            // another kind. For example, `serde_json::value::RawValue` asks for a newtype but
+            // accepts only a map.
             Unexpected::NewtypeStruct | Unexpected::Seq | Unexpected::Map | Unexpected::Enum => {
                 Self::SelfDescribing
             }
@@ -141,14 +141,14 @@ impl serde::de::Error for TraceError {
     }
 }
 
-/// A named type: what tells it from others.
+/// The identity of a named type.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Key {
-    /// Its name in serde.
+    /// The serde name.
     name: &'static str,
-    /// Its name in Rust, with the path.
+    /// The full Rust path.
     rust_name: &'static str,
-    /// Its size in memory, in bytes.
+    /// The size in memory, in bytes.
     size: usize,
     members: MemberNames,
 }
@@ -176,24 +176,24 @@ struct Tracer {
     incomplete: usize,
     /// Whether this round failed and the next will not fail in the same way.
     retry: bool,
-    /// Whether the type has asked in this round what comes next.
+    /// Whether the type required a self-describing format in this round.
     asked: bool,
-    /// What the sample of this round is read from, if samples are compared with what is written of them.
+    /// The input of this round's sample. Recorded only if samples are compared.
     read: Option<Read>,
     /// The variants that this round has explored, if samples are compared.
     explored: Vec<(Key, u32)>,
     choice: Choice,
     /// Fields that may be left out, for which odd values are tried.
     omissible: BTreeSet<Place>,
-    /// Whether the current place is in such a field.
+    /// Whether the current position is inside an `omissible` field.
     is_omissible: bool,
-    /// Options, sequences and maps inside so many others are empty.
+    /// Options, sequences and maps at this nesting depth are empty.
     most_nested: usize,
-    /// How many options, sequences and maps are around the current place.
+    /// The number of options, sequences and maps around the current position.
     nested: usize,
-    /// Whether one was empty that would else have held something.
+    /// Whether `most_nested` forced a container to be empty.
     is_cut: bool,
-    /// Most values that all rounds deserialize.
+    /// The maximum number of values across all rounds.
     most_values: usize,
     values: usize,
     total_values: usize,
@@ -208,20 +208,20 @@ struct Named {
     variants: Option<Variants>,
 }
 
-/// What is known of an enum.
+/// The exploration state of an enum.
 struct Variants {
     bodies: Vec<Option<Body>>,
     /// Whether some of the names are aliases.
     aliased: bool,
-    /// Explored variants with something inside that is not complete.
+    /// Explored variants whose contents are incomplete.
     incomplete: BTreeSet<u32>,
-    /// A variant whose value is known to end.
+    /// A variant known to have a finite value.
     base: Option<u32>,
-    /// All variants whose values ended.
+    /// All variants that have been fully deserialized.
     ended: BTreeSet<u32>,
-    /// The variants that are being deserialized, inside each other.
+    /// The stack of variants being deserialized.
     open: Vec<u32>,
-    /// In how many rounds that failed each variant was explored.
+    /// The number of failed rounds that explored each variant.
     failures: BTreeMap<u32, u32>,
     /// The variants of which a sample was compared.
     sampled: BTreeSet<u32>,
@@ -236,7 +236,7 @@ impl Tracer {
         }
     }
 
-    /// A tracer that compares samples with what is written of them.
+    /// Creates a tracer that compares samples with their serialized form.
     fn comparing(choice: Choice, most_nested: usize) -> Self {
         Self {
             read: Some(Read::default()),
@@ -257,7 +257,7 @@ impl Tracer {
         Ok(Traced { announced, named })
     }
 
-    /// Traces the types of `T`. A type that panics on a sample has none.
+    /// Traces the types of `T`. Fails if `T` panics on a sample.
     fn table<T: DeserializeOwned>(&mut self) -> Result<Table, TraceError> {
         let traced = rt::caught(|| self.run::<T>(&mut |_, _| ()));
         traced.unwrap_or_else(|_| {
@@ -266,7 +266,8 @@ impl Tracer {
         })
     }
 
-    /// Traces `T` completely. `look` is given each sample that is compared, and what it was read from.
+    /// Traces `T` completely. If samples are compared, calls `on_sample` with each sample and its
+    /// input.
     fn run<T: DeserializeOwned>(
         &mut self,
         look: &mut dyn FnMut(&T, &Read),
@@ -302,15 +303,15 @@ impl Tracer {
             self.take_back();
             return Ok(false);
         }
-        // A type may have put its own words in place of the error.
+        // The type may have replaced the error with its own message.
         Err(match self.asked {
             true => TraceError::SelfDescribing,
             false => error,
         })
     }
 
-    /// Has the variants explored again that a failed round has explored, so that there is a sample of each. That comes to
-    /// an end, as each failure uses up a sample value.
+    /// Marks the variants of a failed round as incomplete, so that each still gets a sample. This
+    /// terminates because each failure uses up a sample value.
     fn take_back(&mut self) {
         for (key, index) in std::mem::take(&mut self.explored) {
             if let Some(variants) = &mut self.named(key).variants
@@ -349,8 +350,8 @@ impl Tracer {
         Ok(())
     }
 
-    /// Passes over the sample that was taken last, when the round failed outside of any sample:
-    /// a type may deserialize another one first and check the value then, as `try_from` does.
+    /// Skips the most recent sample after a round failed outside any sample. A type may deserialize
+    /// an inner value and validate it afterwards, as `try_from` does.
     fn skip_sample(&mut self) -> bool {
         let Some((rust_name, samples)) = self.took_sample else {
             return false;
@@ -385,7 +386,7 @@ impl Tracer {
         self.depth -= 1;
     }
 
-    /// Begins an option, a sequence or a map. Returns whether it holds something.
+    /// Starts an option, sequence or map. Returns whether it gets an item.
     fn fill(&mut self, explore: bool) -> bool {
         let is_filled = explore && self.nested < self.most_nested;
         self.is_cut |= explore && !is_filled;
@@ -407,19 +408,19 @@ impl Tracer {
         variants.is_some_and(|variants| variants.sampled.contains(&index))
     }
 
-    /// Notes a part of what a sample is read from.
+    /// Records part of the sample's input.
     fn put<P: Serialize>(&mut self, part: &P) {
         if let Some(read) = &mut self.read {
             read.put(part);
         }
     }
 
-    /// Which sample is taken at the current place.
+    /// Selects the sample for the current position.
     fn pick(&self) -> Pick {
         self.choice.pick(self.values, self.is_omissible)
     }
 
-    /// Begins a field with a name. Returns what [`end_field`](Self::end_field) needs.
+    /// Starts a named field. Returns the argument for [`end_field`](Self::end_field).
     fn begin_field(&mut self, place: Place) -> (Option<usize>, bool) {
         let was_omissible = self.is_omissible;
         self.is_omissible |= self.omissible.contains(&place);
@@ -450,7 +451,7 @@ impl Tracer {
         (self.types.len() - 1) as Ref
     }
 
-    /// Meets a named type: its position, and whether it is to be explored.
+    /// Registers an occurrence of a named type. Returns its position and whether to explore it.
     fn meet(&mut self, key: Key, explore: bool) -> (Ref, bool) {
         if !self.named.contains_key(&key) {
             let at = self.reserve();
@@ -479,7 +480,8 @@ impl Tracer {
         let named = self.named(key);
         let (at, before) = (named.at as usize, named.defined);
         named.defined = true;
-        // Samples that are compared are empty in some places and not in others.
+        // In compared samples, the same container can be empty at one position and filled at
+        // another.
         if before && self.types[at] != ty && self.read.is_none() {
             return Err(TraceError::Limit(format!(
                 "`{}` deserializes in more than one way",
@@ -490,14 +492,13 @@ impl Tracer {
         Ok(())
     }
 
-    /// Fields with these names.
     fn fields(&mut self, names: Names, types: Vec<Ref>) -> Body {
         let names = self.aliases.members(names, types.len());
         let fields = names.into_iter().zip(types);
         Body::Struct(fields.map(|(name, ty)| Field { name, ty }).collect())
     }
 
-    /// Begins a variant of an enum and says which.
+    /// Chooses and starts an enum variant. Returns its index.
     fn open(&mut self, key: Key, names: Names, explore: bool) -> Result<u32, TraceError> {
         let round = self.round as usize + 1;
         let turn = match (self.choice, self.pick()) {
@@ -526,7 +527,7 @@ impl Tracer {
         Ok(index)
     }
 
-    /// Notes that an enum has fewer variants than names, which is so when some are aliases.
+    /// Records that an enum has fewer variants than names, which means that it has aliases.
     fn has_no_variant(&mut self, key: Key, index: u32) {
         if index == 0 {
             return;
@@ -538,7 +539,7 @@ impl Tracer {
         }
     }
 
-    /// Ends the variant that was begun last.
+    /// Ends the innermost open variant.
     fn close(&mut self, key: Key) {
         if let Some(variants) = &mut self.named(key).variants
             && let Some(index) = variants.open.pop()
@@ -548,7 +549,7 @@ impl Tracer {
         }
     }
 
-    /// Writes down an explored variant; `complete` says whether all inside it is.
+    /// Records an explored variant. `complete` is true if its contents are fully explored.
     fn explored(
         &mut self,
         key: Key,
@@ -590,7 +591,7 @@ impl Tracer {
 }
 
 impl Variants {
-    /// The variant that is taken next: in each `turn` another one if nothing is to be explored.
+    /// Chooses the next variant. If nothing needs exploring, `turn` rotates through the variants.
     fn choose(&self, explore: bool, turn: Option<usize>) -> Option<u32> {
         let mut all = 0..self.bodies.len() as u32;
         if explore {

@@ -1,9 +1,10 @@
 //! The values that types are deserialized from.
 
-/// Number of odd values that are tried, one a trace.
+/// The number of odd (edge-case) values to try, one per trace.
 pub(super) const ODD: usize = 16;
 
-/// Number of traces that together tell the places of a value apart, if there are no more than two to the power of it.
+/// The number of traces used to distinguish positions in a value. They distinguish up to
+/// `2^PLACE_BITS` positions.
 pub(super) const PLACE_BITS: u32 = 8;
 
 /// Which samples a trace takes.
@@ -12,15 +13,15 @@ pub(super) enum Choice {
     /// The first of each pair, as for a schema.
     #[default]
     First,
-    /// The second of each pair, which is not empty and no zero.
+    /// The second of each pair, which is neither empty nor zero.
     Second,
-    /// Either, by this bit of the place in the value.
+    /// The first or second of each pair, depending on this bit of the position in the value.
     Bit(u32),
-    /// The odd value with this number for what is in a field that may be left out, and else the first of each pair.
+    /// The odd value with this index inside omissible fields, and the first of each pair elsewhere.
     Odd(usize),
 }
 
-/// The sample that is taken at one place.
+/// The sample selected for one position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pick {
     First,
@@ -29,7 +30,8 @@ pub(super) enum Pick {
 }
 
 impl Choice {
-    /// The sample for this place in a value. `is_omissible` says whether it is in a field that may be left out.
+    /// Selects the sample for position `place`. `is_omissible` is true inside a field that may be
+    /// omitted.
     pub(super) fn pick(self, place: usize, is_omissible: bool) -> Pick {
         match self {
             Self::Second => Pick::Second,
@@ -42,14 +44,14 @@ impl Choice {
 
 /// The samples for one kind of value.
 pub(super) struct Samples<S: 'static> {
-    /// Two of each form. Types that refuse a form are offered the next.
+    /// Two samples per format. A type that rejects a format is offered the next.
     pub(super) pairs: &'static [[S; 2]],
     /// Values that a program may treat like the empty one.
     pub(super) odd: &'static [S],
 }
 
 impl<S: Copy> Samples<S> {
-    /// Number of samples that are tried until a type has refused too many.
+    /// The number of samples to try before giving up.
     pub(super) fn count(&self, choice: Choice) -> usize {
         match choice {
             Choice::First => self.pairs.len(),
@@ -57,7 +59,7 @@ impl<S: Copy> Samples<S> {
         }
     }
 
-    /// The sample for a type that has refused so many.
+    /// Returns the sample to try after `refused` rejections.
     pub(super) fn get(&self, pick: Pick, refused: usize) -> S {
         let second = match pick {
             Pick::Odd(number) if refused == 0 && !self.odd.is_empty() => {
@@ -69,13 +71,13 @@ impl<S: Copy> Samples<S> {
         let forms = self.pairs.len();
         match self.pairs.get(refused) {
             Some(pair) => pair[second],
-            // A type may take only the first of a form.
+            // A type may accept only the first sample of a pair.
             None => self.pairs[(refused - forms).min(forms - 1)][0],
         }
     }
 }
 
-/// Samples of an integer. The large one has another length in each type that postcard writes in another way.
+/// Integer samples. The encoded length of `$large` differs between postcard's integer encodings.
 macro_rules! integers {
     ($ty:ident, $large:literal) => {
         &Samples::<$ty> {
@@ -118,7 +120,7 @@ pub(super) const CHARS: Samples<char> = Samples {
     odd: &[' ', '-'],
 };
 
-/// What strings are tried as: text, numbers and what common types parse.
+/// String samples: text, numbers and the formats that common types parse.
 pub(super) const TEXTS: Samples<&str> = Samples {
     pairs: &[
         ["", "a"],
@@ -146,8 +148,7 @@ pub(super) const TEXTS: Samples<&str> = Samples {
     ],
 };
 
-/// What bytes are tried as: none, and the lengths of common identifiers, digests, keys and
-/// signatures.
+/// Byte samples: empty, and the lengths of common identifiers, digests, keys and signatures.
 pub(super) const BYTES: Samples<&[u8]> = Samples {
     pairs: &[
         [b"", &[1; 16]],

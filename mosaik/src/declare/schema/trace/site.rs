@@ -1,4 +1,4 @@
-//! The deserializer that a trace runs: each site writes down what the type asks for there.
+//! The tracing deserializer, which records the type requested at each position in a value.
 
 use std::any::type_name;
 
@@ -17,10 +17,10 @@ use super::{
 };
 use crate::declare::schema::model::{Body, Ref, Type};
 
-/// A place in a value where something is deserialized.
+/// The deserializer for one position in a value.
 pub(super) struct Site<'a> {
     tracer: &'a mut Tracer,
-    /// Where the type found here is written down; nowhere when it is only visited.
+    /// Receives the type found here. `None` if the position is only visited.
     slot: Option<&'a mut Option<Ref>>,
 }
 
@@ -41,7 +41,7 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// Meets the named type that `V` makes here.
+    /// Registers an occurrence of the named type `V`.
     fn meet<V>(&mut self, name: &'static str, members: MemberNames) -> (Key, bool) {
         let key = Key {
             name,
@@ -56,7 +56,7 @@ impl<'a> Site<'a> {
         (key, explore)
     }
 
-    /// Offers samples, the next one in each round that the type refuses one.
+    /// Offers a sample. If the type rejects it, the next round offers the next sample.
     fn leaf<'de, V: Visitor<'de>, S: Copy + Serialize>(
         mut self,
         ty: Type,
@@ -82,7 +82,7 @@ impl<'a> Site<'a> {
         outcome
     }
 
-    /// Deserializes members in order; returns the types of those that were asked for.
+    /// Deserializes members in order. Also returns the types of the members that the visitor read.
     fn members<'de, V: Visitor<'de>>(
         tracer: &mut Tracer,
         len: usize,
@@ -104,7 +104,7 @@ impl<'a> Site<'a> {
         Ok((value, seen))
     }
 
-    /// A struct with these members.
+    /// Deserializes a struct or tuple struct.
     fn container<'de, V: Visitor<'de>>(
         mut self,
         name: &'static str,
@@ -197,7 +197,7 @@ impl<'de> Deserializer<'de> for Site<'_> {
         let slot = match slot {
             Some(slot) if is_some => slot,
             Some(slot) => {
-                // A trace that leaves options empty is not after the schema.
+                // A trace that leaves options empty produces no schema, so any type will do.
                 *slot = Some(tracer.intern(Type::Unit));
                 return visitor.visit_none();
             }
@@ -347,7 +347,7 @@ impl<'de> Deserializer<'de> for Site<'_> {
 struct Members<'a> {
     tracer: &'a mut Tracer,
     explore: bool,
-    /// All names of the type, if they are fields with names.
+    /// The type's name list, if the members are named fields.
     names: Option<Names>,
     left: usize,
     seen: Vec<Option<Ref>>,

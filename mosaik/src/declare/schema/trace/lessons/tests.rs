@@ -1,4 +1,4 @@
-//! Types with attributes of serde: readers get what was written, or the writer gets an error.
+//! Tests that values with serde attributes either round-trip or fail at the writer.
 
 use std::{
     fmt::Debug,
@@ -158,7 +158,7 @@ fn variants_are_found_whatever_they_are_called() {
 
 #[test]
 fn a_type_that_refuses_some_samples_is_carried() {
-    /// What is sold has a price, and what is bought has none.
+    /// A sell order has a price; a buy order has none.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "(Side, Option<u8>)")]
     struct Order(Side, Option<u8>);
@@ -323,7 +323,7 @@ fn type_with_other_names_and_changed_values_is_carried() {
     assert_eq!(wire::decode(&bytes), Ok(order("ETH")));
 }
 
-/// Digits, without the zeros behind them: samples are not written as they were read.
+/// Drops trailing zeros, so samples are not written as they were read.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<u32>")]
 struct Digits(Vec<u32>);
@@ -362,7 +362,7 @@ fn variant_next_to_refused_samples_is_compared() {
         at: T,
         total: Digits,
     }
-    /// Checked after it was read.
+    /// Validated after deserialization.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "String")]
     struct Day(String);
@@ -517,7 +517,7 @@ fn field_left_out_for_more_than_its_default_is_refused() {
     changed(|job| job.last = Status::Paused, "last");
 }
 
-/// Values that are read as another type than they are written as.
+/// Values that are written as one type and read as another.
 mod converted {
     use super::*;
 
@@ -631,7 +631,7 @@ mod converted {
 
     #[test]
     fn value_written_differently_each_time_is_carried() {
-        /// Says how often it was written.
+        /// Serializes as a counter that grows with each write.
         #[derive(Serialize, Deserialize)]
         struct Ticket {
             #[serde(serialize_with = "count")]
