@@ -1,4 +1,4 @@
-//! What the command line understands, and its help.
+//! Command-line arguments and help texts.
 
 use std::{net::SocketAddr, path::PathBuf, str::FromStr, time::Duration};
 
@@ -162,7 +162,7 @@ pub(super) enum Command {
     /// Print the datums of a topic, one a line
     #[command(name = "sub", after_help = SUB_EXAMPLES)]
     Subscribe(Subscribe),
-    /// Be a peer to start from, for any application of a network
+    /// Run a bootstrap peer for any application of a network
     #[command(after_help = BEACON_EXAMPLES)]
     Beacon(Beacon),
     /// List the peers of a network: addresses, tags, topics, round-trip times
@@ -175,7 +175,7 @@ pub(super) enum Command {
     /// List the groups of a network, and how each is doing
     #[command(after_help = GROUPS_EXAMPLES)]
     Groups(Groups),
-    /// Look after one group
+    /// Manage one group
     #[command(subcommand, after_help = GROUP_EXAMPLES)]
     Group(Group),
     /// Print the script that completes this command in a shell
@@ -185,25 +185,25 @@ pub(super) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Group {
-    /// Print all that the members of a group say of it
+    /// Print the full report of each member of a group
     #[command(after_help = GROUP_EXAMPLES)]
     Show(Show),
     /// Wait until all members of a group have caught up, and show how far each is
     #[command(after_help = GROUP_EXAMPLES)]
     Wait(Wait),
-    /// Have a member found the group anew from its replica, after the quorum was lost
+    /// Found the group again from one member's replica, after the quorum was lost
     #[command(after_help = GROUP_EXAMPLES)]
     Recover(Recover),
     /// End one of several charters of a group
     #[command(after_help = GROUP_EXAMPLES)]
     End(End),
-    /// Have a charter of a group go on that had ended
+    /// Resume a charter that has ended
     #[command(after_help = GROUP_EXAMPLES)]
     Resume(Resume),
     /// Write the state of a group to a file, as a member has it
     #[command(after_help = GROUP_EXAMPLES)]
     Export(Export),
-    /// Have a group take over the state that `export` wrote to a file
+    /// Import a group's state from a file that `export` wrote
     #[command(after_help = GROUP_EXAMPLES)]
     Import(Import),
 }
@@ -250,7 +250,7 @@ pub(super) struct Subscribe {
     /// Print datums that are bytes as they are, not as JSON
     #[arg(long, conflicts_with = "json")]
     pub(super) bytes: bool,
-    /// End after so many datums
+    /// Exit after N datums
     #[arg(long, value_name = "N")]
     pub(super) count: Option<u64>,
     #[command(flatten)]
@@ -272,14 +272,13 @@ pub(super) struct Beacon {
 
 #[derive(Debug, Args)]
 pub(super) struct Peers {
-    /// How long to look around, such as `2s`; unless given, until nothing new was heard for a second,
-    /// at most 5 s
+    /// How long to search, such as `2s`; by default until nothing changes for a second, at most 5 s
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "watch")]
     pub(super) wait: Option<Duration>,
     /// Print one JSON object a line
     #[arg(long)]
     pub(super) json: bool,
-    /// Go on, and tell of every change
+    /// Keep running and print every change
     #[arg(long)]
     pub(super) watch: bool,
     #[command(flatten)]
@@ -309,7 +308,7 @@ pub(super) struct Dht {
     /// Ask no public DHT
     #[arg(long, env = "MOSAIK_OFFLINE", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) offline: bool,
-    /// The same
+    /// Same as `--offline`
     #[arg(long, env = "MOSAIK_NO_DHT", action = ArgAction::SetTrue, value_parser = FalseyValueParser::new())]
     pub(super) no_dht: bool,
     /// Log to standard error, `-vv` more; without it RUST_LOG decides, else warnings only
@@ -333,7 +332,6 @@ pub(super) struct DhtNodes {
 
 #[cfg(feature = "dht")]
 impl DhtNodes {
-    /// The nodes, if any is given.
     pub(super) fn given(&self) -> Option<Vec<String>> {
         let nodes = self.dht_bootstrap.iter().map(|node| node.trim());
         let nodes = nodes.filter(|node| !node.is_empty());
@@ -344,8 +342,7 @@ impl DhtNodes {
 
 #[derive(Debug, Args)]
 pub(super) struct Groups {
-    /// How long to look around, such as `2s`; unless given, until nothing new was heard for a second,
-    /// at most 5 s
+    /// How long to search, such as `2s`; by default until nothing changes for a second, at most 5 s
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
     /// Print one JSON object a line
@@ -390,12 +387,13 @@ pub(super) struct Wait {
 pub(super) struct Recover {
     /// Name of the group
     pub(super) group: String,
-    /// Id of the member that is to found it anew: all of it, as `mosaik group show` prints it
+    /// Full id of the member to recover from, as `mosaik group show` prints it
     #[arg(long, value_name = "PEER")]
     pub(super) at: PeerId,
     #[command(flatten)]
     pub(super) key: GroupKey,
-    /// Go on: a majority that is merely out of reach loses what it acknowledges from now on
+    /// Confirm the recovery: if the majority is only unreachable, the commands that it acknowledges
+    /// from now on are lost
     #[arg(long)]
     pub(super) yes: bool,
     #[command(flatten)]
@@ -408,12 +406,12 @@ pub(super) struct Recover {
 pub(super) struct End {
     /// Name of the group
     pub(super) group: String,
-    /// Id of the charter that is to end, or its beginning, as `mosaik groups` prints it
+    /// Id or id prefix of the charter to end, as `mosaik groups` prints it
     #[arg(long, value_name = "ID", value_parser = parse_charter)]
     pub(super) charter: String,
     #[command(flatten)]
     pub(super) key: GroupKey,
-    /// Go on: a charter without a quorum is erased from the members that answer
+    /// Confirm: a charter without a quorum is erased from the members that answer
     #[arg(long)]
     pub(super) yes: bool,
     #[command(flatten)]
@@ -426,7 +424,7 @@ pub(super) struct End {
 pub(super) struct Resume {
     /// Name of the group
     pub(super) group: String,
-    /// Id of the charter that is to go on, or its beginning, as `mosaik groups` prints it
+    /// Id or id prefix of the charter to resume, as `mosaik groups` prints it
     #[arg(long, value_name = "ID", value_parser = parse_charter)]
     pub(super) charter: String,
     #[command(flatten)]
@@ -441,10 +439,10 @@ pub(super) struct Resume {
 pub(super) struct Export {
     /// Name of the group
     pub(super) group: String,
-    /// File to write; one of that name is replaced once all is written
+    /// File to write; an existing file is replaced once the export is complete
     pub(super) file: PathBuf,
-    /// Id of the member whose state is wanted, all of it; unless given, the most up to date of those whom a majority
-    /// knows
+    /// Full id of the member to export from; by default the most up-to-date member that a majority
+    /// recognizes
     #[arg(long, value_name = "PEER")]
     pub(super) at: Option<PeerId>,
     #[command(flatten)]
@@ -457,14 +455,15 @@ pub(super) struct Export {
 
 #[derive(Debug, Args)]
 pub(super) struct Import {
-    /// Name of the group, which has to be that of the file
+    /// Name of the group; must match the name in the file
     pub(super) group: String,
     /// File that `mosaik group export` wrote
     pub(super) file: PathBuf,
-    /// Id of the member to send it to, all of it; unless given, one that is online, for which it waits up to 30 s
+    /// Full id of the member to send the state to; by default any online member, waiting up to 30 s
+    /// for one
     #[arg(long, value_name = "PEER")]
     pub(super) at: Option<PeerId>,
-    /// Go on where the group has taken commands: all that it holds is lost
+    /// Import even if the group has already accepted commands; its current state is lost
     #[arg(long)]
     pub(super) replace: bool,
     /// Print a JSON object
@@ -508,7 +507,7 @@ pub(super) struct NetworkName {
     pub(super) name: String,
 }
 
-/// What every node can be told.
+/// Options of every command that runs a node.
 #[derive(Debug, Args)]
 pub(super) struct Node {
     /// Peers to start from: tickets (`mosaik1…`), `id@ip:port`, ids, or hosts as `name:port`; may be repeated, or separated
@@ -605,8 +604,8 @@ impl Command {
     }
 }
 
-/// Peers separated by commas. A comma also separates the addresses of one peer: what is an address and
-/// no peer belongs to the peer before it.
+/// A comma-separated list of peers. Commas also separate the addresses of one peer, so a bare
+/// address belongs to the preceding peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PeerList(Vec<Start>);
 
@@ -640,7 +639,7 @@ fn parse_secret_key(text: &str) -> Result<SecretKey, String> {
     Ok(SecretKey::from_bytes(bytes))
 }
 
-/// Reads `CLASS=TICKET`; without a class it is a JSON Web Token, in which there is no `=`.
+/// Parses `CLASS=TICKET`. Text without a class is a JSON Web Token, which never contains `=`.
 fn parse_access_ticket(text: &str) -> Result<AccessTicket, String> {
     let (class, data) = text.split_once('=').unwrap_or(("jwt", unquoted(text)));
     if class.is_empty() || data.is_empty() {
@@ -657,7 +656,7 @@ fn parse_topic(text: &str) -> Result<String, String> {
     Ok(text.into())
 }
 
-/// Reads the id of a charter, or its beginning.
+/// Parses a charter id or a prefix of one.
 fn parse_charter(text: &str) -> Result<String, String> {
     let digits = text.bytes().all(|digit| digit.is_ascii_hexdigit());
     match digits && (4..=32).contains(&text.len()) {

@@ -1,4 +1,4 @@
-//! `mosaik beacon`: a peer to start from, for any application of a network.
+//! `mosaik beacon`: a bootstrap peer for any application of a network.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use super::{
 };
 use crate::{id::Ticket, network::Network, rt};
 
-/// How often the address is looked for until there is one.
+/// How often to check whether the node has an address yet.
 const LOOK: Duration = Duration::from_millis(20);
-/// What to do with the lines that [`invitation`] makes.
+/// Instructions for using the output of [`invitation`].
 const JOIN: &str = "paste these lines into a terminal on another machine, and `mosaik` commands there, such as `mosaik \
                     peers`, join this network; a program gives the id to `Network::builder`";
 
@@ -65,25 +65,25 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
         });
     }
     let mut out = Output::new();
-    // Whoever closes the pipe has read enough; the beacon serves on.
+    // The beacon keeps serving if the reader closes the pipe.
     let _ = out.line(lines.join("\n").as_bytes())?;
     let _ = out.flush()?;
     std::future::pending().await
 }
 
-/// What others need to join a fresh network: lines for a shell, in which every command reads the variables.
+/// Returns the shell lines that make other `mosaik` commands join a new network.
 fn invitation(id: &str, ticket: &Ticket) -> String {
     format!("export MOSAIK_NETWORK={id}\nexport MOSAIK_BOOTSTRAP={ticket}")
 }
 
-/// The folder of one network among several: a directory belongs to one. Not the network's id, nor the public
-/// digest of it.
+/// Returns the subdirectory for a network, because networks cannot share a data directory. The name
+/// is neither the network id nor its public digest.
 fn folder(name: &str) -> String {
     let digest = blake3::derive_key("mosaik/beacon/folder/1", name.as_bytes());
     data_encoding::HEXLOWER.encode(&digest[..16])
 }
 
-/// Completes once the node knows an address of itself.
+/// Waits until the node knows at least one of its own addresses.
 async fn addressed(network: &Network) {
     let known = async {
         while network.local().addr().is_empty() {

@@ -1,4 +1,4 @@
-//! `mosaik group end` and `mosaik group resume`: which of several charters of a group goes on.
+//! `mosaik group end` and `mosaik group resume`: choose which charter of a group continues.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
     .await
 }
 
-/// The one charter whose id begins so.
+/// Finds the charter with this id prefix. Fails unless exactly one matches.
 async fn found(network: &Network, group: &str, beginning: &str) -> anyhow::Result<[u8; 16]> {
     settled(network).await;
     let report = network.groups().report(group).await?;

@@ -12,7 +12,7 @@ pub(super) fn run(args: &Completions) -> anyhow::Result<End> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "mosaik", &mut script);
     let mut out = Output::new();
-    // A reader may close the pipe early. That is no error.
+    // A closed pipe is not an error.
     let _ = out.line(script.trim_ascii_end())?;
     let _ = out.flush()?;
     Ok(End::Done)

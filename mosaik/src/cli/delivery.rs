@@ -1,18 +1,17 @@
-//! Whether what was sent has arrived: at how many consumers, and what can arrive no more.
+//! Tracks which published lines reached enough consumers and which are lost.
 
 use crate::streams::Place;
 
-/// Keeps account of a sequence of lines that each must arrive at a number of consumers.
+/// The delivery state of a sequence of lines. Each line must reach `needed` consumers.
 #[derive(Debug)]
 pub(super) struct Delivery {
     needed: usize,
-    /// Lines before this one have arrived or are lost.
+    /// All lines before this index have arrived or are lost.
     settled: u64,
     lost: u64,
 }
 
 impl Delivery {
-    /// Nothing was sent yet. Each line must arrive at `needed` consumers.
     pub(super) fn new(needed: usize) -> Self {
         Self {
             needed,
@@ -21,18 +20,17 @@ impl Delivery {
         }
     }
 
-    /// The number of lines that have arrived or are lost; each of the first ones.
+    /// The number of leading lines that have arrived or are lost.
     pub(super) fn settled(&self) -> u64 {
         self.settled
     }
 
-    /// The number of lines that are lost.
     pub(super) fn lost(&self) -> u64 {
         self.lost
     }
 
-    /// Looks at what consumers have received of the `sent` first lines. Returns the lines that cannot
-    /// arrive any more: the numbers of the first and the last of each part, counted from one.
+    /// Updates the state of the first `sent` lines from the consumers' positions. Returns the newly
+    /// lost lines as inclusive ranges, numbered from one.
     pub(super) fn settle(&mut self, sent: u64, places: &[Place]) -> Vec<(u64, u64)> {
         let mut lost: Vec<(u64, u64)> = Vec::new();
         while self.settled < sent {
@@ -51,7 +49,7 @@ impl Delivery {
             if may_come.count() >= self.needed {
                 break;
             }
-            // The next that joined later, or that ended, changes what is to be expected.
+            // Lines are lost up to the next position where a consumer joined or ended.
             let later = places
                 .iter()
                 .flat_map(|place| [place.first, place.received]);

@@ -1,4 +1,4 @@
-//! `mosaik dht`: what is published for a network, through which its nodes find each other.
+//! `mosaik dht`: prints the DHT records through which a network's nodes find each other.
 
 use serde_json::json;
 
@@ -62,7 +62,7 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
             return Ok(End::Done);
         }
     }
-    // Whoever does not read to the end has seen enough.
+    // A closed pipe is not an error.
     let _ = out.flush()?;
     Ok(End::Done)
 }

@@ -1,4 +1,4 @@
-//! The encodings of text that is published: byte-order marks, ends of lines, characters.
+//! Input encodings of `mosaik pub`: byte-order marks, line endings and decoding.
 
 use std::io::{self, Read};
 
@@ -9,16 +9,15 @@ const MARKS: [(&[u8], Encoding); 3] = [
     (b"\xfe\xff", Encoding::Utf16BigEndian),
 ];
 
-/// How text is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
-    /// UTF-8, which is expected unless something else is said.
+    /// The default.
     Utf8,
     /// Little-endian UTF-16, as Windows writes it.
     Utf16,
     /// Big-endian UTF-16. Only a byte-order mark chooses it.
     Utf16BigEndian,
-    /// ISO 8859-1: each byte is the number of a character.
+    /// ISO 8859-1: each byte is a code point.
     Latin1,
 }
 
@@ -35,8 +34,8 @@ impl Encoding {
         }
     }
 
-    /// Reads a byte-order mark. Returns the encoding that it chooses, or this one and the bytes that are no mark.
-    /// Text in Latin-1 has no mark.
+    /// Reads a byte-order mark and returns its encoding. If there is no mark, returns `self` and
+    /// the bytes already consumed. Latin-1 text has no mark.
     pub(super) fn read_mark(self, mut text: impl Read) -> io::Result<(Self, Vec<u8>)> {
         let mut start = Vec::new();
         if self == Self::Latin1 {
@@ -62,10 +61,10 @@ impl Encoding {
         }
     }
 
-    /// The text of a line.
+    /// Decodes one line.
     ///
     /// # Errors
-    /// In words, what the line is not.
+    /// Returns a message that completes the sentence "line N is not …".
     pub(super) fn decode(self, line: Vec<u8>) -> Result<String, String> {
         match self {
             Self::Utf8 => String::from_utf8(line).map_err(|error| {

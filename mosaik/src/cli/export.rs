@@ -27,9 +27,8 @@ use crate::{
     },
 };
 
-/// How often the bar moves while nothing comes.
+/// How often the progress bar is redrawn while no data arrives.
 const TICK: Duration = Duration::from_millis(200);
-/// What the bar shows.
 const BAR: &str = "{spinner} {bytes} of {total_bytes} {wide_bar} {bytes_per_sec}, {eta} left";
 
 pub(super) async fn run(args: Export, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -74,20 +73,20 @@ async fn export(network: &Network, args: &Export) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Shows how far it is, where standard error is a terminal.
+/// Creates a progress bar, which is visible only if standard error is a terminal.
 fn bar(header: &ExportHeader) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new(header.length).with_style(ProgressStyle::with_template(BAR)?);
     bar.enable_steady_tick(TICK);
     Ok(bar)
 }
 
-/// A file that is being written beside the one that it will replace; removed unless it is finished.
+/// A temporary file next to the destination. Dropping an unfinished draft removes the file.
 struct Draft {
     header: ExportHeader,
     path: PathBuf,
     partial: PathBuf,
     file: File,
-    /// Where the next bytes go.
+    /// The offset of the next write.
     at: u64,
     hasher: blake3::Hasher,
     finished: bool,
@@ -116,7 +115,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Writes the header, which tells what was written, and gives the file its name.
+    /// Writes the header with the content digest, then renames the file to its destination.
     fn finish(mut self) -> io::Result<()> {
         let digest = self.hasher.finalize();
         let header = self.header.encode(*digest.as_bytes())?;
@@ -129,12 +128,12 @@ impl Draft {
     }
 }
 
-/// A new file beside `path`, of a name that nothing had before.
+/// Creates a file with an unused name next to `path`.
 fn beside(path: &Path) -> io::Result<(PathBuf, File)> {
     loop {
         let beside = path.with_added_extension(format!("{:016x}.new", rt::random_u64()));
         match File::create_new_private(&beside) {
-            // By chance.
+            // The random name is taken; try another.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             created => return created.map(|file| (beside, file)),
         }

@@ -1,4 +1,4 @@
-//! How the datums of each producer of a topic are read: by the schema that the producer serves.
+//! Fetches the schema of each producer of a topic, to decode its datums.
 
 use std::{
     collections::BTreeMap,
@@ -16,21 +16,19 @@ use crate::{
     rt::{self, Tasks, watch},
 };
 
-/// How often a producer is asked for its schema before that is given up.
+/// The maximum number of schema requests to a producer.
 const TRIES: usize = 3;
-/// How long a datum waits for the schema it is to be read by.
+/// How long a datum waits for its schema.
 const WAIT: Duration = Duration::from_secs(10);
-/// Producers that are remembered; beyond, those that are gone are forgotten.
+/// Above this number of cached producers, departed producers are evicted.
 const MAX_PRODUCERS: usize = 4096;
 
-/// How the datums of a producer are read.
+/// How to decode a producer's datums.
 #[derive(Debug)]
 pub(super) enum Format {
-    /// They are strings.
     Text,
-    /// They are of this schema.
     Schema(Schema),
-    /// They cannot be read, for this reason.
+    /// The reason why the datums cannot be decoded.
     Unknown(String),
 }
 
@@ -45,8 +43,8 @@ impl Format {
     }
 }
 
-/// The formats of a topic's producers, asked for as soon as a producer is discovered: one that is gone
-/// before its datums are taken cannot be asked any more.
+/// The formats of a topic's producers. Each schema is requested as soon as its producer is
+/// discovered, because the producer may leave before its datums are read.
 #[derive(Clone, Debug)]
 pub(super) struct Formats {
     shared: Arc<Shared>,
@@ -65,12 +63,12 @@ struct Shared {
 #[derive(Debug)]
 struct Known {
     fingerprint: Option<Fingerprint>,
-    /// `None` while it is being asked for.
+    /// `None` while the request is in flight.
     format: Option<Arc<Format>>,
 }
 
 impl Formats {
-    /// Begins to follow the producers of `topic`.
+    /// Starts watching the producers of `topic`.
     pub(super) fn follow(network: &Network, topic: &str) -> Self {
         let text = Schema::trace::<String>();
         let text = text.map(|schema| (schema.fingerprint(), Arc::new(Format::Text)));
@@ -79,7 +77,7 @@ impl Formats {
         let shared = Arc::new(Shared {
             network: network.clone(),
             topic: topic.to_owned(),
-            // A format that cannot be traced is asked for.
+            // If tracing fails, the schema is requested from the producer instead.
             own: [text, bytes].into_iter().flatten().collect(),
             known: Mutex::default(),
             changes: watch::Sender::new(()),
@@ -110,7 +108,7 @@ impl Formats {
     }
 }
 
-/// Asks every producer that discovery shows.
+/// Requests the schema of each producer that appears in the catalog.
 async fn follow(shared: Arc<Shared>, tasks: Tasks) {
     let topic = TopicId::from_name(&shared.topic);
     let mut snapshots = shared.network.discovery().watch();
@@ -146,14 +144,14 @@ async fn ask(shared: Arc<Shared>, peer: PeerId, fingerprint: Option<Fingerprint>
 }
 
 impl Shared {
-    /// Notes a producer with this fingerprint. Returns whether its schema must be asked for.
+    /// Records a producer's fingerprint. Returns whether its schema must be requested.
     fn begin(&self, peer: PeerId, fingerprint: Option<Fingerprint>) -> bool {
         let mut known = self.known();
         let current = known.get(&peer);
         if current.is_some_and(|current| current.fingerprint == fingerprint) {
             return false;
         }
-        // Producers of one type have one schema.
+        // Producers with the same fingerprint share a schema.
         let same = known
             .values()
             .filter(|other| other.fingerprint == fingerprint);

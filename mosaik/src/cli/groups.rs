@@ -1,4 +1,4 @@
-//! `mosaik groups` and `mosaik group show`: the groups of a network, and what their members say.
+//! `mosaik groups` and `mosaik group show`: list a network's groups and their members' reports.
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -38,7 +38,7 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
         };
         let mut out = Output::new();
         if out.line(text.as_bytes())? == Reader::There {
-            // Whoever does not read to the end has seen enough.
+            // A closed pipe is not an error.
             let _ = out.flush()?;
         }
         Ok(End::Done)
@@ -46,7 +46,7 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
     .await
 }
 
-/// The report of a group, once discovery has found all it finds.
+/// Waits for discovery to settle, then fetches the group's report.
 async fn found(network: &Network, name: &str) -> Result<GroupReport, ReportError> {
     settled(network).await;
     network.groups().report(name).await
@@ -71,7 +71,7 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
     for (index, name) in groups.iter().enumerate() {
         let report = match network.groups().report(name).await {
             Ok(report) => report,
-            // Whoever took part has left since.
+            // All members have left since the catalog was read.
             Err(ReportError::NotFound { .. }) => continue,
         };
         let text = if args.json {
@@ -84,7 +84,7 @@ async fn list(network: &Network, args: &Groups) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    // Whoever does not read to the end has seen enough.
+    // A closed pipe is not an error.
     let _ = out.flush()?;
     Ok(())
 }
@@ -113,7 +113,7 @@ fn as_text(report: &GroupReport) -> String {
         ("mode", known(best.map(mode))),
     ];
     for (name, value) in lines {
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n  {name:<10} {value}");
     }
     if report.charters().len() > 1 {
@@ -141,7 +141,7 @@ fn state(best: Option<&MemberReport>) -> &'static str {
     }
 }
 
-/// How many there are of each sort.
+/// Formats the number of voters, learners and other nodes.
 fn members(report: &GroupReport) -> String {
     let places = report.best().map(|best| best.members.as_slice());
     let places = places.unwrap_or_default();
@@ -157,7 +157,7 @@ fn members(report: &GroupReport) -> String {
     )
 }
 
-/// A line about one of them.
+/// Formats the status line of one member.
 fn member(report: &GroupReport, part: &Part) -> String {
     let mut text = part.peer.to_string();
     let said = match &part.answer {

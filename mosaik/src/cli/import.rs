@@ -1,4 +1,4 @@
-//! `mosaik group import`: has a group take over the state of a file.
+//! `mosaik group import`: loads a group's state from a file.
 
 use std::{fs::File, io::BufReader, time::Duration};
 
@@ -21,11 +21,10 @@ use crate::{
     rt,
 };
 
-/// How often the bar moves while nothing comes.
+/// How often the progress bar is redrawn while there is no progress.
 const TICK: Duration = Duration::from_millis(200);
-/// What the bar shows.
 const BAR: &str = "{spinner} {msg} {bytes} of {total_bytes} {wide_bar} {bytes_per_sec}, {eta} left";
-/// What whoever replaces a state has to know.
+/// The warning for `--replace`.
 const WARNING: &str = "\
 all that the group holds is lost for the state of the file, and so is what it acknowledges until then.
 `mosaik group export` saves it.";
@@ -106,7 +105,7 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     Ok(())
 }
 
-/// Shows how far it is, where standard error is a terminal.
+/// Creates a progress bar, which is visible only if standard error is a terminal.
 fn bar(header: &ExportHeader) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new(header.length).with_style(ProgressStyle::with_template(BAR)?);
     bar.enable_steady_tick(TICK);

@@ -1,4 +1,4 @@
-//! Standard input by line, read beside the runtime.
+//! Reads lines from standard input on a blocking thread.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read as _, Stdin};
 
@@ -12,11 +12,11 @@ use crate::{
     wire::MAX_FRAME,
 };
 
-/// Bytes that are read at once.
+/// The size of the read buffer, in bytes.
 const READ_SIZE: usize = 128 * 1024;
-/// Batches that are read ahead.
+/// The number of batches to read ahead.
 const AHEAD: usize = 2;
-/// The longest line, in bytes: a frame without the four that say how long the line is.
+/// The maximum line length in bytes: one frame minus the four-byte length prefix.
 const MAX_LINE: usize = MAX_FRAME - 4;
 
 /// The lines of standard input, each as a datum.
@@ -26,21 +26,21 @@ pub(super) struct Lines<T> {
 }
 
 impl Lines<String> {
-    /// Begins to read text. A byte-order mark wins over `encoding`.
+    /// Starts reading text. A byte-order mark overrides `encoding`.
     pub(super) fn of_text(encoding: Encoding) -> Self {
         Self::of_stdin(move |stdin| Splitter::of_text(stdin, encoding))
     }
 }
 
 impl Lines<Vec<u8>> {
-    /// Begins to read lines of any bytes.
+    /// Starts reading lines of arbitrary bytes.
     pub(super) fn of_bytes() -> Self {
         Self::of_stdin(Splitter::of_bytes)
     }
 }
 
 impl<T: AsRef<[u8]> + Send + 'static> Lines<T> {
-    /// Begins to read. The thread that does it cannot be interrupted, only left behind.
+    /// Starts the reader thread. The thread cannot be interrupted, only abandoned.
     fn of_stdin(
         split: impl FnOnce(BufReader<Stdin>) -> Splitter<'static, T> + Send + 'static,
     ) -> Self {
@@ -58,24 +58,24 @@ impl<T: AsRef<[u8]> + Send + 'static> Lines<T> {
         Self { batches }
     }
 
-    /// The next lines, as many as there are; `None` at the end. Cancel-safe.
+    /// Returns the next batch of lines, or `None` at the end of input. Cancel-safe.
     pub(super) async fn next(&mut self) -> anyhow::Result<Option<Vec<T>>> {
         self.batches.recv().await.transpose()
     }
 }
 
-/// Cuts what a reader has into lines.
+/// Splits input into lines.
 struct Splitter<'a, T> {
     reader: Box<dyn BufRead + 'a>,
     /// The newline in the encoding of the text: two bytes in UTF-16, otherwise one.
     newline: &'static [u8],
-    /// Makes a datum of a line, or says what the line is not.
+    /// Converts a line to a datum. The error names the expected encoding.
     parse: Box<dyn Fn(Vec<u8>) -> Result<T, String>>,
     /// The beginning of a line whose end was not read yet.
     partial: Vec<u8>,
-    /// Lines so far.
+    /// The number of lines read so far.
     lines: u64,
-    /// What is wrong behind the lines that were given out.
+    /// An error that is deferred until the preceding lines have been returned.
     failure: Option<anyhow::Error>,
 }
 
@@ -111,8 +111,8 @@ impl<'a> Splitter<'a, Vec<u8>> {
 }
 
 impl<T: AsRef<[u8]>> Splitter<'_, T> {
-    /// The lines that can be had by reading once, without their ends; `None` at the end of the input. An
-    /// error comes after all lines before it.
+    /// Returns the lines that one read completes, without newlines, or `None` at the end of input.
+    /// An error is returned only after all preceding lines.
     fn batch(&mut self) -> anyhow::Result<Option<Vec<T>>> {
         let mut lines = Vec::new();
         while lines.is_empty() {
@@ -156,7 +156,7 @@ impl<T: AsRef<[u8]>> Splitter<'_, T> {
             lines.push(datum(line, &mut self.lines, &self.parse)?);
         }
         self.partial.extend_from_slice(rest);
-        // UTF-16 takes up to twice as many bytes as the datum that is made of it.
+        // UTF-16 input can be twice as long as the decoded datum.
         if self.partial.len() > MAX_LINE * self.newline.len() {
             bail!(too_long(self.lines + 1));
         }
@@ -185,7 +185,7 @@ fn line_end(partial: &[u8], rest: &[u8], newline: &[u8]) -> Option<usize> {
         .map(|unit| begun + 2 * unit + 2)
 }
 
-/// The next line as a datum.
+/// Counts a line and converts it to a datum.
 fn datum<T: AsRef<[u8]>>(
     line: Vec<u8>,
     lines: &mut u64,
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn text_is_read_by_its_mark_or_else_by_the_given_encoding() {
-        // Beside the ends of lines, there are bytes of two characters that look like one.
+        // The text includes adjacent characters whose UTF-16 bytes look like a newline.
         let text = "caf\u{e9}\n\u{a05}\u{100}\u{a0a}\n\n\u{1f600}";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
         let (little, big): (Vec<u8>, Vec<u8>) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));

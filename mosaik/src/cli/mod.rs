@@ -1,15 +1,16 @@
 //! The `mosaik` command: streams, discovery and the operation of groups from a shell.
 //!
-//! - `mosaik pub` publishes standard input by line (`input`, `encoding`), and knows whether it arrived (`delivery`).
-//! - `mosaik sub` prints a topic, decoded by the schema that its producers serve (`formats`).
-//! - `mosaik beacon` is a peer to start from.
-//! - `mosaik peers` lists who is there.
-//! - `mosaik dht` shows what is published for a network.
-//! - `mosaik groups` lists the groups; `mosaik group` looks after one.
-//! - `mosaik completions` prints the script that completes all this in a shell.
+//! - `mosaik pub` publishes lines of standard input (`input`, `encoding`) and tracks their delivery
+//!   (`delivery`).
+//! - `mosaik sub` prints a topic, decoded with its producers' schemas (`formats`).
+//! - `mosaik beacon` runs a bootstrap peer.
+//! - `mosaik peers` lists the peers of a network.
+//! - `mosaik dht` prints the DHT records of a network.
+//! - `mosaik groups` lists the groups; `mosaik group` manages one group.
+//! - `mosaik completions` prints a shell completion script.
 //!
-//! Results go to standard output, everything else to standard error. Exit codes: 0 for success, 1 for a
-//! failure at run time, 2 for arguments that are not understood, 130 for an interruption.
+//! Results go to standard output, everything else to standard error. Exit codes: 0 for success, 1
+//! for a runtime failure, 2 for invalid arguments, 130 for an interruption.
 
 mod args;
 mod beacon;

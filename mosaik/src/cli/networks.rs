@@ -1,4 +1,4 @@
-//! The network of commands that name none, and those that `mosaik beacon` serves.
+//! The default network, and the networks that `mosaik beacon` serves.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,14 @@ use clap::{
 
 use crate::id::NetworkId;
 
-/// The network of commands that name none. Strangers use it too, so its nodes are not looked for in the DHT.
+/// Unrelated users share this network name, so its nodes are not looked up in the DHT.
 pub(super) const DEFAULT_NETWORK: &str = "mosaik";
 
 /// The networks that a beacon serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Served {
-    /// Those of these names.
     Named(Vec<String>),
-    /// A fresh one that nobody guesses.
+    /// A new network with a random, unguessable id.
     New,
 }
 
@@ -34,7 +33,7 @@ impl Served {
     }
 }
 
-/// The options that choose them.
+/// The options that select the networks to serve.
 #[derive(Debug, Args)]
 struct Options {
     /// Name of a network to serve, or the id that `--new` printed; may be repeated
@@ -57,7 +56,8 @@ impl FromArgMatches for Served {
         if !options.new {
             return Ok(Self::Named(options.networks));
         }
-        // `conflicts_with` would refuse the variable too, and an option wins over its variable.
+        // `conflicts_with` would also reject `MOSAIK_NETWORK`, but options override the
+        // environment.
         match matches.value_source("networks") {
             Some(ValueSource::CommandLine) => Err(Error::raw(
                 ErrorKind::ArgumentConflict,

@@ -12,10 +12,10 @@ use crate::{
     rt,
 };
 
-/// How long a wait lasts before it is explained.
+/// How long to wait before printing diagnostics.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// The node's options. It is the `index`-th of the command's nodes, and its ports are as much higher.
+/// Configures the command's `index`-th node. Fixed ports are offset by `index`.
 pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<Builder> {
     let mut builder = Network::builder(network)
         .bootstrap(node.bootstrap())
@@ -48,7 +48,7 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     {
         builder = match node.dht.given() {
             Some(nodes) => builder.dht_bootstrap(nodes),
-            // Whoever calls the command without a network's name, anywhere, would be in one network.
+            // With the DHT on, all users of the default network worldwide would connect.
             None if network == DEFAULT_NETWORK && node.shared_secret.is_none() => {
                 builder.dht(false)
             }
@@ -58,7 +58,7 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
             builder = builder.dht(false);
         }
     }
-    // Whoever calls the command without a network's name, anywhere on the LAN, would be in one network.
+    // With multicast on, all users of the default network on the LAN would connect.
     #[cfg(feature = "lan")]
     if node.no_lan || (network == DEFAULT_NETWORK && node.shared_secret.is_none()) {
         builder = builder.lan(false);
@@ -94,7 +94,7 @@ where
     end
 }
 
-/// Waits for a condition; says so, and after a while what is in the way.
+/// Waits for `condition`. Prints a notice first, and diagnostics after `PATIENCE`.
 pub(super) async fn wait(
     network: &Network,
     what: impl fmt::Display,

@@ -8,27 +8,27 @@ use std::{
 
 use anyhow::Context as _;
 
-/// Bytes that are collected before they are written.
+/// The size of the output buffer, in bytes.
 const BUFFER: usize = 64 * 1024;
 
-/// Says something to people, on standard error.
+/// Prints a message to standard error.
 pub(super) fn note(what: impl fmt::Display) {
-    // Nobody is left to tell when standard error is gone.
+    // A failed write to standard error cannot be reported anywhere.
     let _ = writeln!(io::stderr().lock(), "mosaik: {what}");
 }
 
-/// Standard output.
+/// Buffered standard output.
 pub(super) struct Output {
     out: BufWriter<StdoutLock<'static>>,
 }
 
-/// Whether there is somebody to write for.
+/// Whether standard output still has a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Reader {
-    /// It is there, as far as is known.
+    /// The pipe is open, as far as is known.
     There,
-    /// It has closed the pipe: it has seen enough.
+    /// The reader closed the pipe.
     Gone,
 }
 
@@ -45,7 +45,6 @@ impl Output {
         reader(written.and_then(|()| self.out.write_all(b"\n")))
     }
 
-    /// Writes out what was collected.
     pub(super) fn flush(&mut self) -> anyhow::Result<Reader> {
         reader(self.out.flush())
     }
@@ -59,7 +58,7 @@ fn reader(written: io::Result<()>) -> anyhow::Result<Reader> {
     }
 }
 
-/// What a peer says of itself, for a terminal: without control characters.
+/// Escapes control characters, so that text from a peer is safe to print to a terminal.
 pub(super) fn printable(text: &str) -> Cow<'_, str> {
     if text.contains(char::is_control) {
         text.escape_debug().to_string().into()

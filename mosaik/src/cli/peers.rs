@@ -1,4 +1,4 @@
-//! `mosaik peers`: who is there, and what changes.
+//! `mosaik peers`: lists or watches the peers of a network.
 
 use std::{
     collections::BTreeMap,
@@ -22,9 +22,9 @@ use crate::{
     rt,
 };
 
-/// How long nothing new must have come for the catalog to be taken as whole.
+/// The catalog counts as complete after this long without a change.
 const QUIET: Duration = Duration::from_secs(1);
-/// How long it is looked around at most.
+/// The maximum time to wait for discovery.
 const LOOK: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(args: Peers, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -62,14 +62,14 @@ async fn list(network: &Network, args: &Peers) -> anyhow::Result<()> {
             return Ok(());
         }
     }
-    // Whoever does not read to the end has seen enough.
+    // A closed pipe is not an error.
     let _ = out.flush()?;
     Ok(())
 }
 
-/// Completes once peers are known and nothing new came for a moment, or in the end.
+/// Waits until the catalog is non-empty and unchanged for `QUIET`, at most for `MAX_WAIT`.
 pub(super) async fn settled(network: &Network) {
-    // Somebody waits: sources that put their first look off begin at once.
+    // This call makes discovery sources start a deferred first lookup immediately.
     let _ = network.discovery().has_looked();
     let quiet = async {
         let mut snapshots = network.discovery().watch();
@@ -83,7 +83,7 @@ pub(super) async fn settled(network: &Network) {
             }
         }
     };
-    // At the latest then what is there is the answer.
+    // On timeout, the caller uses the peers found so far.
     let _ = rt::timeout(LOOK, quiet).await;
 }
 
@@ -114,7 +114,7 @@ async fn watch(network: &Network, args: &Peers) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What `catalog` has that was not shown, and the other way round.
+/// Updates `shown` to match `catalog` and returns the differences.
 fn changes(
     shown: &mut BTreeMap<PeerId, Entry>,
     catalog: &Catalog,
@@ -175,13 +175,13 @@ fn as_text(network: &Network, entry: &Entry) -> String {
         ("found by", found_by(network, entry)),
     ];
     for (name, value) in lines {
-        // A string takes everything.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n  {name:<10} {value}");
     }
     text
 }
 
-/// The way by which the peer became known here.
+/// The discovery source that found the peer.
 fn found_by(network: &Network, entry: &Entry) -> String {
     let source = network.discovery().source(&entry.peer());
     source.map_or_else(|| "another peer".into(), |source| source.to_string())
@@ -214,7 +214,7 @@ fn started(entry: &Entry) -> Duration {
         .unwrap_or_default()
 }
 
-/// How long ago that was, for people.
+/// Formats the time since the peer started.
 fn age(entry: &Entry) -> String {
     let now = Duration::from_millis(rt::unix_millis());
     let seconds = now.saturating_sub(started(entry)).as_secs();

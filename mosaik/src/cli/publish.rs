@@ -1,4 +1,4 @@
-//! `mosaik pub`: standard input, line by line, and whether it arrived.
+//! `mosaik pub`: publishes lines of standard input and checks their delivery.
 
 use std::{fmt, pin::pin, time::Duration};
 
@@ -15,9 +15,9 @@ use crate::{
     streams::{Condition, Producer, SendError, TrySendError},
 };
 
-/// How often it is looked at what has arrived while nothing else happens.
+/// How often delivery is checked while idle.
 const TICK: Duration = Duration::from_millis(100);
-/// How long a wait for consumers lasts before it is mentioned.
+/// How long to wait for consumers before printing diagnostics.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(args: Publish, interrupt: &Interrupt) -> anyhow::Result<End> {
@@ -36,7 +36,7 @@ pub(super) async fn run(args: Publish, interrupt: &Interrupt) -> anyhow::Result<
     .await
 }
 
-/// A publication that runs, of lines that are datums of type `T`.
+/// Publishes lines as datums of type `T`.
 struct Publisher<'a, T> {
     network: &'a Network,
     producer: Producer<T>,
@@ -91,7 +91,7 @@ where
         };
         let arrived = self.finish().await;
         match failure {
-            // What was read before counts all the same, but this came first.
+            // Earlier lines are still flushed, but the input error came first and takes precedence.
             Some(failure) => Err(failure),
             None => arrived,
         }
@@ -129,7 +129,7 @@ where
             }
         }
         self.settle();
-        // Sending needs no other task to run.
+        // Sending may never wait, so let other tasks run.
         tokio::task::consume_budget().await;
         Ok(())
     }
@@ -141,11 +141,11 @@ where
         Ok(())
     }
 
-    /// Waits until all that was sent has arrived.
+    /// Waits until all sent lines have arrived.
     async fn finish(&mut self) -> anyhow::Result<()> {
         let producer = self.producer.clone();
         match self.until("for delivery", producer.flush()).await? {
-            // The account below says which lines.
+            // `settle` below reports the undelivered lines.
             Ok(()) | Err(SendError::Undelivered(_)) => {}
             Err(error) => return Err(error).context("the lines cannot be delivered"),
         }
@@ -158,7 +158,7 @@ where
         Ok(())
     }
 
-    /// Waits, but no longer than the timeout without any line arriving.
+    /// Awaits `future`. Fails if delivery makes no progress for `self.timeout`.
     async fn until<F: Future>(
         &mut self,
         what: impl fmt::Display,
@@ -203,7 +203,7 @@ where
         )
     }
 
-    /// Looks at what has arrived; says what cannot arrive any more. Returns whether anything changed.
+    /// Updates the delivery state and reports lost lines. Returns whether anything changed.
     fn settle(&mut self) -> bool {
         let before = self.delivery.settled();
         if before == self.sent {

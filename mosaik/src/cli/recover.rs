@@ -1,4 +1,4 @@
-//! `mosaik group recover`: has a member found its group anew, after the quorum was lost.
+//! `mosaik group recover`: founds a group again from one member's replica after quorum loss.
 
 use std::time::Duration;
 
@@ -14,11 +14,9 @@ use super::{
     signal::Interrupt,
 };
 
-/// How often the bar moves.
+/// How often the spinner is redrawn.
 const TICK: Duration = Duration::from_millis(200);
-/// What the bar shows.
 const BAR: &str = "{spinner} {msg}, {elapsed}";
-/// What whoever recovers has to know.
 const WARNING: &str = "\
 this founds the group anew from the replica of one member. What the member had not received yet is lost. A majority that
 is merely out of reach may go on without it: then there are two groups, and one of them has to be given up.
@@ -49,7 +47,7 @@ pub(super) async fn run(args: Recover, interrupt: &Interrupt) -> anyhow::Result<
     .await
 }
 
-/// Shows for how long it takes, where standard error is a terminal.
+/// Creates a spinner with the elapsed time, visible only if standard error is a terminal.
 fn bar(args: &Recover) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(BAR)?);
     let at = args.at.short();

@@ -1,4 +1,4 @@
-//! From the arguments to the exit code.
+//! The entry point: parses the arguments, runs the command and returns the exit code.
 
 use std::{io, process::ExitCode};
 
@@ -15,12 +15,11 @@ use super::{
     subscribe, wait,
 };
 
-/// How a command ended that did not fail.
+/// The outcome of a command that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// It did what it was asked for.
     Done,
-    /// A signal came first.
+    /// A signal arrived before the command finished.
     Interrupted,
 }
 
@@ -75,7 +74,7 @@ fn log(verbosity: u8) {
     let filter = match verbosity {
         0 => EnvFilter::try_from_default_env()
             .unwrap_or_else(|_| EnvFilter::new("error,mosaik=warn,mainline=off")),
-        // What the client of the DHT calls an error is that there is no internet.
+        // The DHT client (`mainline`) logs errors when there is merely no internet access.
         1 => EnvFilter::new("warn,mosaik=info,mainline=off"),
         2 => EnvFilter::new("info,mosaik=debug"),
         _ => EnvFilter::new("debug,mosaik=trace"),

@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM: the first asks the command to end, the second ends it.
+//! Ctrl-C and SIGTERM: the first signal requests a shutdown, the second exits immediately.
 
 use std::{process, time::Duration};
 
@@ -9,17 +9,17 @@ use crate::rt::{self, Tasks, watch};
 
 /// The exit code of a command that was interrupted.
 pub(super) const INTERRUPTED: u8 = 130;
-/// How long a command may take to end after the first signal, for one that is stuck writing its output.
+/// The time from the first signal to a forced exit, in case the command is blocked on output.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// Knows whether the command is to end.
+/// Tracks whether a shutdown signal has arrived.
 #[derive(Clone, Debug)]
 pub(super) struct Interrupt {
     raised: watch::Receiver<bool>,
 }
 
 impl Interrupt {
-    /// Starts to listen. Signals do not kill the process from here on.
+    /// Installs the signal handlers, so that signals no longer kill the process.
     pub(super) fn listen() -> anyhow::Result<Self> {
         let (raise, raised) = watch::channel(false);
         let mut signals = Signals::new().context("cannot listen for signals")?;
@@ -36,12 +36,11 @@ impl Interrupt {
         Ok(Self { raised })
     }
 
-    /// Whether a signal came.
     pub(super) fn is_raised(&self) -> bool {
         *self.raised.borrow()
     }
 
-    /// Completes once a signal came.
+    /// Waits for the first signal.
     pub(super) async fn raised(&self) {
         let mut raised = self.raised.clone();
         if raised.wait_for(|raised| *raised).await.is_err() {

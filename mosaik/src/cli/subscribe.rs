@@ -1,4 +1,4 @@
-//! `mosaik sub`: the datums of a topic, one a line.
+//! `mosaik sub`: prints the datums of a topic, one per line.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -53,7 +53,7 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
         if interrupt.is_raised() {
             return Ok(End::Interrupted);
         }
-        // This thread serves no other task, so that none starves while it takes what is there.
+        // No other task runs on this thread, so draining without yielding starves none.
         let event = match unconstrained(consumer.next_event()).now_or_never() {
             Some(event) => event,
             None if printer.out.flush()? == Reader::Gone => return Ok(End::Done),
@@ -71,17 +71,17 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
             printer.event(event);
         }
     }
-    // Whether or not somebody reads the last lines: they are what was asked for.
+    // The count was reached, so a closed pipe is not an error.
     let _ = printer.out.flush()?;
     Ok(End::Done)
 }
 
-/// Knows how to print the datums of each producer.
+/// Prints datums in the format of their producer.
 struct Printer {
     formats: Formats,
     /// The producer of the last datum.
     current: Option<(PeerId, Arc<Format>)>,
-    /// Producers that somebody was told about.
+    /// Producers for which a decoding warning was already printed.
     unreadable: BTreeSet<PeerId>,
     json: bool,
     bytes: bool,
@@ -113,7 +113,7 @@ impl Printer {
         self.out.line(line.to_string().as_bytes())
     }
 
-    /// Prints a datum by its format, or says why it does not fit.
+    /// Decodes and prints a datum. The inner error is the reason why decoding failed.
     fn known(&mut self, format: &Format, datum: &[u8]) -> anyhow::Result<Result<Reader, String>> {
         if self.bytes && format.is_bytes() {
             return match wire::decode::<&[u8]>(datum) {
@@ -144,7 +144,7 @@ impl Printer {
             }
             Event::Joined(peer) => {
                 info!(peer = %peer.short(), "producer joined");
-                // It may be another program than before.
+                // The peer may now run a different program.
                 self.current = None;
                 self.unreadable.remove(&peer);
             }

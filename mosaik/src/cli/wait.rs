@@ -1,4 +1,4 @@
-//! `mosaik group wait`: waits until the members of a group have caught up, and shows how far each is.
+//! `mosaik group wait`: waits until a group's members have caught up, and shows their progress.
 
 use std::{collections::BTreeMap, fmt::Write as _, future, time::Duration};
 
@@ -21,9 +21,8 @@ use crate::{
     rt,
 };
 
-/// How often the members are asked.
 const LOOK: Duration = Duration::from_millis(250);
-/// What a bar shows of a member that has a state, and of one that has none yet.
+/// Progress templates for members with and without a state.
 const BAR: &str = "{spinner} {prefix} {wide_bar} {pos} of {len} entries, {eta} left";
 const SPINNER: &str = "{spinner} {prefix} {msg}";
 
@@ -69,7 +68,7 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
 async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow::Result<()> {
     let looking = async {
         wait(network, group, catch_up).await?;
-        // A member that is not found yet may have to catch up.
+        // An undiscovered member may still be behind.
         future::pending::<anyhow::Result<()>>().await
     };
     tokio::select! {
@@ -79,7 +78,7 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     }
 }
 
-/// The members that have not caught up, in words.
+/// Describes the members that have not caught up.
 fn missing(network: &Network, group: &str, catch_up: &CatchUp) -> String {
     let (catalog, id) = (network.discovery().catalog(), GroupId::from_name(group));
     let known = catalog.iter().any(|entry| entry.group(id).is_some());
@@ -89,11 +88,11 @@ fn missing(network: &Network, group: &str, catch_up: &CatchUp) -> String {
     catch_up.missing()
 }
 
-/// Waits until all have caught up; returns the version that all have.
+/// Waits until all members have caught up, and returns the version that they reached.
 async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow::Result<u64> {
     let mut bars = Bars::default();
     loop {
-        // Whoever takes part may not be found yet.
+        // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
             catch_up.look(&report);
             bars.show(catch_up)?;
@@ -106,13 +105,13 @@ async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow:
     }
 }
 
-/// How far the members are on their way to what the group had applied when it was first looked at.
+/// The members' progress toward the version that the group had applied at the first poll.
 ///
-/// The goal stays where it is, for commands go on: a member of a busy group never has all of them.
+/// The goal is fixed, because a member of a busy group never has all the latest commands.
 #[derive(Debug, Default)]
 struct CatchUp {
     goal: Option<Goal>,
-    /// Where each was when it was first seen.
+    /// The version of each member when it was first seen.
     from: BTreeMap<PeerId, u64>,
     members: BTreeMap<PeerId, Standing>,
 }
@@ -123,19 +122,18 @@ struct Goal {
     version: u64,
 }
 
-/// How far a member is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Standing {
-    /// It is there.
+    /// The member is online and has reached the goal.
     Reached,
-    /// It has so many entries of so many that it lacked.
+    /// The member has applied `done` of the `all` entries that it lacked.
     Behind { done: u64, all: u64 },
-    /// It has no state of this charter; why, in words.
+    /// The reason why the member is not ready, such as having no state of this charter.
     Waits(String),
 }
 
 impl CatchUp {
-    /// Has the next look set the goal. The members stay, for a time-out to name.
+    /// Makes the next poll set a new goal. Keeps the members, so that a timeout can name them.
     fn forget_goal(&mut self) {
         self.goal = None;
         self.from.clear();
@@ -148,7 +146,7 @@ impl CatchUp {
             Some(Goal { charter, version })
         });
         match (self.goal, goal) {
-            // Another charter lives on.
+            // The group continues under a different charter.
             (Some(known), Some(goal)) if known.charter != goal.charter => {
                 self.from.clear();
                 self.goal = Some(goal);
@@ -165,7 +163,7 @@ impl CatchUp {
             };
             self.members.insert(part.peer, standing);
         }
-        // A voter that is not there is waited for like one that says nothing.
+        // A missing voter is treated like a voter that does not answer.
         let places = best.map(|best| best.members.as_slice()).unwrap_or_default();
         for place in places.iter().filter(|place| place.voter) {
             let gone = || Standing::Waits("is not there".into());
@@ -194,7 +192,7 @@ impl CatchUp {
         }
     }
 
-    /// The version that all have, once they do.
+    /// Returns the goal version once all members have reached it.
     fn reached(&self) -> Option<u64> {
         let mut members = self.members.values();
         let goal = self.goal.filter(|_| !self.members.is_empty())?;
@@ -203,12 +201,12 @@ impl CatchUp {
             .then_some(goal.version)
     }
 
-    /// Who has not caught up, in words.
+    /// Describes the members that have not caught up.
     fn missing(&self) -> String {
         let mut text = String::new();
         for (peer, standing) in &self.members {
             let gap = if text.is_empty() { "" } else { "; " };
-            // A string takes everything.
+            // Writing to a `String` cannot fail.
             let _ = match standing {
                 Standing::Reached => Ok(()),
                 Standing::Behind { done, all } => {
@@ -224,7 +222,7 @@ impl CatchUp {
     }
 }
 
-/// A bar for each member, where standard error is a terminal.
+/// One progress bar per member, visible only if standard error is a terminal.
 #[derive(Default)]
 struct Bars {
     all: MultiProgress,
@@ -284,7 +282,7 @@ mod tests {
         PeerId::from_bytes([n; 32])
     }
 
-    /// What a voter of three says that is online and has applied so much; 1 leads.
+    /// The report of online voter `n` in a group of three, in which peer 1 leads.
     fn says(n: u8, charter: [u8; 16], version: u64) -> MemberReport {
         let place = |n| Place {
             peer: peer(n),
