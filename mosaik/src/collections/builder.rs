@@ -1,4 +1,4 @@
-//! Options of a store, and the handles that come of them.
+//! The builder that configures a store and opens its handles.
 
 use std::fmt;
 
@@ -9,12 +9,13 @@ use super::{
 };
 use crate::groups::{Groups, Options, setters};
 
-/// Takes part in a store: yields a handle.
+/// Joins or observes a store and returns a handle.
 type Enter<H> = fn(&Groups, String, Options) -> H;
 
-/// Options of a store: from the `builder` of a collection, or of a struct with `#[mosaik::replicated]`.
+/// Configures a store. Returned by the `builder` function of a collection or of a
+/// `#[mosaik::replicated]` struct.
 ///
-/// They are those of a [group](crate::groups::Options), and mean the same.
+/// The options are the same as for a [group](crate::groups::Options).
 #[must_use = "call `writer` or `reader` to take part"]
 pub struct Builder<W, R> {
     groups: Groups,
@@ -25,7 +26,7 @@ pub struct Builder<W, R> {
 }
 
 impl<W, R> Builder<W, R> {
-    /// For a store of one collection.
+    /// Creates the builder for a store with a single collection.
     pub(super) fn alone<C: Stored<Writer = W, Reader = R>>(groups: &Groups, name: String) -> Self {
         fn enter<C: Stored>(
             groups: &Groups,
@@ -56,12 +57,12 @@ impl<W, R> Builder<W, R> {
 
     setters!();
 
-    /// Takes part as a member, which votes if chosen: a handle that reads and writes.
+    /// Joins the store as a member that may become a voter. Returns a read-write handle.
     pub fn writer(self) -> W {
         (self.write)(&self.groups, self.name, self.options)
     }
 
-    /// Follows the store, and never votes: a handle that only reads.
+    /// Follows the store as an observer, which never votes. Returns a read-only handle.
     pub fn reader(self) -> R {
         (self.read)(&self.groups, self.name, self.options)
     }

@@ -1,4 +1,4 @@
-//! Stores from the type that declares them.
+//! Runtime support for stores that are declared with `#[mosaik::replicated]`.
 
 use std::{fmt, marker::PhantomData};
 
@@ -18,17 +18,18 @@ use crate::{
     groups::{GroupBuilder, GroupError, Groups, Options, Refusal, Version},
 };
 
-/// What a type with `#[mosaik::replicated]` consists of: implemented by what stands for it.
+/// The collections of a `#[mosaik::replicated]` type. Implemented by the marker type that
+/// represents the declaration.
 pub trait DeclaredCollections: Sized {
-    /// Its collections.
+    /// The collections, as a type-level list.
     type Collections: CollectionList;
 
-    /// The names of the commands that write to them, each for itself.
+    /// The name of each collection's write command.
     const WRITES: &'static [&'static str];
 }
 
-/// What stands for a struct with `#[mosaik::replicated]`, if what its collections hold may be replicated: keys implement
-/// [`Key`](super::Key), and values [`Value`](super::Value).
+/// A `#[mosaik::replicated]` declaration whose contents can be replicated: keys implement
+/// [`Key`](super::Key) and values implement [`Value`](super::Value).
 #[diagnostic::on_unimplemented(message = "what the collections hold cannot be replicated")]
 pub trait Replicated: DeclaredCollections<Collections: StoredList> + 'static {}
 
@@ -36,10 +37,10 @@ impl<D: DeclaredCollections<Collections: StoredList> + 'static> Replicated for D
 
 /// A type with `#[mosaik::replicated]`.
 pub trait DeclaredStore: Replicated {
-    /// Its declaration.
+    /// Returns the declaration of the store's group.
     fn declaration() -> GroupDecl;
 
-    /// The options that it declares.
+    /// Returns the declared options.
     fn options() -> Options;
 }
 
@@ -59,12 +60,12 @@ impl<D: DeclaredStore> Layout for Several<D> {
 /// The schema of the collections that a type declares.
 ///
 /// # Errors
-/// When one of their types cannot be traced.
+/// Fails if one of the types cannot be traced.
 pub(crate) fn layout_of<D: Replicated>() -> Result<Schema, SchemaError> {
     Schema::trace::<<<D::Collections as StoredList>::States as States>::Layout>()
 }
 
-/// Takes part in a store.
+/// Joins a store as a member if `writer` is set, or else as an observer.
 pub(super) fn enter<L: Layout>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
@@ -83,7 +84,7 @@ pub(super) fn enter<L: Layout>(
     (store, shown)
 }
 
-/// Takes part in a store of one collection, `C`.
+/// Like `enter`, for a store with the single collection `C`.
 pub(super) fn enter_alone<C: Stored, L: Layout<States = (DoubleBuffer<C::State>, ())>>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
@@ -107,7 +108,8 @@ impl<D: DeclaredStore, C: Stored> Layout for Single<D, C> {
     }
 }
 
-/// Options for the store that `D` declares with one collection, `C`, which begin as they are declared.
+/// Returns a builder, preset with the declared options, for the store that `D` declares with the
+/// single collection `C`.
 pub fn builder_of_one<D: DeclaredStore, C: Stored>(
     groups: &Groups,
 ) -> Builder<C::Writer, C::Reader> {
@@ -130,7 +132,8 @@ pub fn builder_of_one<D: DeclaredStore, C: Stored>(
     builder.options(D::options())
 }
 
-/// Registers the declaration; if it conflicts with another one, nobody may take part.
+/// Registers the declaration. If it conflicts with another declaration, the builder refuses to join
+/// or observe.
 fn register<D: DeclaredStore, L: Layout>(
     builder: GroupBuilder<Replica<L>>,
 ) -> GroupBuilder<Replica<L>> {
@@ -141,14 +144,13 @@ fn register<D: DeclaredStore, L: Layout>(
     }
 }
 
-/// The handles of the store that `D` declares, of which those are made that `#[mosaik::replicated]` makes.
+/// The open store that `D` declares. `#[mosaik::replicated]` builds its handle types from this.
 pub struct Entered<D: DeclaredCollections> {
     store: Store,
     readers: <D::Collections as CollectionList>::Readers,
 }
 
 impl<D: DeclaredStore> Entered<D> {
-    /// Takes part in the store.
     fn enter(groups: &Groups, name: String, options: Options, writer: bool) -> Self {
         let builder = register::<D, Several<D>>(groups.of(name));
         let (store, shown) = enter(builder, options, writer);
@@ -156,7 +158,7 @@ impl<D: DeclaredStore> Entered<D> {
         Self { store, readers }
     }
 
-    /// Options for it, which begin as they are declared.
+    /// Returns a builder that is preset with the declared options.
     pub fn builder<W: From<Self>, R: From<Self>>(groups: &Groups) -> Builder<W, R> {
         let name = D::declaration().name.to_owned();
         let builder = Builder::new(
@@ -168,17 +170,17 @@ impl<D: DeclaredStore> Entered<D> {
         builder.options(D::options())
     }
 
-    /// What all handles of it have in common.
+    /// Returns the store that all handles share.
     pub fn store(&self) -> Store {
         self.store.clone()
     }
 
-    /// Handles that read its collections.
+    /// Returns a read-only handle for each collection.
     pub fn readers(&self) -> <D::Collections as CollectionList>::Readers {
         self.readers.clone()
     }
 
-    /// Handles that write them, too.
+    /// Returns a read-write handle for each collection.
     pub fn writers(&self) -> <D::Collections as CollectionList>::Writers {
         D::Collections::writers(self.readers())
     }
@@ -193,7 +195,8 @@ impl<D: DeclaredCollections> fmt::Debug for Entered<D> {
 /// The collections of a store in a transaction.
 type Transactions<D> = <<D as DeclaredCollections>::Collections as CollectionList>::Transactions;
 
-/// The collections of the store that `D` declares as they are now, all at the same version.
+/// Returns current views of all collections of the store that `D` declares, all at the same
+/// version.
 pub fn views_of<D: Replicated>(
     store: &Store,
 ) -> (Version, <D::Collections as CollectionList>::Views) {
@@ -201,10 +204,11 @@ pub fn views_of<D: Replicated>(
     (Version(shot.version), D::Collections::views(&shot, 0))
 }
 
-/// Runs a transaction of the store that `D` declares. `body` gives back what it was given.
+/// Runs a transaction on the store that `D` declares. `body` must return its argument along with
+/// the outcome.
 ///
 /// # Errors
-/// As [`MapWriter::transaction`](super::MapWriter::transaction).
+/// Same as [`MapWriter::transaction`](super::MapWriter::transaction).
 pub fn transaction_of<D: Replicated, O: Outcome, B>(
     store: &Store,
     mut body: B,

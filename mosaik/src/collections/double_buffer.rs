@@ -1,13 +1,16 @@
-//! A state in two copies, of which one is shown while the other is written to.
+//! Two copies of a state: one is published to readers while the other takes writes.
 //!
-//! To write to a state that is shown, a copy has to be made of what changes. But what was shown before is such a copy,
-//! and only behind by what was written since: once nobody reads it any more, it is brought up to date, in place, and
-//! written to next. So each write is made twice, and no node of a table is copied. Where somebody does read it, or it is
-//! not known what it is behind by, a new copy takes its place, which shares all that does not change. In the long run
-//! the two share values, and no nodes.
+//! Writing to a published state would copy every table node that changes. But the previously
+//! published state is already a copy, which lacks only the latest writes. Once that copy has no
+//! readers, it catches up in place and takes the next writes. Each write is therefore applied
+//! twice, and no table node is copied.
 //!
-//! After P. Ramalhete and A. Correia, *Left-Right: A Concurrency Control Technique with Wait-Free Population Oblivious
-//! Reads* (2015), where the writer waits for those who read. Here it never does.
+//! If the old copy still has readers, or its missing writes are unknown, a fresh clone replaces it.
+//! The clone shares all unchanged nodes. Over time the two copies come to share only values.
+//!
+//! Based on P. Ramalhete and A. Correia, *Left-Right: A Concurrency Control Technique with
+//! Wait-Free Population Oblivious Reads* (2015). Unlike in the paper, the writer never waits for
+//! readers.
 
 use std::{fmt, mem, sync::Arc};
 
@@ -15,29 +18,29 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::state::State;
 
-/// Writes by which a copy may be behind that is kept though somebody reads it: what it holds that is gone by now stays
-/// in memory until the next write. Few in tests, so that they come there.
+/// An old copy that still has readers is kept only if it lags by at most this many writes. Such a
+/// copy holds removed values in memory until the next write. The limit is low in tests so that they
+/// reach it.
 const FEW_STEPS: usize = if cfg!(test) { 4 } else { 64 };
 
-/// A state, and the one that it came of.
+/// The current state and the older copy that it was derived from.
 pub struct DoubleBuffer<S> {
     now: Arc<S>,
-    /// As `now` was when its writes began to be counted.
+    /// The contents of `now` at the start of its journal.
     before: Option<Arc<S>>,
 }
 
 impl<S: State> DoubleBuffer<S> {
-    /// The state.
     pub(super) fn get(&self) -> &S {
         &self.now
     }
 
-    /// The state as it is, to be shown. What is written later is not in it.
+    /// Returns the current state for publication. Later writes do not affect the returned state.
     pub(super) fn share(&self) -> Arc<S> {
         self.now.clone()
     }
 
-    /// The state, to be written to.
+    /// Returns the state for writing. If the state is shared, switches to another copy first.
     pub(super) fn write(&mut self) -> &mut S {
         if Arc::get_mut(&mut self.now).is_none() {
             let next = self.caught_up();
@@ -47,15 +50,15 @@ impl<S: State> DoubleBuffer<S> {
         Arc::make_mut(&mut self.now)
     }
 
-    /// What was shown before is shown no more: brings it up to date at once, so that what is gone by now is not kept in
-    /// memory by it.
+    /// Updates the old copy as soon as it is no longer published, so that it releases removed
+    /// values.
     pub(super) fn settle(&mut self) {
         if let Some(next) = self.caught_up() {
             self.before = Some(mem::replace(&mut self.now, next));
         }
     }
 
-    /// What was before, brought up to date, if nobody else has it.
+    /// Takes the old copy and brings it up to date, unless it is still shared.
     fn caught_up(&mut self) -> Option<Arc<S>> {
         let mut before = self.before.take()?;
         let steps = self.now.ahead()?;
@@ -129,7 +132,7 @@ mod tests {
         static CLONED: Cell<usize> = const { Cell::new(0) };
     }
 
-    /// A key of which it can be told how often it is cloned.
+    /// A key that counts its clones.
     #[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     struct Counted(u16);
 
@@ -140,14 +143,14 @@ mod tests {
         }
     }
 
-    /// A value of which it can be told whether it is still held.
+    /// A value whose reference count shows whether it is still in memory.
     #[derive(Clone, Default, Serialize, Deserialize)]
     struct Held(#[serde(skip)] Arc<()>);
 
     type Map = MapState<Counted, Held>;
     type Write = MapWrite<Counted, Held>;
 
-    /// A twin, and what is shown of it.
+    /// A double buffer and its published state.
     #[derive(Default)]
     struct Shown {
         twin: DoubleBuffer<Map>,
@@ -168,7 +171,8 @@ mod tests {
             self.twin.settle();
         }
 
-        /// Writes one key after the other, each shown, and returns how many keys were cloned for one.
+        /// Writes and publishes each key in turn. Returns the average number of key clones per
+        /// write.
         fn clones(&mut self, keys: std::ops::Range<u16>) -> usize {
             let (before, count) = (CLONED.get(), keys.len());
             for key in keys {
@@ -179,7 +183,7 @@ mod tests {
         }
     }
 
-    /// Clones of a key that is written: one to remember it, and one for the other copy.
+    /// Key clones per write: one for the journal and one for the other copy.
     const EACH: usize = 2;
 
     #[test]
@@ -187,7 +191,7 @@ mod tests {
         let mut state = Shown::default();
         state.clones(0..1000);
         assert_eq!(state.clones(1000..2000), EACH);
-        // Who reads costs a copy of what is written from then on, and only once.
+        // A long-lived reader causes each node that is written later to be copied once.
         let read = state.shown.clone();
         let copied = state.clones(0..100);
         assert!(copied > EACH, "{copied}");
@@ -202,7 +206,7 @@ mod tests {
         state.clones(0..1000);
         let before = CLONED.get();
         for key in 0..1000 {
-            // As a `get` does while the next is shown.
+            // Like a `get` that overlaps with the next publication.
             let read = state.shown.clone();
             state.write([MapWrite::Insert(Counted(key), Held::default())]);
             state.show();
@@ -219,10 +223,10 @@ mod tests {
         let remove = |key| MapWrite::Remove(Counted(key));
         let mut state = Shown::default();
         let counts = |state: &Shown| (state.shown.len(), Arc::strong_count(&held.0) - 1);
-        // As many as are remembered, and more.
+        // Sizes below and above the journal limit.
         for many in [1, 2, 3, 4, 5, 8, 9, 1000] {
             state.write((0..many).map(insert));
-            // Before anything is shown as well.
+            // Overwritten values are freed even before publication.
             state.write(std::iter::repeat_n(0, 100).map(insert));
             assert_eq!(Arc::strong_count(&held.0) - 1, usize::from(many));
             state.show();
@@ -233,13 +237,13 @@ mod tests {
             state.write([MapWrite::Clear]);
             state.show();
             assert_eq!(counts(&state), (0, 0));
-            // Written and gone before it is shown.
+            // The values are inserted and removed between two publications.
             state.write((0..many).map(insert));
             state.write((0..many).map(remove));
             state.show();
             assert_eq!(counts(&state), (0, 0));
         }
-        // Somebody reads what had much that is gone by then.
+        // A reader holds a state while many of its values are removed.
         state.write((0..1000).map(insert));
         state.show();
         let read = state.shown.clone();

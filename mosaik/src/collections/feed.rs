@@ -1,8 +1,9 @@
-//! Feeds: the changes of a collection, one after the other, as this node applies them.
+//! Change feeds: the changes of a collection, in the order in which this node applies them.
 //!
-//! A node keeps the last changes of a collection in a ring, from the first feed on. A feed is a place in it. Whoever
-//! falls out at its end, or begins where it does not reach, is told to begin anew, and given the whole collection for
-//! that: it is kept with the changes, under one lock, so that what follows it follows it exactly.
+//! Once the first feed is opened, the node keeps the latest changes of the collection in a ring. A
+//! feed is a position in that ring. If a feed needs changes that the ring does not hold, it
+//! receives a reset with the whole collection. One lock guards both the ring and the state, so the
+//! changes after a reset have no gap or overlap.
 
 use std::{
     collections::VecDeque,
@@ -25,18 +26,18 @@ use super::{
 };
 use crate::{groups::Version, rt::lock};
 
-/// Changes of a collection that a node keeps for its feeds.
+/// Maximum number of changes per collection that a node keeps for its feeds.
 pub(super) const MAX_HELD: usize = 4096;
 
-/// The last changes of a collection.
+/// The latest changes of a collection, each with its version.
 #[derive(Debug)]
 pub(super) struct Ring<C> {
     held: VecDeque<(u64, C)>,
-    /// The number of the first that is held; each has one, in the order in which they were made.
+    /// The position of the oldest change in `held`. Changes are numbered in order.
     first: u64,
-    /// All changes up to this version were held, or are not wanted.
+    /// All changes up to this version were added or were not wanted.
     version: u64,
-    /// From which version on there is none missing.
+    /// The ring holds every change after this version.
     since: u64,
 }
 
@@ -52,7 +53,7 @@ impl<C> Default for Ring<C> {
 }
 
 impl<C> Ring<C> {
-    /// Adds the changes that were made since, up to `version`. `None` if they are not known.
+    /// Appends the changes up to `version`. `None` means that the changes were not recorded.
     pub(super) fn add(&mut self, version: u64, changes: Option<Vec<C>>) {
         match changes {
             Some(changes) => {
@@ -60,7 +61,7 @@ impl<C> Ring<C> {
                 self.held.extend(changes);
             }
             None => {
-                // A number that is missing, so that every feed finds out.
+                // Skip one position so that every feed detects the gap.
                 self.first += self.held.len() as u64 + 1;
                 self.held.clear();
                 self.since = version;
@@ -74,18 +75,19 @@ impl<C> Ring<C> {
         }
     }
 
-    /// The place behind all changes, and the version there.
+    /// Returns the position after the last change, and the latest version.
     fn end(&self) -> (u64, u64) {
         (self.first + self.held.len() as u64, self.version)
     }
 
-    /// The place behind the changes up to `version`, as far as they were made, if none is missing from there on.
+    /// Returns the position after the changes made so far up to `version`, or `None` if a later
+    /// change is missing.
     fn place_behind(&self, version: u64) -> Option<u64> {
         let is_held = self.since <= version;
         is_held.then(|| self.first + self.held.partition_point(|(at, _)| *at <= version) as u64)
     }
 
-    /// What is at a place: `Err` if that is missing, `None` if it is still to come.
+    /// Returns the change at a position, or `None` if the change has not happened yet.
     fn at(&self, place: u64) -> Result<Option<&(u64, C)>, Missing> {
         let index = place.checked_sub(self.first).ok_or(Missing)?;
         Ok(usize::try_from(index)
@@ -94,37 +96,36 @@ impl<C> Ring<C> {
     }
 }
 
-/// What comes next is not held any more.
+/// The ring no longer holds the requested change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Missing;
 
-/// Where the changes of a collection are told. Clones are the same.
+/// The source of a collection's change feeds. Clones share the same ring.
 pub struct Feed<S, C>(Arc<Told<S, C>>);
 
 struct Told<S, C> {
     last: Mutex<Last<S, C>>,
-    /// Whether changes are to be kept.
+    /// Whether a feed was ever opened. Until then, changes are not recorded.
     wanted: AtomicBool,
 }
 
-/// The last changes of a collection, and what they have led to.
+/// The latest changes of a collection and the resulting state.
 struct Last<S, C> {
     ring: Ring<C>,
     state: Arc<S>,
 }
 
 impl<S, C> Feed<S, C> {
-    /// Whether changes are to be kept.
     pub(super) fn is_wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Acquire)
     }
 
-    /// They are from now on.
+    /// Turns on the recording of changes.
     fn want(&self) {
         self.0.wanted.store(true, Ordering::Release);
     }
 
-    /// Adds what has led to `state`, at `version`, if that is known.
+    /// Stores `state` at `version`, along with the changes that produced it if they were recorded.
     pub(super) fn add(&self, version: u64, state: Arc<S>, changes: &mut Changes<C>) {
         let made = changes.are_kept().then(|| changes.take());
         let mut last = lock(&self.0.last);
@@ -158,8 +159,8 @@ impl<S, C> fmt::Debug for Feed<S, C> {
     }
 }
 
-/// The changes of a collection, with the version that each belongs to, from behind `since` or with a new beginning.
-/// Ends once the node takes part in the store no longer.
+/// Streams the changes of a collection with their versions, starting after `since` or with a reset.
+/// The stream ends when the node no longer takes part in the store.
 pub(super) fn feed<C: Stored>(
     handle: Handle<C::State, <C::State as State>::Change>,
     since: Option<Version>,
@@ -176,7 +177,7 @@ pub(super) fn feed<C: Stored>(
     };
     let changes = stream::unfold((handle, reader), |(handle, mut reader)| async move {
         let feed = handle.feed().clone();
-        // Why the node takes part no longer is nothing that has changed.
+        // The reason for closing is not a change, so the stream just ends.
         let next = handle.until(|| reader.next(&feed)).await.ok()?;
         Some((next, (handle, reader)))
     });
@@ -188,9 +189,9 @@ pub(super) fn feed<C: Stored>(
 }
 
 struct Reader {
-    /// Its place in the ring; none before it has begun.
+    /// The position in the ring, or `None` before the initial reset.
     place: Option<u64>,
-    /// What was changed up to this version it knows, whether this node has it yet or not.
+    /// The consumer has all changes up to this version, which may be ahead of this node.
     known: u64,
 }
 
@@ -200,7 +201,6 @@ enum Next<S: State> {
 }
 
 impl Reader {
-    /// What comes next, if there is something.
     fn next<S: State>(&mut self, feed: &Feed<S, S::Change>) -> Option<(u64, Next<S>)> {
         let last = lock(&feed.0.last);
         let ring = &last.ring;
@@ -248,7 +248,7 @@ mod tests {
         ring.add(9, Some(vec![]));
         ring.add(10, Some(vec![3]));
         assert_eq!(numbers(&ring, place), Ok(vec![(8, 1), (8, 2), (10, 3)]));
-        // From behind a version, whether it has changed anything or not.
+        // Resume after each version, including versions without changes.
         for (version, found) in [
             (6, None),
             (7, Some(vec![(8, 1), (8, 2), (10, 3)])),
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(
             ring.at(end),
             Err(Missing),
-            "that of who had read everything"
+            "a feed that was up to date must see the gap too"
         );
         assert_eq!(ring.place_behind(10), None);
         assert_eq!(ring.place_behind(11), Some(ring.end().0));
@@ -285,7 +285,7 @@ mod tests {
         assert!(found.into_iter().eq(all.skip(10).map(|n| (n, n))));
         assert_eq!(ring.place_behind(8), None);
         assert_eq!(ring.place_behind(9), Some(10));
-        // One entry may make more than there is room for.
+        // A single log entry can overflow the ring.
         ring.add(5000, Some(vec![0; MAX_HELD + 1]));
         assert_eq!(ring.held.len(), MAX_HELD);
         assert_eq!(ring.place_behind(4999), None);

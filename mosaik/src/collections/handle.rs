@@ -1,4 +1,4 @@
-//! What every handle of a collection is made of.
+//! The implementation that all collection handles share.
 
 use std::{fmt, pin::pin, sync::Arc};
 
@@ -14,18 +14,17 @@ use super::{
 };
 use crate::groups::{GroupError, decode_all};
 
-/// A collection of a store: where it is shown, and how it is written to. Clones are the same collection.
+/// Reads and writes one collection of a store. Clones refer to the same collection.
 pub struct Handle<S, C> {
     store: Store,
-    /// Its place in the list that the store consists of.
+    /// The index of the collection in the store's layout.
     index: usize,
     feed: Feed<S, C>,
-    /// The number of the command that writes to it.
+    /// The number of the collection's write command.
     write: u64,
 }
 
 impl<S: State> Handle<S, S::Change> {
-    /// The collection at `index` of a store, which the command numbered `write` writes to.
     pub(super) fn new(store: Store, index: usize, feed: Feed<S, S::Change>, write: u64) -> Self {
         Self {
             store,
@@ -35,46 +34,44 @@ impl<S: State> Handle<S, S::Change> {
         }
     }
 
-    /// Where its changes are told.
     pub(super) fn feed(&self) -> &Feed<S, S::Change> {
         &self.feed
     }
 
-    /// Its place in the list that the store consists of.
     pub(super) fn index(&self) -> usize {
         self.index
     }
 
-    /// The number of the command that writes to it.
+    /// The number of the collection's write command.
     pub(super) fn number(&self) -> u64 {
         self.write
     }
 
-    /// What `look` makes of the collection as this node has it, at once.
+    /// Calls `look` on the published state of the collection, without waiting.
     pub(super) fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
         look(self.place().load().state(self.index))
     }
 
-    /// The same, told whose stamps are in it.
+    /// Like `look`, but also passes the origin of the state's version stamps.
     pub(super) fn look_at<T>(&self, look: impl FnOnce(&S, Origin) -> T) -> T {
         let shot = self.place().load();
         look(shot.state(self.index), shot.origin)
     }
 
-    /// The collection as this node has it, to be kept.
+    /// Returns an owned reference to the published state.
     pub(super) fn view(&self) -> Arc<S> {
         self.place().load().keep(self.index)
     }
 
-    /// Waits until `look` finds something, which it may do whenever something is shown.
+    /// Calls `look` now and after each publication, until it returns `Some`.
     ///
     /// # Errors
-    /// Why there is nothing to wait for, once this node takes part in the store no longer.
+    /// If this node no longer takes part in the store, returns the reason.
     pub(super) async fn until<T>(
         &self,
         mut look: impl FnMut() -> Option<T>,
     ) -> Result<T, GroupError> {
-        // Mostly it is there, and nothing has to be waited for.
+        // Fast path: usually there is no need to wait.
         if let Some(found) = look() {
             return Ok(found);
         }
@@ -89,7 +86,7 @@ impl<S: State> Handle<S, S::Change> {
                 biased;
                 Ok(()) = news.changed() => {}
                 _ = &mut closed => {
-                    // The reason is what every call is told.
+                    // Any call on a closed store fails with the reason for closing.
                     let told = self.store.refresh().await;
                     return Err(told.err().unwrap_or(GroupError::Closed));
                 }
@@ -97,7 +94,7 @@ impl<S: State> Handle<S, S::Change> {
         }
     }
 
-    /// Applies a write. It is encoded before this returns.
+    /// Submits a write. The write is encoded before this function returns.
     pub(super) fn write<T: Send + 'static>(
         &self,
         write: &S::Write,
@@ -107,15 +104,15 @@ impl<S: State> Handle<S, S::Change> {
         let finish = move |bytes: &[u8]| {
             let answered = answer(decode_all(bytes)?);
             answered
-                .ok_or_else(|| GroupError::Encoding("the answer is that of another write".into()))
+                .ok_or_else(|| GroupError::Encoding("the result does not match the write".into()))
         };
         self.store.group().call_if(self.write, write, &may, finish)
     }
 }
 
 impl<S: State> Handle<S, S::Change> {
-    /// Exchanges what is there with `current` for something else, as `exchange` asks for it, which is told the mark of
-    /// what to expect; tries again where somebody has written an equal value.
+    /// Runs a compare-and-exchange by value. `exchange` submits one attempt with the expected mark.
+    /// Retries if the stored value equals `current` but has a different mark.
     pub(super) async fn exchange_value<V, E>(
         &self,
         mut guess: Option<Mark>,
@@ -144,8 +141,8 @@ impl<S: State> Handle<S, S::Change> {
         }
     }
 
-    /// Exchanges what is there for what `update` makes of it, as `exchange` asks for it, which is told the mark of what
-    /// to expect, and the value to put; tries again where somebody was faster.
+    /// Replaces a value with the result of `update`. `exchange` submits one attempt with the
+    /// expected mark and the new value. Retries if another writer changed the value first.
     pub(super) async fn update_value<V, E>(
         &self,
         (mut seen, mut new): (Option<Mark>, Option<V>),
@@ -176,7 +173,6 @@ impl<S: State> Handle<S, S::Change> {
 }
 
 impl<S, C> Handle<S, C> {
-    /// The store that it belongs to.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
@@ -203,10 +199,12 @@ impl<S, C> fmt::Debug for Handle<S, C> {
     }
 }
 
-/// Bytes of an item, with its key. An answer may hold two, and has to fit into what a command may return.
+/// Maximum size of an item and its key, in bytes. A result can hold two items and must fit the size
+/// limit of command results.
 const MAX_ITEM: usize = 4 * 1024 * 1024 - 1024;
 
-/// Whether a write of so many bytes may be sent: what could be put and never be taken out may not.
+/// Checks a write of `len` bytes. Rejects items that could be inserted but are too large to be
+/// returned later.
 pub(super) fn may_be_sent<S: State>(write: &S::Write, len: usize) -> Result<(), GroupError> {
     if len <= MAX_ITEM {
         return Ok(());
@@ -222,30 +220,32 @@ pub(super) fn may_be_sent<S: State>(write: &S::Write, len: usize) -> Result<(), 
     })
 }
 
-/// What all collections have in common: how their handles are got, and what they belong to.
+/// Generates the constructors, methods and trait implementations that all collections share.
 macro_rules! collection {
     (
         $Type:ident $(<$($T:ident: $Bound:ident),+>)?, $State:ty,
         $Writer:ident, $Reader:ident, $View:ident, $Transaction:ident, $Change:ty, $what:literal
     ) => {
         impl<$($($T: $Bound),+)?> $Type<$($($T),+)?> {
-            #[doc = concat!("A handle that reads and writes ", $what, " of this name, in a store of its own with")]
-            /// default options. This node is a member of the store's group, and votes if chosen. Once it follows
-            /// the store as a reader, a writer is [refused](crate::groups::Refusal::Declared): open that first.
+            #[doc = concat!("Opens a read-write handle to ", $what, " with this name, in a store of its own with")]
+            /// default options. This node joins the store's group as a member that may become a
+            /// voter. If the node already follows the store as a reader, the writer is
+            /// [refused](crate::groups::Refusal::Declared), so open the writer first.
             ///
             /// `network` is a [`Network`](crate::Network).
             pub fn writer(network: &impl AsRef<Groups>, name: impl Into<String>) -> $Writer<$($($T),+)?> {
                 Self::builder(network, name).writer()
             }
 
-            #[doc = concat!("A handle that reads ", $what, " of this name, in a store of its own with default")]
-            /// options. This node follows the store's group, and never votes, unless it is a member already, which
-            /// the reader then shares.
+            #[doc = concat!("Opens a read-only handle to ", $what, " with this name, in a store of its own with default")]
+            /// options. This node follows the store's group and never votes. If the node is already
+            /// a member, the reader shares that membership.
             pub fn reader(network: &impl AsRef<Groups>, name: impl Into<String>) -> $Reader<$($($T),+)?> {
                 Self::builder(network, name).reader()
             }
 
-            /// Options for the store of this name. All members declare the same.
+            /// Returns a builder for the store with this name. All members must declare the same
+            /// options.
             pub fn builder(
                 network: &impl AsRef<Groups>,
                 name: impl Into<String>,
@@ -295,22 +295,25 @@ macro_rules! collection {
         }
 
         impl<$($($T: $Bound),+)?> $Reader<$($($T),+)?> {
-            #[doc = concat!("What this node has of ", $what, " now, to be looked at for as long as is wanted, without any")]
-            /// copy.
+            #[doc = concat!("Returns a snapshot of ", $what, " in the local replica.")]
+            /// The view copies no data and can be kept indefinitely.
             pub fn view(&self) -> $View<$($($T),+)?> {
                 $View(self.0.view())
             }
 
-            #[doc = concat!("What happens to ", $what, " on this node, each change with the version that it belongs to.")]
-            /// It begins with all there is, as a `Reset`, and ends once this node takes part in the store no longer.
+            #[doc = concat!("Streams the changes to ", $what, " on this node, each with its version.")]
+            /// The stream starts with a `Reset` that holds the whole collection. The stream ends
+            /// when this node no longer takes part in the store.
             ///
-            /// The node holds the last 4096 changes. Whoever is further behind gets a `Reset` next.
+            /// The node keeps the last 4096 changes. A consumer that falls further behind receives
+            /// another `Reset`.
             pub fn changes(&self) -> BoxStream<'static, (Version, $Change)> {
                 feed::<$Type<$($($T),+)?>>(self.0.clone(), None)
             }
 
-            /// The same, but from behind the changes of `version`, if this node holds all that came after: it does from
-            /// the first call of [`changes`](Self::changes) on.
+            /// Streams the changes after `version`. If this node does not hold them all, the stream
+            /// starts with a `Reset`. The node records changes from the first call of
+            /// [`changes`](Self::changes) on.
             pub fn changes_since(
                 &self,
                 version: Version,
@@ -320,16 +323,21 @@ macro_rules! collection {
         }
 
         impl<$($($T: $Bound),+)?> $Writer<$($($T),+)?> {
-            #[doc = concat!("Reads and writes ", $what, " as if nobody else did meanwhile: all that `body` writes is")]
-            /// applied together, and only if what it has read is still the same then; else `body` is called again.
-            /// Returns what it returns; with `None` or an `Err` from it nothing is written, and `None` is returned.
+            #[doc = concat!("Runs `body` as a transaction on ", $what, ".")]
+            /// If everything that `body` read is unchanged, its writes are applied atomically.
+            /// Otherwise `body` is called again.
+            ///
+            /// Returns the value from `body`. If `body` returns `None` or an `Err`, nothing is
+            /// written and the result is `None`.
             ///
             /// See [`transaction`](super::transaction) for what counts as read.
             ///
             /// # Errors
-            /// [`GroupError::Contended`] if others were faster again and again until the store's `command_timeout`:
-            /// nothing was written. Else see [`GroupError`]; after [`GroupError::Timeout`] the writes are still under
-            /// way, and their [outcome](crate::groups::Pending::outcome) is a `bool`: whether they were applied.
+            /// If conflicts persist until the store's `command_timeout`, returns
+            /// [`GroupError::Contended`] and writes nothing. See [`GroupError`] for other errors.
+            /// After [`GroupError::Timeout`] the writes are still in flight. Their
+            /// [outcome](crate::groups::Pending::outcome) is a `bool` that says whether they were
+            /// applied.
             pub fn transaction<F, O>(
                 &self,
                 mut body: F,

@@ -1,16 +1,16 @@
 //! Collections: the containers of the standard library, replicated.
 //!
-//! A *store* is a group whose state is a collection. Its writers and readers are on any nodes of the network; all have
-//! the whole of it. Reads are local: at once, without a lock, of a copy that is complete up to some entry of the
-//! store's log. Writes go through that log, so all copies change in the same order, and return what their
-//! counterparts in std return.
+//! A *store* is a group whose state is a collection. Writers and readers can run on any node of the
+//! network, and each has a full replica. Reads are local and lock-free, and never wait. A read sees
+//! the state as of some entry of the store's log. Writes go through that log, so all replicas
+//! change in the same order. Writes return the same results as their counterparts in std.
 //!
 //! | here | in std | |
 //! |---|---|---|
 //! | [`Map`] | `HashMap` | values by key |
 //! | [`SortedMap`] | `BTreeMap` | values by key, in order, with ranges |
-//! | [`Vec`] | `Vec`, `VecDeque` | elements in a row |
-//! | [`Set`] | `HashSet` | elements, each once |
+//! | [`Vec`] | `Vec`, `VecDeque` | a sequence of elements |
+//! | [`Set`] | `HashSet` | unique elements |
 //! | [`Cell`] | `Cell`, `AtomicU64`, … | one value |
 //! | [`Once`] | `OnceLock` | one value, set once |
 //! | [`PriorityQueue`] | `BinaryHeap` | items by priority, from both ends, and by key |
@@ -18,10 +18,12 @@
 //! | [`Lock`] | `Mutex` | one holder at a time, for as long as its lease lasts |
 //!
 //! # What is promised
-//! A write that is acknowledged is never lost, undone or applied twice, as far as
-//! [groups](crate::groups#what-is-promised) promise it, and shows in every read on its node from then on. A read on
-//! another node may miss it; after [`refresh`](Store::refresh) it does not. What a node reads goes back only
-//! where its group does: when that is founded anew after its quorum was lost, or begins on this node without its log.
+//! An acknowledged write is never lost, undone or applied twice, within the guarantees of
+//! [groups](crate::groups#what-is-promised). Every later read on the same node sees the write. A
+//! read on another node may miss the write, unless it follows a [`refresh`](Store::refresh).
+//!
+//! A node's reads go back in time only if its group does. That happens when the group is founded
+//! again after losing its quorum, or starts on this node without its log.
 
 mod builder;
 mod cell;

@@ -1,4 +1,4 @@
-//! Where a store shows its collections to those who read them, without a lock.
+//! Publishes the collections of a store to lock-free readers.
 
 use std::{
     any::Any,
@@ -22,46 +22,46 @@ use super::{
 };
 use crate::rt::{self, Instant, watch};
 
-/// A state of any collection.
+/// The type-erased state of a collection.
 pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
 
 /// All collections of a store as they were at one moment.
 #[derive(Debug)]
 pub struct StoreSnapshot {
-    /// The index of the last entry that is applied to them.
+    /// The index of the last applied log entry.
     pub(super) version: u64,
-    /// Whose stamps are in them.
+    /// The origin of the version stamps in `states`.
     pub(super) origin: Origin,
     states: Box<[AnyState]>,
 }
 
 impl StoreSnapshot {
-    /// The collection at a place of the list that the store consists of.
     fn any(&self, index: usize) -> &AnyState {
         &self.states[index]
     }
 
-    /// The same, as what it is.
+    /// Borrows the state of the collection at `index` in the store's layout.
     pub(super) fn state<S: State>(&self, index: usize) -> &S {
         let state = self.any(index).downcast_ref();
         state.expect(KNOWN)
     }
 
-    /// The same, to be kept.
+    /// Like `state`, but returns an owned reference.
     pub(super) fn keep<S: State>(&self, index: usize) -> Arc<S> {
         let state = self.any(index).clone().downcast();
         state.expect(KNOWN)
     }
 }
 
-/// Why a collection is of the type, and at the place, that a handle asks for.
-const KNOWN: &str = "handles are made together with the list that says what is at which place";
+/// The invariant that makes the downcasts succeed.
+const KNOWN: &str = "a handle's type and index come from the store's layout";
 
-/// When something that is shown comes to its end.
+/// The next expiry in the published state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Due {
     pub(super) expiry: Expiry,
-    /// The time of the last command, and when this node had applied it; nothing if it does not matter.
+    /// The group time of the last command, and when this node applied it. `None` if nothing
+    /// expires.
     last: Option<(Moment, Instant)>,
 }
 
@@ -74,8 +74,8 @@ impl Due {
         }
     }
 
-    /// How long it is until then, if the last command was proposed when this node applied it. One that was replayed is
-    /// older, so that less is left.
+    /// Estimates the time until the next expiry, assuming that the last command was proposed when
+    /// this node applied it. A replayed command is older, so the estimate is then too long.
     pub(super) fn left(&self) -> Option<Duration> {
         let (last, since) = self.last?;
         let by_clock = self.expiry.clock.map(|at| at.saturating_sub(last.clock));
@@ -86,40 +86,36 @@ impl Due {
     }
 }
 
-/// Where the collections of a store are shown.
+/// The latest published snapshot of a store.
 pub(crate) struct Published {
     shot: ArcSwap<StoreSnapshot>,
-    /// Tells those who wait that there is another one.
+    /// Notifies waiters of each new snapshot.
     news: watch::Sender<()>,
-    /// When something that is shown comes to its end.
     expiry: watch::Sender<Due>,
-    /// Whether somebody sees to it that it does.
+    /// Whether the TTL task was started.
     is_kept: AtomicBool,
 }
 
 impl Published {
-    /// What is shown now.
     pub(super) fn load(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
         self.shot.load()
     }
 
-    /// The same, to be kept.
     pub(super) fn load_full(&self) -> Arc<StoreSnapshot> {
         self.shot.load_full()
     }
 
-    /// When something that is shown comes to its end. Tells when that is another time.
+    /// Subscribes to changes of the next expiry time.
     pub(super) fn expiry(&self) -> watch::Receiver<Due> {
         self.expiry.subscribe()
     }
 
-    /// Somebody will see to it that what comes to its end does so, unless somebody does already: returns whether that
-    /// is the caller.
+    /// Returns `true` to the first caller only, which must start the TTL task.
     pub(super) fn keep(&self) -> bool {
         !self.is_kept.swap(true, Ordering::Relaxed)
     }
 
-    /// Tells whenever something else is shown.
+    /// Subscribes to new snapshots.
     pub(super) fn news(&self) -> watch::Receiver<()> {
         self.news.subscribe()
     }
@@ -131,19 +127,18 @@ impl fmt::Debug for Published {
     }
 }
 
-/// Where the collections of one store are shown, and their changes told. Clones are the same.
+/// Publishes the snapshots and changes of one store. Clones publish to the same readers.
 pub(crate) struct Publisher<T: States> {
     place: Arc<Published>,
     pub(super) feeds: T::Feeds,
 }
 
 impl<T: States> Publisher<T> {
-    /// Where they are shown.
     pub(super) fn place(&self) -> &Arc<Published> {
         &self.place
     }
 
-    /// Shows the states as they are at `version`, then tells what has led there.
+    /// Publishes the states at `version`, then passes their changes to the feeds.
     pub(super) fn show(
         &self,
         states: &mut T,
@@ -159,7 +154,8 @@ impl<T: States> Publisher<T> {
             origin: stamps.origin(),
             states: shown.into(),
         }));
-        // Whoever hears of a change finds it in the state.
+        // Feeds are updated second, so a consumer that receives a change also finds it in the
+        // state.
         T::tell(version, pending, &self.feeds);
         self.place.news.send_replace(());
         let due = Due::new(states.expiry(), stamps.now());

@@ -1,7 +1,7 @@
-//! What a group replicates for a store: its collections, and the stamps of what is written to them.
+//! The state machine that a store's group replicates: the collections and their version stamps.
 //!
-//! Who reads does so without a lock and without waiting: once entries of the log are applied, the states are put where the
-//! handles find them, and second copies of them are written to next.
+//! Readers take no lock and never wait. After log entries are applied, the states are published to
+//! the handles. The next writes go to a second copy of each state.
 
 use std::{fmt, marker::PhantomData};
 
@@ -21,21 +21,19 @@ use crate::{
     groups::{Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, number},
 };
 
-/// What a store consists of.
+/// Describes the collections of a store.
 pub(crate) trait Layout: Send + Sync + 'static {
-    /// Its collections.
     type States: States;
 
-    /// The names of the commands that write to them, each for itself.
+    /// The name of each collection's write command.
     const WRITES: &'static [&'static str];
 
-    /// How their schema is found.
     fn schema() -> SchemaSource;
 }
 
-/// The name of the command that writes to several collections if they are as they were read.
+/// The name of the command that writes to several collections if its reads are still valid.
 pub(super) const TRANSACTION: &str = "transaction";
-/// The name of the command that only makes time pass: what has come to its end is removed.
+/// The name of the command that only advances time, which removes expired values and leases.
 pub(super) const EXPIRE: &str = "expire";
 /// The name of the command that writes to the only collection of a store.
 pub(super) const WRITE: &str = "write";
@@ -60,25 +58,25 @@ pub(crate) struct Replica<L: Layout> {
     stamps: Stamps,
     shown: Publisher<L::States>,
     pending: Pending<L>,
-    /// Whether something may have changed since it was shown last.
+    /// Whether the state may have changed since it was last published.
     is_news: bool,
 }
 
 type Pending<L> = <<L as Layout>::States as States>::Pending;
 type Feeds<L> = <<L as Layout>::States as States>::Feeds;
 
-/// A command.
+/// A decoded command of a store.
 pub(crate) enum Operation<T: States> {
-    /// A write of one collection.
+    /// A write to one collection.
     Write(T::Write),
-    /// Writes of several collections, if they are as they were read.
+    /// Writes to several collections, applied only if the reads are still valid.
     Transaction {
-        /// Whose stamps were read.
+        /// The origin of the version stamps that were read.
         origin: Origin,
-        /// What was read and is to be written, a collection each.
+        /// The read set and the writes for each collection.
         parts: Vec<T::Part>,
     },
-    /// None: there is something that has come to its end.
+    /// Only advances time, to trigger expiry.
     Expire,
 }
 
@@ -93,19 +91,18 @@ impl<L: Layout> Replica<L> {
         }
     }
 
-    /// Where its collections are shown.
     pub(super) fn shown(&self) -> Publisher<L::States> {
         self.shown.clone()
     }
 
-    /// The place of the collection that the command of this number writes to.
+    /// Returns the index of the collection that the command with this number writes to.
     fn written_by(number: u64) -> Result<usize, Unknown> {
         let mut names = L::WRITES.iter().map(|name| self::number(name));
         let index = names.position(|known| known == number);
         index.ok_or_else(|| Unknown::method(number))
     }
 
-    /// The transaction that `bytes` begin with, and what follows it.
+    /// Decodes a transaction from the start of `bytes`. Also returns the remaining bytes.
     fn decode_transaction(bytes: &[u8]) -> Result<(Operation<L::States>, &[u8]), Unknown> {
         let ((origin, count), mut rest) = Unknown::arguments::<(Origin, u32)>(bytes)?;
         let mut parts = Vec::new();
@@ -118,7 +115,7 @@ impl<L: Layout> Replica<L> {
         Ok((Operation::Transaction { origin, parts }, rest))
     }
 
-    /// Applies the writes of a transaction if it would read now what it has read.
+    /// Applies the writes of a transaction if its reads are still valid.
     fn transact(&mut self, origin: Origin, parts: Vec<Part<L>>) -> bool {
         let reads_still_valid = |part: &Part<L>| {
             L::States::has_no_reads(part)
@@ -134,7 +131,8 @@ impl<L: Layout> Replica<L> {
         reads_still_valid
     }
 
-    /// A command begins at this time: removes what has come to its end by then, and returns how much it was.
+    /// Starts a command at time `now` and removes expired values and leases. Returns the number
+    /// removed.
     fn elapse(&mut self, now: Moment) -> usize {
         self.stamps.begin(now);
         if !self.states.expiry().is_due(now) {
@@ -144,13 +142,14 @@ impl<L: Layout> Replica<L> {
         states.expire(stamps, pending, feeds)
     }
 
-    /// Goes on with another origin. To be shown even if nothing is written, or transactions would try again in vain.
+    /// The new origin must be published even if nothing is written. Otherwise transactions would
+    /// keep retrying with the old origin.
     fn go_on(&mut self, origin: Origin) {
         self.stamps.go_on(origin);
         self.is_news = true;
     }
 
-    /// What a write needs; there will be news to show.
+    /// Marks the state as changed and borrows the parts that a write needs.
     fn writing(&mut self) -> (&mut L::States, &mut Stamps, &mut Pending<L>, &Feeds<L>) {
         self.is_news = true;
         (
@@ -164,8 +163,9 @@ impl<L: Layout> Replica<L> {
 
 type Part<L> = <<L as Layout>::States as States>::Part;
 
-/// How a transaction looks to those who compare commands: the origin of what was read, and for some collections their
-/// numbers, what was read, and how many writes follow, which are as in the commands that write.
+/// The type that represents the transaction command in the schema. The command holds the origin of
+/// the reads and a part for each collection involved. A part has the command number, the read set,
+/// the write count, and the writes encoded as in write commands.
 type AnyTransaction<L> = (
     Origin,
     u32,
@@ -196,7 +196,7 @@ impl<L: Layout> Application for Replica<L> {
 
     fn interface() -> Interface {
         let mut interface = Interface::of::<<L::States as States>::Layout>(L::schema());
-        // A snapshot has no names: those that changed places would be taken for each other.
+        // Snapshots hold no names, so reordered collections would be mistaken for each other.
         interface.collections(L::WRITES);
         L::States::describe(L::WRITES, &mut interface);
         interface.command::<AnyTransaction<L>, bool>(TRANSACTION);
@@ -258,7 +258,7 @@ impl<L: Layout> Application for Replica<L> {
     }
 
     fn mark(&self) -> Option<u64> {
-        // Answers hold values, and a `HashMap` in one is in another order on each replica.
+        // Results cannot be compared: a `HashMap` in a value has a different order on each replica.
         Some(self.stamps.given())
     }
 
@@ -281,7 +281,7 @@ impl<L: Layout> Application for Replica<L> {
     }
 }
 
-/// A store as a snapshot holds it.
+/// The contents of a store's snapshot.
 pub(crate) struct Image<T> {
     stamps: Stamps,
     states: T,
@@ -298,7 +298,7 @@ impl<'de, T: States> Deserialize<'de> for Image<T> {
         let (stamps, states) = <(Stamps, T)>::deserialize(deserializer)?;
         if !states.fit(&stamps) {
             return Err(de::Error::custom(
-                "it holds more stamps than were given out",
+                "the snapshot holds stamps that were never issued",
             ));
         }
         Ok(Self { stamps, states })

@@ -1,4 +1,4 @@
-//! What the handles of a store have in common.
+//! The operations that all handles of a store share.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,8 +12,8 @@ use crate::{
     wire::Rules,
 };
 
-/// A store, as all its handles know it: every handle of a collection, and of a struct of collections, dereferences to
-/// this. Clones are the same store.
+/// A handle to a store as a whole. Every handle of a collection, or of a struct of collections,
+/// dereferences to this type. Clones refer to the same store.
 #[derive(Clone)]
 pub struct Store {
     group: Group<()>,
@@ -30,29 +30,29 @@ impl Store {
         self.group.name()
     }
 
-    /// The version of the store here: the index of the last entry of its log that was applied. What a write has done
-    /// shows in the versions from its acknowledgement on.
+    /// Returns the version of the local replica: the index of the last applied log entry. A write
+    /// is visible in all versions from its acknowledgement on.
     pub fn version(&self) -> Version {
         self.group.version()
     }
 
-    /// States of the store that can be waited for.
+    /// Returns conditions of the store that can be awaited.
     pub fn when(&self) -> When {
         self.group.when()
     }
 
-    /// Whether writes can be applied, as far as this node knows, and everything that was committed when it joined is
-    /// there to be read: see [`When::online`](crate::groups::When::online).
+    /// Whether the store accepts writes, as far as this node knows, and this node has everything
+    /// that was committed when it joined. See [`When::online`](crate::groups::When::online).
     pub fn is_online(&self) -> bool {
         self.group.is_online()
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the current leader, as far as this node knows.
     pub fn leader(&self) -> Option<PeerId> {
         self.group.leader()
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.group.is_leader()
     }
@@ -62,18 +62,19 @@ impl Store {
         self.group.members()
     }
 
-    /// What the store waits for, if it is not online, and how it is doing.
+    /// Reports the health of the store and, if it is not online, the reason.
     pub fn explain(&self) -> GroupExplanation {
         self.group.explain()
     }
 
-    /// What happens to the store's group from now on.
+    /// Subscribes to future events of the store's group.
     pub fn events(&self) -> Events {
         self.group.events()
     }
 
-    /// Waits until this node has everything that was acknowledged, to anybody, before this was called: what is read
-    /// then is linearizable. Costs a round to the leader, which many share.
+    /// Waits until this node has applied every write that was acknowledged on any node before the
+    /// call. A read that follows is linearizable. Costs one round trip to the leader, which
+    /// concurrent calls share.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -82,7 +83,7 @@ impl Store {
         async move { group.read(|()| ()).await }
     }
 
-    /// Gives a lost quorum up: see [`Group::recover`], and its warning.
+    /// Abandons a lost quorum. Read the warning on [`Group::recover`] first.
     ///
     /// # Errors
     /// See [`RecoverError`].
@@ -103,28 +104,27 @@ impl Store {
         async move { group.transfer_leadership(to).await }
     }
 
-    /// Leaves the store for good, with all its handles of this node: see [`Group::leave`].
+    /// Leaves the store permanently, which affects all its handles on this node. See
+    /// [`Group::leave`].
     pub fn leave(&self) -> impl Future<Output = ()> + Send + use<> {
         let group = self.group.clone();
         async move { group.leave().await }
     }
 
-    /// The store's group.
     pub(super) fn group(&self) -> &Group<()> {
         &self.group
     }
 
-    /// Where its collections are shown.
     pub(super) fn place(&self) -> &Arc<Published> {
         &self.place
     }
 
-    /// How values of the store's types are written.
+    /// The encoding rules for the store's types.
     pub(super) fn rules(&self) -> &Arc<Rules> {
         self.group.rules()
     }
 
-    /// How long a write waits for its answer, and a transaction tries again.
+    /// How long a write waits for its result, and how long a transaction retries.
     pub(super) fn command_timeout(&self) -> Duration {
         self.group.command_timeout()
     }

@@ -1,4 +1,4 @@
-//! The collections of a store as one: a list of them, each with what follows it.
+//! The layout of a store: its collections as a type-level list.
 
 use std::sync::Arc;
 
@@ -14,9 +14,10 @@ use super::{
 };
 use crate::groups::number;
 
-/// A replicated collection: one of those in [this module](super).
+/// A replicated collection from [this module](super).
 ///
-/// It says which types belong to it, whatever it holds; only what may be replicated can be used with them.
+/// The associated types exist for any content type, but can be used only if the contents can be
+/// replicated.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no replicated collection",
     label = "not one of the types in `mosaik::collections`",
@@ -24,21 +25,23 @@ use crate::groups::number;
             `mosaik::collections`; a plain value is a `Cell`"
 )]
 pub trait Collection {
-    /// A handle that reads and writes it.
+    /// The read-write handle.
     type Writer: Clone;
-    /// A handle that reads it.
+    /// The read-only handle.
     type Reader: Clone;
     /// The collection as it was at one moment.
     type View: Clone;
     /// The collection in a transaction.
     type Transaction;
-    /// What happens to it.
+    /// A change in the collection's change feed.
     type Change;
 }
 
-/// The handle that reads and writes the collection `C`: for `Map<K, V>` a [`MapWriter<K, V>`](super::MapWriter).
+/// The handle that reads and writes the collection `C`: for `Map<K, V>` a
+/// [`MapWriter<K, V>`](super::MapWriter).
 pub type Writer<C> = <C as Collection>::Writer;
-/// The handle that reads the collection `C`: for `Map<K, V>` a [`MapReader<K, V>`](super::MapReader).
+/// The handle that reads the collection `C`: for `Map<K, V>` a
+/// [`MapReader<K, V>`](super::MapReader).
 pub type Reader<C> = <C as Collection>::Reader;
 /// The collection `C` as it was at one moment: for `Map<K, V>` a [`MapView<K, V>`](super::MapView).
 pub type View<C> = <C as Collection>::View;
@@ -46,43 +49,42 @@ pub type View<C> = <C as Collection>::View;
 /// [`MapTransaction<K, V>`](super::map::transaction::MapTransaction).
 pub type Transaction<C> = <C as Collection>::Transaction;
 
-/// A collection of what may be replicated.
+/// A collection whose contents can be replicated.
 pub trait Stored: Collection<Change: Send + 'static> + 'static {
-    /// What is replicated.
+    /// The replicated state.
     type State: State;
 
-    /// The handle that reads what `handle` is for.
+    /// Wraps `handle` in the collection's read-only handle.
     fn reader(handle: HandleOf<Self>) -> Self::Reader;
 
-    /// The handle that also writes.
+    /// Turns a read-only handle into a read-write handle.
     fn writer(reader: Self::Reader) -> Self::Writer;
 
-    /// The view of a state.
+    /// Wraps a state in the collection's view.
     fn view(state: Arc<Self::State>) -> Self::View;
 
-    /// What has happened.
+    /// Converts a change of the state to the public change type.
     fn change(change: <Self::State as State>::Change) -> Self::Change;
 
-    /// That this is the whole collection.
+    /// Creates the `Reset` change, which holds the whole collection.
     fn reset(view: Self::View) -> Self::Change;
 
-    /// The collection in a transaction that begins.
+    /// Wraps a draft at the start of a transaction.
     fn begin(draft: DraftOf<Self>) -> Self::Transaction;
 
-    /// What a transaction that ends has done.
+    /// Returns the draft with the reads and writes of a finished transaction.
     fn end(transaction: Self::Transaction) -> DraftOf<Self>;
 }
 
-/// What the handles of a collection are made of.
 pub(super) type HandleOf<C> = Handle<<C as Stored>::State, <<C as Stored>::State as State>::Change>;
-/// What is known of a collection in a transaction.
 pub(super) type DraftOf<C> = Draft<<C as Stored>::State, <<C as Stored>::State as State>::Read>;
 
-/// A list of collections: `(first, rest)`, and `()` at its end. All that belongs to it is such a list, too.
+/// A type-level list of collections: `(first, rest)`, terminated by `()`. Each associated type is a
+/// list of the same shape.
 pub trait CollectionList {
-    /// Handles that read and write them.
+    /// The read-write handles.
     type Writers;
-    /// Handles that read them.
+    /// The read-only handles.
     type Readers: Clone;
     /// The collections as they were at one moment.
     type Views;
@@ -104,12 +106,13 @@ impl<C: Collection, R: CollectionList> CollectionList for (C, R) {
     type Transactions = (C::Transaction, R::Transactions);
 }
 
-/// A list of collections of what may be replicated.
+/// A list of collections whose contents can be replicated.
 pub trait StoredList: CollectionList + 'static {
-    /// What is replicated.
+    /// The replicated states.
     type States: States;
 
-    /// Handles for the collections of a store from the one at `index` on, which the commands of these names write to.
+    /// Creates read-only handles for the collections from `index` on. `names` lists the store's
+    /// write commands.
     fn readers(
         store: &Store,
         index: usize,
@@ -117,13 +120,13 @@ pub trait StoredList: CollectionList + 'static {
         feeds: &<Self::States as States>::Feeds,
     ) -> Self::Readers;
 
-    /// Handles that also write.
+    /// Turns read-only handles into read-write handles.
     fn writers(readers: Self::Readers) -> Self::Writers;
 
-    /// What is in a shot from `index` on.
+    /// Returns views of the snapshot's collections from `index` on.
     fn views(shot: &StoreSnapshot, index: usize) -> Self::Views;
 
-    /// A transaction begins with what is in a shot of a store from `index` on.
+    /// Starts a transaction on the snapshot's collections from `index` on.
     fn begin(
         store: &Store,
         shot: &StoreSnapshot,
@@ -131,7 +134,7 @@ pub trait StoredList: CollectionList + 'static {
         names: &[&str],
     ) -> Self::Transactions;
 
-    /// A transaction ends: puts what it did to a proposal.
+    /// Ends a transaction and adds its reads and writes to `proposal`.
     fn end(transactions: Self::Transactions, proposal: &mut Proposal);
 }
 

@@ -1,7 +1,7 @@
-//! The collections of a store as one state: a list of them, each with what follows it.
+//! The states of all collections of a store, combined in a type-level list.
 //!
-//! What comes to a list is for one of its collections, told by its place: a write of the list is a write of the first
-//! or of the rest, and so is all else.
+//! An operation addresses one collection by its position. Each list node either applies the
+//! operation to its first state or passes it to the rest.
 
 use std::{any::Any, sync::Arc};
 
@@ -15,40 +15,40 @@ use super::{
 };
 use crate::groups::{Interface, Reply, Unencodable, Unknown};
 
-/// A list of states: `(first, rest)`, and `()` at its end.
+/// A type-level list of states: `(first, rest)`, terminated by `()`.
 pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// How their content looks to those who compare layouts.
+    /// The type that represents the contents in the schema.
     type Layout: Serialize + DeserializeOwned;
-    /// Where their changes are told.
+    /// The change feed of each state.
     type Feeds: Clone + Default + Send + Sync + 'static;
-    /// What is not shown yet.
+    /// The unpublished changes of each state.
     type Pending: Default + Send + Sync + 'static;
-    /// A write of one of them.
+    /// A write to one of the states.
     type Write: Send + 'static;
-    /// What a transaction has read of one of them, and writes to it.
+    /// A transaction's read set and writes for one of the states.
     type Part: Send + 'static;
-    /// How what transactions read looks to those who compare commands.
+    /// The type that represents the read sets in the schema.
     type Reads: Serialize + DeserializeOwned;
 
-    /// Adds the commands that write to them, of these names.
+    /// Adds each state's write command to `interface`, under the given names.
     fn describe(names: &[&'static str], interface: &mut Interface);
 
-    /// The write of the one at `index` that `bytes` begin with, and what follows it.
+    /// Decodes a write to the state at `index`. Also returns the remaining bytes.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if `index` is out of range or `bytes` does not start with a write.
     fn decode_write(index: usize, bytes: &[u8]) -> Result<(Self::Write, &[u8]), Unknown>;
 
-    /// A transaction's part in the one at `index` that `bytes` begin with, and what follows it.
+    /// Decodes a transaction's part for the state at `index`. Also returns the remaining bytes.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if `index` is out of range or `bytes` does not start with a part.
     fn decode_part(index: usize, bytes: &[u8]) -> Result<(Self::Part, &[u8]), Unknown>;
 
-    /// Applies a write, keeps what it changes, and appends what it answers.
+    /// Applies a write, records its changes and appends its result to `reply`.
     ///
     /// # Errors
-    /// When that cannot be encoded.
+    /// Fails if the result cannot be encoded.
     fn write(
         &mut self,
         write: Self::Write,
@@ -58,10 +58,11 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
 
-    /// When something in them comes to its end.
+    /// Returns the time of the next expiry in any state.
     fn expiry(&self) -> Expiry;
 
-    /// Removes what has come to its end at the time of the command under way; returns how much it was.
+    /// Removes the values that have expired by the time of the current command. Returns the number
+    /// removed.
     fn expire(
         &mut self,
         stamps: &mut Stamps,
@@ -69,13 +70,13 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         feeds: &Self::Feeds,
     ) -> usize;
 
-    /// Whether a transaction has read nothing of it.
+    /// Whether the part's read set is empty.
     fn has_no_reads(part: &Self::Part) -> bool;
 
-    /// Whether a transaction would read now what its part has read.
+    /// Whether every read in the part would return the same result now.
     fn reads_still_valid(&self, part: &Self::Part) -> bool;
 
-    /// Applies what a transaction writes.
+    /// Applies the part's writes.
     fn write_part(
         &mut self,
         part: Self::Part,
@@ -84,50 +85,52 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         feeds: &Self::Feeds,
     );
 
-    /// The states as they are to be shown; those without news are taken from `before`, which are shown now.
+    /// Collects the states to publish. Unchanged states are reused from `before`, the current
+    /// snapshot.
     fn gather(&self, pending: &mut Self::Pending, before: &[AnyState], shown: &mut Vec<AnyState>);
 
-    /// Tells the changes that have led to what is shown now, at `version`.
+    /// Passes the changes that were just published at `version` to the feeds.
     fn tell(version: u64, pending: &mut Self::Pending, feeds: &Self::Feeds);
 
-    /// They were shown, and what was shown before is no more.
+    /// Lets the old copy of each state catch up after a publication.
     fn settle(&mut self);
 
-    /// Whether the stamps in them can be from `stamps`.
+    /// Whether `stamps` can have issued all stamps in the states.
     fn fit(&self, stamps: &Stamps) -> bool;
 }
 
-/// What is for the first of a list, or for one that follows it.
+/// A value that is addressed to the first state of a list or to a later state.
 #[derive(Debug)]
 pub enum Either<A, B> {
-    /// For the first.
+    /// Addressed to the first state.
     First(A),
-    /// For one that follows.
+    /// Addressed to a later state.
     Rest(B),
 }
 
-/// What is for none.
+/// The uninhabited write type of the empty list.
 #[derive(Debug)]
 pub enum Never {}
 
-/// What a transaction has read of a collection, and writes to it.
+/// A transaction's read set and writes for one collection.
 #[derive(Debug)]
 pub struct Part<R, W> {
     read: R,
     writes: Vec<W>,
 }
 
-/// What has become of a collection since it was shown.
+/// The changes to a collection since it was last published.
 pub struct PendingChanges<S: State> {
     changes: Changes<S::Change>,
-    /// Whether something may have changed.
+    /// Whether the collection may have changed.
     is_there: bool,
-    /// What was put where it is shown, and is to be told.
+    /// The state that was published but not yet passed to the feed.
     shown: Option<Arc<S>>,
 }
 
 impl<S: State> PendingChanges<S> {
-    /// An entry begins to write, or goes on: keeps its changes if they are wanted. All of an entry are kept, or none.
+    /// Returns the change recorder for a write. Recording starts only at the first write after a
+    /// publication, so an entry is never recorded in part.
     fn begin(&mut self, feed: &Feed<S, S::Change>) -> &mut Changes<S::Change> {
         let is_first = !std::mem::replace(&mut self.is_there, true);
         if is_first && !self.changes.are_kept() && feed.is_wanted() {
@@ -149,7 +152,7 @@ impl<S: State> Default for PendingChanges<S> {
 
 impl<S: State> std::fmt::Debug for PendingChanges<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("News").finish_non_exhaustive()
+        f.debug_struct("PendingChanges").finish_non_exhaustive()
     }
 }
 

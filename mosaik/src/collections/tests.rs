@@ -1,4 +1,4 @@
-//! Stores, without a network.
+//! Tests of the store's state machine, without a network.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl<const ORDER: usize> Layout for Pair<ORDER> {
     }
 }
 
-/// Applies a command; returns what it answers.
+/// Applies a command and returns its encoded result.
 fn apply<L: Layout>(store: &mut Replica<L>, ctx: &Ctx, name: &str, arguments: &[u8]) -> Vec<u8> {
     let command = [&number(name).to_le_bytes(), arguments].concat();
     let (operation, rest) = Replica::<L>::decode(&command).unwrap();
@@ -91,7 +91,7 @@ fn a_state_is_shown_when_its_entry_is_applied_and_whatever_takes_its_place() {
     assert_eq!(price(place, "a"), Some(2));
     assert_eq!(*held.get(&"a".to_owned()).unwrap().value(), 1, "a snapshot");
 
-    // Another state, of as many stamps, that comes from elsewhere.
+    // Restore a different state that has issued the same number of stamps.
     let mut other = PriceStore::default();
     for _ in 0..3 {
         insert(&mut other, &ctx, "c", 4);
@@ -100,7 +100,7 @@ fn a_state_is_shown_when_its_entry_is_applied_and_whatever_takes_its_place() {
     let mut restored = PriceStore::from_image(wire::decode(&encoded).unwrap());
     restored.succeed(&mut store);
     drop(store);
-    assert_eq!(price(place, "a"), Some(2), "nobody reads it yet");
+    assert_eq!(price(place, "a"), Some(2), "not published yet");
     restored.publish(3);
     assert_eq!((price(place, "a"), price(place, "c")), (None, Some(4)));
 }
@@ -189,12 +189,12 @@ fn a_store_has_the_interface_of_its_collections() {
         print(Replica::<Pair<0>>::interface()),
         print(Replica::<Pair<1>>::interface()),
     );
-    assert_ne!(one, other, "two of one type that changed places");
+    assert_ne!(one, other, "the order of collections must matter");
     let unknown = number("else").to_le_bytes();
     assert!(PriceStore::decode(&unknown).is_err());
 }
 
-/// A transaction that reads the price of `reads`, puts 10 in its place, and appends a trade.
+/// Encodes a transaction that reads the price of `reads`, sets it to 10 and appends a trade.
 fn propose(place: &Published, reads: &str) -> Vec<u8> {
     let shot = place.load();
     let mut proposal = Proposal::new(&shot);
@@ -231,12 +231,12 @@ fn a_transaction_is_applied_whole_if_what_it_read_is_still_there() {
         store.publish(9);
         place.load().state::<VecState<u64>>(1).len()
     };
-    // What it did not read does not matter.
+    // A write to a key that the transaction did not read is no conflict.
     insert(&mut store, &ctx, "b", 1);
     assert_eq!(apply(&mut store, &ctx, TRANSACTION, &first), applied);
     assert_eq!(price_after(&mut store, &place, "a"), Some(10));
     assert_eq!(trades(&mut store), 1);
-    // The same one again has read what is there no longer.
+    // On a second run, the transaction's read is stale.
     assert_eq!(apply(&mut store, &ctx, TRANSACTION, &first), refused);
     assert_eq!(price_after(&mut store, &place, "a"), Some(10));
     assert_eq!(trades(&mut store), 1);
@@ -261,11 +261,11 @@ fn a_transaction_of_another_charter_is_refused_and_can_be_tried_again() {
     assert_eq!(
         place.load().origin,
         Origin::of([8; 16]),
-        "it is shown to whoever tries again"
+        "the new origin must be published for the retry"
     );
     let again = propose(&place, "a");
     assert_eq!(apply(&mut store, &other, TRANSACTION, &again), applied);
-    // Of who has read nothing the charter does not matter.
+    // The charter does not matter for a transaction without reads.
     let shot = place.load();
     let mut proposal = Proposal::new(&shot);
     let draft = Draft::new(1, number("trades.write"), shot.keep(1), Arc::default());
@@ -286,7 +286,7 @@ fn a_transaction_of_before_an_import_is_refused() {
     let place = store.shown().place().clone();
     store.publish(1);
     let before = propose(&place, "a");
-    // It comes from a group with another charter, or from this one: its stamps are the same.
+    // The imported state has the same stamps, whichever charter it comes from.
     let image = wire::encode(&other.image()).unwrap();
     let mut imported = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     imported.succeed(&mut store);
@@ -296,7 +296,7 @@ fn a_transaction_of_before_an_import_is_refused() {
     imported.publish(3);
     let after = propose(&place, "a");
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &after), applied);
-    // So it is for who restores a snapshot of it.
+    // The same holds after a snapshot of the imported state is restored.
     let image = wire::encode(&imported.image()).unwrap();
     let mut restored = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     restored.succeed(&mut imported);
@@ -326,7 +326,7 @@ fn what_has_come_to_its_end_is_gone_before_a_command_begins() {
     assert_eq!(
         apply(&mut store, &at(1019), TRANSACTION, &reads_b),
         applied,
-        "it has put another value there, for ever"
+        "the key has not expired yet"
     );
     store.publish(2);
     assert_eq!((price(&place, "a"), price(&place, "b")), (None, Some(10)));
@@ -357,7 +357,7 @@ fn no_more_ends_with_one_command_than_may() {
         let expired = apply(store, &Ctx::example_at(1), EXPIRE, &[]);
         wire::decode::<u64>(&expired).unwrap()
     };
-    // What is put for no time is gone with the next.
+    // A key with a zero time to live is removed by the next command.
     assert_eq!(expire(&mut store), 1);
     for key in 0..many {
         let write = MapWrite::InsertFor(key.to_string(), 1_u64, 9);
@@ -389,9 +389,9 @@ fn a_transaction_that_is_cut_or_of_unknown_collections_is_no_command() {
     }
     assert!(
         PriceStore::decode(&command).is_err(),
-        "it has one collection"
+        "this store has only one collection"
     );
-    // More parts than there are bytes for.
+    // The part count exceeds the input.
     let many = wire::encode(&(Origin::default(), u32::MAX)).unwrap();
     let many = [&number(TRANSACTION).to_le_bytes(), many.as_slice()].concat();
     assert!(Replica::<Market>::decode(&many).is_err());

@@ -1,9 +1,10 @@
-//! Who sees to it that what has a time to live ends, where nobody writes.
+//! The background task that expires values and leases in an idle store.
 //!
-//! What has come to its end is removed by the next command, whichever that is, as the time of that command says it has.
-//! Where none comes, the leader sends one that does nothing else. When that is, it reckons from the time of the last
-//! command by its monotonic clock. A leader that is new does not know how old the last command is, so it sends one at
-//! once. A store in which nothing ends costs nothing.
+//! Every command removes the values that have expired by the command's time. If no command arrives,
+//! the leader sends an `EXPIRE` command, which does nothing else. The leader schedules that command
+//! with its monotonic clock, counting from the last command. A new leader does not know the age of
+//! the last command, so it sends `EXPIRE` immediately. If nothing in the store expires, the task
+//! costs nothing.
 
 use std::{pin::pin, time::Duration};
 
@@ -12,12 +13,13 @@ use tracing::debug;
 use super::{replica::EXPIRE, store::Store};
 use crate::{groups::number, rt};
 
-/// How often a node that does not lead looks again whether it does, at least and at most.
+/// Minimum and maximum interval at which a follower checks whether it has become the leader.
 const WATCH: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(5)];
-/// How long a leader waits before it tries again: no command gets through, or the group's time is slower than its clock.
+/// The leader's retry delay if the command failed or the group's clock lags behind the leader's
+/// clock.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Sees to it in the background, as long as this node takes part in the store.
+/// Spawns the task, which runs while this node takes part in the store.
 pub(super) fn start(store: Store) {
     let tasks = store.group().tasks().clone();
     tasks.spawn(keep(store));
@@ -27,7 +29,7 @@ async fn keep(store: Store) {
     let mut expiry = store.place().expiry();
     let closed = store.when().closed();
     let keep = async {
-        // Whether this node leads, and a command of its own has said what time it is.
+        // Whether this node is the leader and has learned the group's time from its own command.
         let mut knows_time = false;
         loop {
             expiry.mark_unchanged();
@@ -41,7 +43,7 @@ async fn keep(store: Store) {
             let [shortest, longest] = WATCH;
             if !store.is_leader() {
                 knows_time = false;
-                // Something may end sooner.
+                // Wake up early if the next expiry changes.
                 let _ = rt::timeout(left.clamp(shortest, longest), expiry.changed()).await;
             } else if knows_time && left > Duration::ZERO {
                 let _ = rt::timeout(left, expiry.changed()).await;
@@ -61,10 +63,11 @@ async fn keep(store: Store) {
     }
 }
 
-/// Makes time pass; returns how much has ended, if the command got through.
+/// Sends an `EXPIRE` command. Returns the number of expired values, or `None` if the command
+/// failed.
 async fn expire(store: &Store) -> Option<u64> {
     let expired = store.group().call_encoded::<u64>(number(EXPIRE), &[]).await;
     expired
-        .inspect_err(|error| debug!(store = store.name(), %error, "what is due stays for now"))
+        .inspect_err(|error| debug!(store = store.name(), %error, "expire command failed"))
         .ok()
 }

@@ -25,11 +25,12 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{CellState, CellWrite, CellWrote};
 use transaction::CellTransaction;
 
-/// A replicated cell, beside [`Cell`](std::cell::Cell) and the atomics: one value, or none.
+/// A replicated optional value, similar to [`Cell`](std::cell::Cell) and the atomics.
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Writes are commands of the store's
-/// group: acknowledged once a majority has them, applied exactly once, and visible here when they return. All are
-/// O(1), and carry the value.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Writes are
+/// commands of the store's group. A write is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns. All operations are O(1), and a write sends
+/// the value.
 ///
 /// # Example
 /// ```no_run
@@ -46,32 +47,33 @@ use transaction::CellTransaction;
 #[derive(Debug)]
 pub struct Cell<T>(PhantomData<fn() -> T>);
 
-/// A handle that reads and writes a [`Cell`]. It reads as a [`CellReader`] does. Clones are the same cell.
+/// A handle that reads and writes a [`Cell`]. Dereferences to [`CellReader`]. Clones refer to the
+/// same cell.
 pub struct CellWriter<T>(CellReader<T>);
 
-/// A handle that reads a [`Cell`]. Clones are the same cell.
+/// A handle that reads a [`Cell`]. Clones refer to the same cell.
 pub struct CellReader<T>(Handle<CellState<T>, state::CellChange<T>>);
 
-/// A [`Cell`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`Cell`], unaffected by later writes. Cloning is cheap.
 pub struct CellView<T>(Arc<CellState<T>>);
 
-/// What happens to a [`Cell`].
+/// A change to a [`Cell`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum CellChange<T> {
-    /// This is in the cell, whatever was before. The first change of a feed, unless it goes on from a version, and the
-    /// next where it is so far behind that changes are missing.
+    /// The current value, which replaces any earlier state. A feed starts with this change unless
+    /// it resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(Option<T>),
-    /// There is a value, which may equal the one before.
+    /// A value was written. The new value may equal the old value.
     Set {
-        /// What was there before.
+        /// The previous value, if any.
         old: Option<T>,
-        /// The value.
+        /// The new value.
         new: T,
     },
-    /// The value is gone.
+    /// The value was removed.
     Cleared {
-        /// The value before.
+        /// The removed value.
         old: T,
     },
 }
@@ -99,12 +101,12 @@ collection!(
 );
 
 impl<T: Value> CellReader<T> {
-    /// The value; a clone. `None` if it was never set, or cleared.
+    /// Returns a clone of the value, or `None` if the cell is empty.
     pub fn get(&self) -> Option<T> {
         self.look(Clone::clone)
     }
 
-    /// What `look` makes of the value, which is not cloned.
+    /// Calls `look` on the value without cloning it. Returns `None` if the cell is empty.
     pub fn look<R>(&self, look: impl FnOnce(&T) -> R) -> Option<R> {
         self.0
             .look(|cell| cell.get().map(|value| look(value.value())))
@@ -112,10 +114,10 @@ impl<T: Value> CellReader<T> {
 }
 
 impl<T: Value> CellWriter<T> {
-    /// Puts a value.
+    /// Sets the value.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn set(&self, value: T) -> impl Future<Output = Result<(), GroupError>> + Send + use<T> {
         self.0
             .0
@@ -125,10 +127,10 @@ impl<T: Value> CellWriter<T> {
             })
     }
 
-    /// Puts a value; returns the one that was there.
+    /// Sets the value and returns the previous value.
     ///
     /// # Errors
-    /// As [`set`](Self::set).
+    /// Same as [`set`](Self::set).
     pub fn swap(
         &self,
         value: T,
@@ -136,20 +138,23 @@ impl<T: Value> CellWriter<T> {
         self.old(&CellWrite::Swap(value))
     }
 
-    /// Removes the value, and returns it.
+    /// Removes and returns the value.
     ///
     /// # Errors
-    /// As [`set`](Self::set).
+    /// Same as [`set`](Self::set).
     pub fn clear(&self) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
         self.old(&CellWrite::Clear)
     }
 
-    /// Puts `new` if `current` is there, compared by value; `None` stands for no value. Returns what was there: as
-    /// `Ok` if it was exchanged, as `Err` if it was something else.
+    /// Sets the cell to `new` if its value equals `current`. `None` means an empty cell.
+    ///
+    /// Returns `Ok` with the previous value if the exchange happened, or `Err` with the actual
+    /// value otherwise.
     ///
     /// # Errors
-    /// As [`set`](Self::set). The [outcome](crate::groups::Pending::outcome) of what has timed out is of the inner type,
-    /// and [`GroupError::Contended`] if it has to be tried again: then nothing was written.
+    /// Same as [`set`](Self::set). After a timeout, the [outcome](crate::groups::Pending::outcome)
+    /// has the type of the inner `Result`. If the exchange needs a retry, the outcome is
+    /// [`GroupError::Contended`] and nothing was written.
     pub fn compare_exchange(
         &self,
         current: Option<T>,
@@ -168,11 +173,14 @@ impl<T: Value> CellWriter<T> {
         }
     }
 
-    /// Puts what `update` makes of the value, `None` for no value; returns that. Calls `update` again if somebody
-    /// else has changed the value meanwhile, as often as somebody is faster.
+    /// Replaces the value with the result of `update` and returns the new value. `None` means an
+    /// empty cell.
+    ///
+    /// If another writer changes the value first, `update` is called again. The number of retries
+    /// is unlimited.
     ///
     /// # Errors
-    /// As [`compare_exchange`](Self::compare_exchange).
+    /// Same as [`compare_exchange`](Self::compare_exchange).
     pub fn update<F>(
         &self,
         mut update: F,
@@ -216,7 +224,7 @@ impl<T: Value> CellWriter<T> {
 }
 
 impl<T: Value> CellView<T> {
-    /// The value.
+    /// Returns the value, or `None` if the cell was empty.
     pub fn get(&self) -> Option<&T> {
         self.0.get().map(Shared::value)
     }

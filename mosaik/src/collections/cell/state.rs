@@ -1,4 +1,4 @@
-//! The cell: one value, or none.
+//! The state machine of a cell.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -11,81 +11,80 @@ use crate::collections::state::{
     stamp::{Mark, Stamp, Stamps},
 };
 
-/// One value, or none.
+/// The replicated state of a cell: an optional value.
 #[derive(Clone, Debug)]
 pub struct CellState<T> {
     value: Option<Shared<T>>,
 }
 
-/// A change of a cell that is asked for.
+/// A write command for a cell.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum CellWrite<T> {
-    /// Puts a value; answers [`CellWrote::Done`].
+    /// Sets the value. Returns [`CellWrote::Done`].
     Set(T),
-    /// Puts a value; answers [`CellWrote::Old`].
+    /// Sets the value. Returns [`CellWrote::Old`].
     Swap(T),
-    /// Puts or removes the value if what is there is what is expected; answers [`CellWrote::Exchanged`].
+    /// Sets or removes the value if its version stamp matches. Returns [`CellWrote::Exchanged`].
     CompareExchange {
-        /// The [stamp](exchange::guess) of the value that is expected; `None` expects none.
+        /// The expected [version stamp](exchange::guess). `None` expects an empty cell.
         current: Option<Mark>,
-        /// The value to be there; `None` removes it.
+        /// The new value. `None` clears the cell.
         new: Option<T>,
     },
-    /// Removes the value; answers [`CellWrote::Old`].
+    /// Removes the value. Returns [`CellWrote::Old`].
     Clear,
 }
 
-/// What a write of a cell answers.
+/// The result of a write to a cell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CellWrote<T> {
-    /// Nothing that was not known.
+    /// The write was applied and has no return value.
     Done,
-    /// What was there.
+    /// The previous value, if any.
     Old(Option<T>),
-    /// How a `compare_exchange` ended.
+    /// The result of a `compare_exchange` attempt.
     Exchanged(Exchanged<T>),
 }
 
-/// A change of a cell that was made.
+/// An applied change to a cell.
 #[derive(Clone, Debug)]
 pub enum CellChange<T> {
-    /// There is a value.
+    /// A value was written.
     Set {
-        /// What was there before.
+        /// The previous value, if any.
         old: Option<Shared<T>>,
-        /// The value.
+        /// The new value.
         new: Shared<T>,
     },
-    /// The value is gone.
+    /// The value was removed.
     Cleared {
-        /// The value before.
+        /// The removed value.
         old: Shared<T>,
     },
 }
 
-/// What a transaction has read of a cell or a once: the stamp of the value, if there was one.
+/// A transaction's read set for a `Cell` or `Once`: the version stamp of the value, if any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellRead(Option<Option<Stamp>>);
 
 impl CellRead {
-    /// Notes that `value` was there. What a transaction read first counts.
+    /// Records a read of `value`. Only the first read is kept.
     pub(crate) fn note<T>(&mut self, value: Option<&Shared<T>>) {
         self.0.get_or_insert(value.map(Shared::stamp));
     }
 
-    /// Whether it would be read again if `value` is there.
+    /// Whether the recorded read is still valid, given the current `value`.
     pub(crate) fn is_still<T>(&self, value: Option<&Shared<T>>) -> bool {
         self.0.is_none_or(|seen| seen == value.map(Shared::stamp))
     }
 }
 
 impl<T: Value> CellState<T> {
-    /// The value.
     pub(crate) fn get(&self) -> Option<&Shared<T>> {
         self.value.as_ref()
     }
 
-    /// Notes that a transaction reads the value; returns it.
+    /// Returns the value and records the read in the read set.
     pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Shared<T>> {
         read.note(self.get());
         self.get()
@@ -127,7 +126,7 @@ impl<T: Value> CellState<T> {
     }
 }
 
-/// Tells a cell from a once, where layouts are compared.
+/// Marker that distinguishes a `Cell` from a `Once` in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetAgain;
 
@@ -196,7 +195,7 @@ pub(crate) fn serialize<T: Serialize, S: Serializer>(
     value.serialize(serializer)
 }
 
-/// Decodes what [`serialize`] encodes.
+/// The inverse of [`serialize`].
 pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Shared<T>>, D::Error> {

@@ -10,7 +10,8 @@ use crate::collections::{
     transaction::Draft,
 };
 
-/// A [`Cell`](crate::collections::Cell) in a transaction: see [there](super) for what counts as read.
+/// A [`Cell`](crate::collections::Cell) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 pub struct CellTransaction<T> {
     pub(in crate::collections) draft: Draft<CellState<T>, CellRead>,
 }
@@ -20,7 +21,7 @@ impl<T: Value> CellTransaction<T> {
         Self { draft }
     }
 
-    /// The value; a clone. Reads the cell.
+    /// Returns a clone of the value. Reads the cell.
     pub fn get(&self) -> Option<T> {
         self.read().map(|value| value.value().clone())
     }
@@ -35,26 +36,26 @@ impl<T: Value> CellTransaction<T> {
         })
     }
 
-    /// Puts a value. Reads nothing.
+    /// Sets the value. Reads nothing.
     pub fn set(&mut self, value: T) {
         self.draft.write(CellWrite::Set(value));
     }
 
-    /// Puts a value; returns the one that was there. Reads the cell.
+    /// Sets the value and returns the previous value. Reads the cell.
     pub fn swap(&mut self, value: T) -> Option<T> {
         let old = self.get();
         self.set(value);
         old
     }
 
-    /// Removes the value, and returns it. Reads the cell.
+    /// Removes and returns the value. Reads the cell.
     pub fn take(&mut self) -> Option<T> {
         let old = self.get()?;
         self.clear();
         Some(old)
     }
 
-    /// Removes the value, whether there is one or not. Reads nothing.
+    /// Removes the value, if any. Reads nothing.
     pub fn clear(&mut self) {
         self.draft.write(CellWrite::Clear);
     }
@@ -66,7 +67,8 @@ impl<T> fmt::Debug for CellTransaction<T> {
     }
 }
 
-/// A [`Once`](crate::collections::Once) in a transaction: see [there](super) for what counts as read.
+/// A [`Once`](crate::collections::Once) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 pub struct OnceTransaction<T> {
     pub(in crate::collections) draft: Draft<OnceState<T>, CellRead>,
 }
@@ -76,15 +78,15 @@ impl<T: Value> OnceTransaction<T> {
         Self { draft }
     }
 
-    /// The value; a clone. Reads the cell.
+    /// Returns a clone of the value. Reads the cell.
     pub fn get(&self) -> Option<T> {
         self.read().map(|value| value.value().clone())
     }
 
-    /// Puts the value if there is none; gives it back if there was one. Reads the cell.
+    /// Sets the value if the cell is empty. Reads the cell.
     ///
     /// # Errors
-    /// When there was a value.
+    /// Returns `value` if the cell is already set.
     pub fn set(&mut self, value: T) -> Result<(), T> {
         if self.read().is_some() {
             return Err(value);

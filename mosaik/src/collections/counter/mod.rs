@@ -20,15 +20,18 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{CounterState, CounterWrite, CounterWrote};
 use transaction::CounterTransaction;
 
-/// A replicated counter, beside [`AtomicI64`](std::sync::atomic::AtomicI64): a number, at first zero.
+/// A replicated counter that starts at zero, similar to
+/// [`AtomicI64`](std::sync::atomic::AtomicI64).
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Additions are commands of the
-/// store's group: acknowledged once a majority has them, applied exactly once, and visible here when they return. They
-/// conflict with nothing, in a transaction neither, so many nodes may add to one counter at a time. Each is told the sum
-/// that its own has led to: no two the same, as long as all that is added is positive and nobody puts a number. All are
-/// O(1), and carry a few bytes.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Additions are
+/// commands of the store's group. An addition is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns.
 ///
-/// A sum that an `i128` cannot hold stays at the end that it has come to.
+/// Additions never conflict, even in transactions, so many nodes can add concurrently. Each
+/// addition returns the resulting sum. If all additions are positive and the counter is never
+/// overwritten, these sums are unique. All operations are O(1), and a write sends a few bytes.
+///
+/// The sum saturates at the bounds of `i128`.
 ///
 /// # Example
 /// ```no_run
@@ -45,28 +48,29 @@ use transaction::CounterTransaction;
 #[derive(Debug)]
 pub struct Counter(());
 
-/// A handle that reads a [`Counter`] and adds to it. It reads as a [`CounterReader`] does. Clones are the same counter.
+/// A handle that reads a [`Counter`] and adds to it. Dereferences to [`CounterReader`]. Clones
+/// refer to the same counter.
 pub struct CounterWriter(CounterReader);
 
-/// A handle that reads a [`Counter`]. Clones are the same counter.
+/// A handle that reads a [`Counter`]. Clones refer to the same counter.
 pub struct CounterReader(Handle<CounterState, state::CounterChange>);
 
-/// A [`Counter`] as it was at one moment. Clones cost nothing.
+/// A snapshot of a [`Counter`], unaffected by later writes. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct CounterView(Arc<CounterState>);
 
-/// What happens to a [`Counter`].
+/// A change to a [`Counter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CounterChange {
-    /// This is the number, whatever was before. The first change of a feed, unless it goes on from a version, and the
-    /// next where it is so far behind that changes are missing.
+    /// The current value, which replaces any earlier state. A feed starts with this change unless
+    /// it resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(i128),
-    /// It is another one.
+    /// The value changed.
     Changed {
-        /// The number before.
+        /// The previous value.
         old: i128,
-        /// The number.
+        /// The new value.
         new: i128,
     },
 }
@@ -93,17 +97,17 @@ collection!(
 );
 
 impl CounterReader {
-    /// The number.
+    /// Returns the value in the local replica.
     pub fn get(&self) -> i128 {
         self.0.look(CounterState::get)
     }
 }
 
 impl CounterWriter {
-    /// Adds a number, which may be negative; returns the sum.
+    /// Adds a number, which may be negative. Returns the sum.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn add(
         &self,
         number: i128,
@@ -111,10 +115,10 @@ impl CounterWriter {
         self.write(&CounterWrite::Add(number))
     }
 
-    /// Puts a number; returns the one that was there.
+    /// Sets the counter and returns its previous value.
     ///
     /// # Errors
-    /// As [`add`](Self::add).
+    /// Same as [`add`](Self::add).
     pub fn swap(
         &self,
         number: i128,
@@ -131,7 +135,7 @@ impl CounterWriter {
 }
 
 impl CounterView {
-    /// The number.
+    /// Returns the value at the time of the view.
     pub fn get(&self) -> i128 {
         self.0.get()
     }

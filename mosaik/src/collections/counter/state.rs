@@ -1,4 +1,4 @@
-//! The counter: a number that is added to.
+//! The state machine of a counter.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -9,47 +9,44 @@ use crate::collections::state::{
     stamp::{Stamp, Stamps},
 };
 
-/// A number, at first zero.
+/// The replicated state of a counter, initially zero.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CounterState {
     value: i128,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
 }
 
-/// A change of a counter that is asked for.
+/// A write command for a counter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum CounterWrite {
-    /// Adds to it; answers the sum.
+    /// Adds to the counter. Returns the sum.
     Add(i128),
-    /// Puts a number; answers the one before.
+    /// Sets the counter. Returns the previous value.
     Swap(i128),
 }
 
-/// What a write of a counter answers.
+/// The result of a write to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CounterWrote(pub(crate) i128);
 
-/// A change of a counter that was made.
+/// An applied change to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterChange {
-    /// The number before.
     pub(crate) old: i128,
-    /// The number.
     pub(crate) new: i128,
 }
 
-/// What a transaction has read of a counter: when it had changed last.
+/// A transaction's read set for a counter: the version stamp of the last change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CounterRead(Option<Stamp>);
 
 impl CounterState {
-    /// The number.
     pub(crate) fn get(&self) -> i128 {
         self.value
     }
 
-    /// Notes that a transaction reads the number.
+    /// Records a read of the counter in the read set.
     pub(crate) fn read(&self, read: &mut CounterRead) {
         read.0.get_or_insert(self.changed);
     }
@@ -94,7 +91,7 @@ impl State for CounterState {
     }
 }
 
-/// How a counter looks to those who compare layouts.
+/// The type that represents a counter in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Counter {
     counter: i128,

@@ -5,7 +5,8 @@ use std::fmt;
 use super::state::{CounterRead, CounterState, CounterWrite};
 use crate::collections::transaction::Draft;
 
-/// A [`Counter`](crate::collections::Counter) in a transaction: see [there](super) for what counts as read.
+/// A [`Counter`](crate::collections::Counter) in a transaction. See the [module
+/// documentation](super) for what counts as read.
 pub struct CounterTransaction {
     pub(in crate::collections) draft: Draft<CounterState, CounterRead>,
 }
@@ -15,7 +16,7 @@ impl CounterTransaction {
         Self { draft }
     }
 
-    /// The number. Reads the counter.
+    /// Returns the value. Reads the counter.
     pub fn get(&self) -> i128 {
         self.draft.look(|now, base, read| {
             base.read(read);
@@ -28,12 +29,12 @@ impl CounterTransaction {
         self.draft.write(CounterWrite::Add(number));
     }
 
-    /// Puts a number. Reads nothing.
+    /// Sets the counter. Reads nothing.
     pub fn set(&mut self, number: i128) {
         self.draft.write(CounterWrite::Swap(number));
     }
 
-    /// Puts a number; returns the one that was there. Reads the counter.
+    /// Sets the counter and returns its previous value. Reads the counter.
     pub fn swap(&mut self, number: i128) -> i128 {
         let old = self.get();
         self.set(number);

@@ -1,8 +1,8 @@
 //! Acquiring a lock: a guard is handed out with most of its lease left.
 //!
-//! The holder cannot know when the group applied its write, so it counts the lease from before the write was sent. Much
-//! may happen in between: the store may not be founded yet, or may have lost its leader. If the answer comes late, the
-//! lease is renewed before anybody gets the guard.
+//! The holder cannot know when the group applied its write, so it counts the lease from before the
+//! write was sent. The delay can be long: the store may not be founded yet, or may have lost its
+//! leader. If the response is late, the lease is renewed before the caller gets the guard.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// Renewals after which a guard is handed out with what is left of its lease.
+/// After this many renewals, the guard is returned regardless of how much of the lease is left.
 const MAX_RENEWALS: u32 = 3;
-/// How often the lock is acquired again because the lease has ended before the guard was handed out.
+/// Maximum number of attempts if the lease keeps expiring before the guard is returned.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// Acquires the lock if nobody else holds it; the inner error says who does.
+/// Acquires the lock if it is free. The inner error is the current holder.
 pub(super) async fn acquire(
     handle: &LockHandle,
     lease: Duration,
@@ -44,7 +44,7 @@ pub(super) async fn acquire(
             }
             Ok(None) => {}
             Err(error) => {
-                // Gives the lock up in the background.
+                // Dropping the guard releases the lock in the background.
                 drop(guard(asked));
                 return Err(error);
             }
@@ -53,7 +53,7 @@ pub(super) async fn acquire(
     Err(GroupError::Busy)
 }
 
-/// Takes the lock if it is free. Returns who holds it then, and whether that is by this write.
+/// Takes the lock if it is free. Returns the holder and whether this write acquired the lock.
 async fn take(handle: &LockHandle, lease: Duration) -> Result<(Holder, bool), GroupError> {
     let write = LockWrite::Acquire {
         peer: handle.store().group().peer(),
@@ -66,8 +66,8 @@ async fn take(handle: &LockHandle, lease: Duration) -> Result<(Holder, bool), Gr
     settled(taken).await
 }
 
-/// Renews a lease that began at `since` or later until most of it is left, a few times at most. Returns since when it
-/// lasts, or `None` if it has ended.
+/// Renews a lease that began at or after `since` until most of it is left, at most `MAX_RENEWALS`
+/// times. Returns the start of the lease, or `None` if it has expired.
 async fn with_most_left(
     handle: &LockHandle,
     token: u64,

@@ -1,4 +1,4 @@
-//! Whoever holds a lock: renews the lease, finds out when it has ended, and gives the lock up.
+//! The lock guard and its task, which renews the lease, detects expiry and releases the lock.
 
 use std::{
     fmt,
@@ -20,34 +20,35 @@ use crate::{
 
 pub(super) type LockHandle = Handle<LockState, LockChange>;
 
-/// A lease is renewed when so many parts of it are over.
+/// A lease is renewed after `lease / RENEWED_AFTER`.
 pub(super) const RENEWED_AFTER: u32 = 3;
 /// Shortest time between two renewals.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long until it is tried again to give a lock up.
+/// Delay before a failed release is retried.
 const RETRY: Duration = Duration::from_millis(500);
-/// The part of a lease by which its holder holds it to be shorter than the group does: twice of what clocks may differ.
+/// The holder shortens its lease by `lease / MARGIN`, which is twice the allowed clock drift.
 const MARGIN: u32 = 500;
-/// How much shorter still, as the group counts whole milliseconds.
+/// An extra margin, because the group counts whole milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// Whether a lock was held until it was given up.
+/// Whether the lock was still held when it was released.
 type Released = Result<bool, GroupError>;
 
 /// Holds a [`Lock`](super::Lock) until it is dropped, or the lease has [ended](Self::lost).
-#[must_use = "the lock is given up when this is dropped"]
+#[must_use = "the lock is released when the guard is dropped"]
 pub struct LockGuard {
     handle: LockHandle,
     token: u64,
     lost: CancellationToken,
     /// When the lease ends, if ever.
     end: Arc<Mutex<Option<Instant>>>,
-    /// Has the keeper give the lock up, and say whether it was held until then. It does that too when this is dropped.
+    /// Asks the lease task to release the lock and report the result. Dropping the sender also
+    /// releases the lock.
     stop: oneshot::Sender<oneshot::Sender<Released>>,
 }
 
 impl LockGuard {
-    /// Of who has acquired it with this token, on a lease that began `since` or later.
+    /// Creates the guard for a lock acquired with `token`, whose lease began at or after `since`.
     pub(super) fn new(handle: LockHandle, token: u64, since: Instant, lease: Duration) -> Self {
         let lost = CancellationToken::new();
         let end = Arc::new(Mutex::new(end_of(since, lease)));
@@ -58,7 +59,7 @@ impl LockGuard {
             lease,
             end: end.clone(),
         };
-        // It ends with the network, too.
+        // The drop guard also signals the loss if a network shutdown cancels the task.
         let told = lost.clone().drop_guard();
         let tasks = handle.store().group().tasks().clone();
         tasks.spawn(keeper.run(since, stopped, told));
@@ -71,40 +72,43 @@ impl LockGuard {
         }
     }
 
-    /// The fencing token: greater than that of everybody who has held the lock before. A group that was founded anew
-    /// after its quorum was lost keeps to that as far as its clock does.
+    /// Returns the fencing token, which is greater than the token of every earlier holder.
+    ///
+    /// If the group was founded again after losing its quorum, this guarantee depends on the
+    /// group's clock having advanced.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// Whether the lock is held still, as far as this node knows.
+    /// Whether the lock is still held, as far as this node knows.
     pub fn is_held(&self) -> bool {
         !self.lost.is_cancelled() && lock(&self.end).is_none_or(|end| rt::now() < end)
     }
 
-    /// Waits until the lease has ended, as far as this node knows, or has to be assumed to have; or until the lock is given
-    /// up.
+    /// Waits until the lock is released, or until this node knows or must assume that the lease has
+    /// expired.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.lost.clone().cancelled_owned()
     }
 
-    /// Gives the lock up; returns whether it was held until then. That goes on, for as long as it takes, if the future is
-    /// dropped.
+    /// Releases the lock and returns whether it was still held. If the future is dropped, the
+    /// release continues in the background until it completes.
     ///
     /// # Errors
-    /// Why this node takes part in the store no longer, if so: see [`GroupError`]. Then the lock is free at the end of its
-    /// lease.
+    /// If this node no longer takes part in the store, returns the reason as a [`GroupError`]. The
+    /// lock then becomes free when its lease expires.
     pub fn release(self) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
         let Self { lost, stop, .. } = self;
         let (told, released) = oneshot::channel();
         lost.cancel();
-        // The keeper ends before this with the network only.
+        // The send fails only if the network has shut down.
         let _ = stop.send(told);
         async move { released.await.unwrap_or(Err(GroupError::Closed)) }
     }
 }
 
-/// When the holder of a lease that began `since` or later holds it to have ended. Never, if nobody lives to see that.
+/// Returns the holder's conservative deadline for a lease that began at or after `since`, or `None`
+/// on overflow.
 fn end_of(since: Instant, lease: Duration) -> Option<Instant> {
     since.checked_add(lease.saturating_sub(lease / MARGIN + ROUNDING))
 }
@@ -119,7 +123,7 @@ impl fmt::Debug for LockGuard {
     }
 }
 
-/// Whether the lock was held with the token of a write.
+/// Extracts from a write's result whether the lock was held with the write's token.
 pub(super) fn was(answer: LockWrote) -> Option<bool> {
     match answer {
         LockWrote::Was(was) => Some(was),
@@ -137,27 +141,27 @@ pub(super) async fn settled<T: Send + 'static>(
     }
 }
 
-/// How holding a lock ends.
+/// The reason why the lease is no longer renewed.
 enum End {
-    /// This node knows that it is held with this token no longer, or nothing more.
+    /// The lock is no longer held with this token, or this node can no longer observe the lock.
     Taken,
-    /// The lease has ended, or has to be assumed to have.
+    /// The holder's deadline for the lease has passed.
     Over,
-    /// The lock is to be given up; who waits for that is told what comes of it.
+    /// The guard was released or dropped. The sender, if any, takes the result of the release.
     Stopped(Option<oneshot::Sender<Released>>),
 }
 
-/// Renews a lease, and gives the lock up.
+/// The background task that renews a lease and releases the lock.
 struct Keeper {
     handle: LockHandle,
     token: u64,
     lease: Duration,
-    /// When it ends, or earlier, if ever.
+    /// A lower bound on the end of the lease. `None` means that the lease never ends.
     end: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Keeper {
-    /// Keeps the lock until the lease ends, or it is to be given up.
+    /// Holds the lock until the lease ends or the guard is released.
     async fn run(
         self,
         since: Instant,
@@ -168,12 +172,12 @@ impl Keeper {
         drop(lost);
         match end {
             End::Taken => {}
-            // A renewal that is under way may make it last: nobody would know.
+            // A renewal in flight could extend the lease unnoticed, so release the lock.
             End::Over => drop(self.release().await),
             End::Stopped(waiting) => {
                 let released = self.release().await;
                 if let Some(waiting) = waiting {
-                    // It may wait no longer.
+                    // The caller may have stopped waiting.
                     drop(waiting.send(released));
                 }
                 return;
@@ -184,7 +188,7 @@ impl Keeper {
         }
     }
 
-    /// Renews the lease, which lasts since then, until it ends for whatever reason.
+    /// Keeps renewing the lease that began at `since`, until it ends for any reason.
     async fn keep(
         &self,
         mut since: Instant,
@@ -194,7 +198,7 @@ impl Keeper {
             let held = |state: &LockState| state.holder().map(|holder| holder.token);
             (self.handle.look(held) != Some(self.token)).then_some(())
         };
-        // Where this node takes part no longer, it does not know.
+        // Also completes if the store closes, because this node then cannot know the holder.
         let mut taken = pin!(self.handle.until(is_other));
         loop {
             let end = *lock(&self.end);
@@ -220,8 +224,8 @@ impl Keeper {
         }
     }
 
-    /// Renews the lease once a third of it is over, and tries again until there is an answer. Returns the start
-    /// of the renewed lease, or `None` if the lease had ended.
+    /// Renews the lease once a third of it is over, and retries until the group responds.
+    /// Returns the start of the renewed lease, or `None` if the lease had ended.
     async fn renewed(&self, since: Instant) -> Option<Instant> {
         let age = rt::now().duration_since(since);
         rt::sleep((self.lease / RENEWED_AFTER).saturating_sub(age).max(PAUSE)).await;
@@ -233,19 +237,19 @@ impl Keeper {
             };
             match self.handle.write(&renew, was).await {
                 Ok(is_held) => return is_held.then_some(since),
-                Err(error) => debug!(lock = ?self.handle, %error, "a lease is not renewed yet"),
+                Err(error) => debug!(lock = ?self.handle, %error, "failed to renew lease, retrying"),
             }
             rt::sleep((self.lease / RENEWED_AFTER / RENEWED_AFTER).max(PAUSE)).await;
         }
     }
 
-    /// Gives the lock up, however long it takes; returns whether it was held until then.
+    /// Releases the lock, retrying without a deadline. Returns whether the lock was still held.
     async fn release(&self) -> Released {
         let release = LockWrite::Release { token: self.token };
         loop {
             match settled(self.handle.write(&release, was)).await {
                 Err(error) if may_be_tried(&error) => {
-                    debug!(lock = ?self.handle, %error, "a lock is not given up yet");
+                    debug!(lock = ?self.handle, %error, "failed to release lock, retrying");
                     rt::sleep(RETRY).await;
                 }
                 released => return released,
@@ -254,7 +258,6 @@ impl Keeper {
     }
 }
 
-/// Whether what could not be done may be done later.
 fn may_be_tried(error: &GroupError) -> bool {
     !matches!(
         error,

@@ -27,29 +27,36 @@ use crate::{
 use state::{Holder, LockState, LockWrite};
 use transaction::LockTransaction;
 
-/// A replicated lock, beside [`Mutex`](std::sync::Mutex): one holder at a time, on any node.
+/// A replicated lock with one holder at a time across all nodes, similar to
+/// [`Mutex`](std::sync::Mutex).
 ///
-/// Whoever acquires it holds it on a *lease*, which is renewed in the background for as long as the
-/// [guard](LockGuard) lives. Dropping the guard gives it up. If its node dies, or is cut off for longer than the lease,
-/// the lock is free for the next.
+/// The holder has a *lease*, which is renewed in the background while the [guard](LockGuard) lives.
+/// Dropping the guard releases the lock. If the holder's node dies or is cut off for longer than
+/// the lease, the lock becomes free.
 ///
 /// # What is promised
-/// In the store's log at most one holds the lock at a time, as all replicas apply that log in one order. Outside of it
-/// no lock with a lease can promise as much: a process that was paused goes on without noticing that its lease has
-/// ended, and what it had sent may arrive later still. There are two means against that:
+/// Within the store's log, the lock has at most one holder at a time, because all replicas apply
+/// the log in the same order. Outside the log, no lease-based lock can guarantee this. A paused
+/// process can resume without noticing that its lease has expired, and its messages can arrive even
+/// later. There are two defences:
 ///
-/// - [`LockGuard::token`], a *fencing token*: greater than those of all holders before. What is guarded rejects
-///   whoever comes with a smaller one than it has seen. A collection that is in one store with the lock does that with a
-///   transaction that asks whether the lock [is held by](LockTransaction::is_held_by) the token: it is applied only
-///   while it is.
-/// - [`LockGuard::lost`], which ends as soon as the node knows, or has to assume, that the lease has ended. That is
-///   before anybody else can acquire the lock: no wall clock has a say in it, only the monotonic ones of the holder and of
-///   leaders, which may differ by a thousandth. But a machine that is suspended does not count the time of that, and who
-///   founds the group anew or revokes the lock does not ask its holder.
+/// - [`LockGuard::token`] is a *fencing token*, greater than the tokens of all earlier holders. The
+///   guarded resource should reject any token that is smaller than the greatest it has seen. To
+///   guard a collection in the same store, check in a transaction that the lock [is held
+///   by](LockTransaction::is_held_by) the token. The transaction is then applied only while that
+///   token holds the lock.
+/// - [`LockGuard::lost`] completes as soon as the node knows or must assume that the lease has
+///   expired. This happens before another caller can acquire the lock. No wall clock is involved,
+///   only the monotonic clocks of the holder and the leaders, whose rates may differ by 0.1%.
+///   However, a machine does not count the time during which it is suspended. Founding the group
+///   again or revoking the lock does not wait for the holder either.
 ///
-/// A lease lasts longer than it says where the group has no leader meanwhile, as nobody could renew it then. Choose it
-/// to be several seconds at least: it is renewed after each third of it, and that has to outlast what delays a command.
-/// Where the lock is free, whoever comes first has it: those who wait have no order among each other.
+/// Time without a leader does not count against a lease, because the holder cannot renew it then.
+/// Choose a lease of at least several seconds. The lease is renewed after each third of its
+/// duration, and must outlast any delay of that command.
+///
+/// The lock is not fair: waiters are not queued, and the first request to find the lock free
+/// acquires it.
 ///
 /// # Example
 /// ```no_run
@@ -72,23 +79,24 @@ use transaction::LockTransaction;
 #[derive(Debug)]
 pub struct Lock(());
 
-/// A handle that acquires a [`Lock`]. It reads as a [`LockReader`] does. Clones are the same lock.
+/// A handle that acquires a [`Lock`]. Dereferences to [`LockReader`]. Clones refer to the same
+/// lock.
 pub struct LockWriter(LockReader);
 
-/// A handle that sees who holds a [`Lock`]. Clones are the same lock.
+/// A handle that observes the holder of a [`Lock`]. Clones refer to the same lock.
 pub struct LockReader(Handle<LockState, state::LockChange>);
 
-/// A [`Lock`] as it was at one moment. Clones cost nothing.
+/// A snapshot of a [`Lock`], unaffected by later writes. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct LockView(Arc<LockState>);
 
-/// Who holds a [`Lock`].
+/// The holder of a [`Lock`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockHolder {
-    /// The node that it was acquired on.
+    /// The node that acquired the lock.
     pub peer: PeerId,
-    /// The fencing token, which is [greater](LockGuard::token) than those of all before.
+    /// The fencing token, which is [greater](LockGuard::token) than all earlier tokens.
     pub token: u64,
 }
 
@@ -99,20 +107,20 @@ impl LockHolder {
     }
 }
 
-/// What happens to a [`Lock`].
+/// A change to a [`Lock`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockChange {
-    /// This is who holds it, whatever was before. The first change of a feed, unless it goes on from a version, and the
-    /// next where it is so far behind that changes are missing.
+    /// The current holder, which replaces any earlier state. A feed starts with this change unless
+    /// it resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(Option<LockHolder>),
-    /// Somebody holds it.
+    /// The lock was acquired.
     Acquired(LockHolder),
-    /// Who holds it has renewed the lease.
+    /// The holder renewed its lease.
     Renewed(LockHolder),
-    /// Who held it has given it up.
+    /// The lock was released.
     Released(LockHolder),
-    /// The lease of who held it has ended.
+    /// The holder's lease expired.
     Expired(LockHolder),
 }
 
@@ -143,30 +151,35 @@ collection!(
 );
 
 impl LockReader {
-    /// Who holds it, as far as this node knows.
+    /// Returns the current holder, as far as this node knows.
     pub fn holder(&self) -> Option<LockHolder> {
         self.0.look(|lock| lock.holder().map(LockHolder::of))
     }
 }
 
 impl LockView {
-    /// Who held it.
+    /// Returns the holder at the time of the view.
     pub fn holder(&self) -> Option<LockHolder> {
         self.0.holder().map(LockHolder::of)
     }
 }
 
 impl LockWriter {
-    /// Waits until nobody else holds the lock, and acquires it for as long as the guard lives, and `lease` at most if
-    /// this node does not renew that. It waits for as long as others hold it, and for the answer of what is under way:
-    /// dropping what it returns gives up, and gives back what comes of it all the same.
+    /// Waits until the lock is free and acquires it.
     ///
-    /// The lock is held when this returns, with two thirds of the lease left, however long it had to wait: for the store
-    /// to be founded, say. Only where the group takes longer than a third of the lease for each answer less is left.
+    /// The lock is held while the guard lives. If this node stops renewing the lease, the lock
+    /// becomes free after `lease`. This method waits without a deadline, both for other holders and
+    /// for a command in flight. Dropping the future cancels the wait. If a command in flight still
+    /// acquires the lock, the lock is released again.
+    ///
+    /// On return, two thirds of the lease are left, even after a long wait such as for the store to
+    /// be founded. Less is left only if every response of the group takes more than a third of the
+    /// lease.
     ///
     /// # Errors
-    /// See [`GroupError`]; there is no [`GroupError::Timeout`], but [`GroupError::Unavailable`] without a leader. It is
-    /// [`GroupError::Busy`] where the group takes longer to answer than the lease lasts: choose a longer one.
+    /// See [`GroupError`]. Never returns [`GroupError::Timeout`], but returns
+    /// [`GroupError::Unavailable`] if there is no leader. If the group takes longer to respond than
+    /// the lease lasts, returns [`GroupError::Busy`]: choose a longer lease.
     pub fn acquire(&self, lease: Duration) -> BoxFuture<'static, Result<LockGuard, GroupError>> {
         let this = self.clone();
         let acquire = async move {
@@ -180,11 +193,12 @@ impl LockWriter {
         acquire.boxed()
     }
 
-    /// Acquires the lock if nobody else holds it: see [`acquire`](Self::acquire). The inner error says who does. It waits
-    /// for the answer of its command for as long as that takes, and not for the lock.
+    /// Like [`acquire`](Self::acquire), but does not wait for the lock to become free. The inner
+    /// error is the current holder. This method still waits for the result of its command without a
+    /// deadline.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire).
+    /// Same as [`acquire`](Self::acquire).
     pub fn try_acquire(
         &self,
         lease: Duration,
@@ -193,12 +207,14 @@ impl LockWriter {
         async move { this.attempt(lease).await }.boxed()
     }
 
-    /// Takes the lock from who holds it with this token, as an operator may who knows that this one is gone for good;
-    /// returns whether it was held with it. A holder that lives finds it [lost](LockGuard::lost) once its node hears of
-    /// that.
+    /// Releases the lock on behalf of the holder with this token. Returns whether the lock was held
+    /// with the token.
+    ///
+    /// An operator can use this when the holder is known to be gone permanently. A live holder sees
+    /// the lock as [lost](LockGuard::lost) once its node applies the revocation.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn revoke(
         &self,
         token: u64,
@@ -206,23 +222,24 @@ impl LockWriter {
         self.0.0.write(&LockWrite::Release { token }, guard::was)
     }
 
-    /// Something if it is not held with this token, as far as this node knows.
+    /// Returns `Some` if the lock is not held with `token` in the local replica.
     fn is_free_of(&self, token: u64) -> Option<()> {
         let held = self.holder().map(|holder| holder.token);
         (held != Some(token)).then_some(())
     }
 
-    /// Tries once. If nobody waits for that any more, what is acquired is given up again.
+    /// Makes one attempt in a separate task. If the caller stops waiting, an acquired lock is
+    /// released again.
     async fn attempt(&self, lease: Duration) -> Result<Result<LockGuard, LockHolder>, GroupError> {
         let (told, attempted) = oneshot::channel();
         let handle = self.0.0.clone();
         let attempt = async move {
             let attempted = acquire::acquire(&handle, lease).await;
-            // A guard that nobody takes is dropped.
+            // If the caller is gone, this drops the guard.
             drop(told.send(attempted));
         };
         self.0.0.store().group().tasks().spawn(attempt);
-        // It is not told once the network is shut down.
+        // The sender is dropped when the network shuts down.
         attempted.await.unwrap_or(Err(GroupError::Closed))
     }
 }

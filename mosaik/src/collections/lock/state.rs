@@ -1,4 +1,4 @@
-//! The lock: who holds it, and until when.
+//! The state machine of a lock.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -13,84 +13,82 @@ use crate::{
     id::PeerId,
 };
 
-/// A lock that one holder has at a time, for as long as its lease lasts.
+/// The replicated state of a lock: its holder and the end of the lease.
 #[derive(Clone, Debug, Default)]
 pub struct LockState {
     holder: Option<Holder>,
-    /// The last token that was given out.
+    /// The last fencing token that was issued.
     last: u64,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
 }
 
-/// Who holds a lock.
+/// The holder of a lock, with its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// The peer that it was acquired from.
     pub(crate) peer: PeerId,
-    /// What tells this time from all others, and is greater than all before.
+    /// The fencing token, which is greater than all earlier tokens.
     pub(crate) token: u64,
-    /// The end of its lease, by the group's uptime in milliseconds.
+    /// The end of the lease, in milliseconds of group uptime.
     pub(crate) until: u64,
 }
 
-/// A change of a lock that is asked for.
+/// A write command for a lock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum LockWrite {
-    /// Takes the lock if nobody holds it; answers [`LockWrote::Held`], of whoever holds it then.
+    /// Takes the lock if it is free. Returns [`LockWrote::Held`] with the resulting holder.
     Acquire {
-        /// The peer that asks.
+        /// The requesting peer.
         peer: PeerId,
-        /// Milliseconds of its lease.
+        /// The lease duration in milliseconds.
         lease: u64,
     },
-    /// Begins the lease anew if the lock is held with this token; answers whether it is.
+    /// Restarts the lease if the lock is held with this token. Returns whether the token matched.
     Renew {
-        /// The token.
+        /// The holder's fencing token.
         token: u64,
-        /// Milliseconds of the lease.
+        /// The lease duration in milliseconds.
         lease: u64,
     },
-    /// Gives the lock up if it is held with this token; answers whether it was.
+    /// Releases the lock if it is held with this token. Returns whether the token matched.
     Release {
-        /// The token.
+        /// The holder's fencing token.
         token: u64,
     },
 }
 
-/// What a write of a lock answers.
+/// The result of a write to a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockWrote {
-    /// Who holds it now, and whether that is who has asked.
+    /// The current holder, and whether this write acquired the lock.
     Held(Holder, bool),
-    /// Whether it was held with the token.
+    /// Whether the lock was held with the token.
     Was(bool),
 }
 
-/// A change of a lock that was made.
+/// An applied change to a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockChange {
-    /// Somebody holds it.
+    /// The lock was acquired.
     Acquired(Holder),
-    /// Whoever holds it holds it for longer.
+    /// The holder renewed its lease.
     Renewed(Holder),
-    /// Whoever held it has given it up.
+    /// The lock was released.
     Released(Holder),
-    /// The lease of whoever held it has ended.
+    /// The holder's lease expired.
     Expired(Holder),
 }
 
-/// What a transaction has read of a lock: the token that it was held with, if it was.
+/// A transaction's read set for a lock: the holder's token, if any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRead(Option<Option<u64>>);
 
 impl LockState {
-    /// Who holds it.
     pub(crate) fn holder(&self) -> Option<&Holder> {
         self.holder.as_ref()
     }
 
-    /// Notes that a transaction reads who holds it; returns that.
+    /// Returns the holder and records the read in the read set.
     pub(crate) fn read(&self, read: &mut LockRead) -> Option<&Holder> {
         read.0.get_or_insert(self.token());
         self.holder()
@@ -110,7 +108,8 @@ impl LockState {
         if let Some(holder) = self.holder {
             return LockWrote::Held(holder, false);
         }
-        // A group that was founded anew may have lost tokens that were given out: the time is ahead of them.
+        // A group that was founded again may have forgotten issued tokens, but the clock is ahead
+        // of them.
         self.last = stamps.now().clock.max(self.last.saturating_add(1));
         let holder = Holder {
             peer,
@@ -121,7 +120,6 @@ impl LockState {
         LockWrote::Held(holder, true)
     }
 
-    /// Who holds it with this token.
     fn held_with(&self, token: u64) -> Option<Holder> {
         self.holder.filter(|holder| holder.token == token)
     }
@@ -139,7 +137,7 @@ impl LockState {
     }
 }
 
-/// The end of a lease that begins with the command under way.
+/// The end of a lease that begins with the current command.
 fn end_of(lease: u64, stamps: &Stamps) -> u64 {
     stamps.now().uptime.saturating_add(lease)
 }
@@ -204,7 +202,7 @@ impl State for LockState {
     }
 }
 
-/// How a lock looks to those who compare layouts.
+/// The type that represents a lock in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Lock {
     holder: Option<Holder>,
@@ -251,7 +249,7 @@ mod tests {
         prop::collection::vec(write, 0..20)
     }
 
-    /// What is known of a lock whose commands come at some times.
+    /// A reference model of a lock with timed commands.
     #[derive(Default)]
     struct Model {
         held: Option<(u64, u64)>,

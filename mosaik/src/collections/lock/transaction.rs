@@ -5,7 +5,8 @@ use std::fmt;
 use super::state::{LockRead, LockState};
 use crate::collections::{lock::LockHolder, transaction::Draft};
 
-/// A [`Lock`](crate::collections::Lock) in a transaction: see [there](super) for what counts as read.
+/// A [`Lock`](crate::collections::Lock) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 pub struct LockTransaction {
     pub(in crate::collections) draft: Draft<LockState, LockRead>,
 }
@@ -15,12 +16,13 @@ impl LockTransaction {
         Self { draft }
     }
 
-    /// Whether the lock is held with this token: if the transaction is applied, it is held then. Reads the lock.
+    /// Whether the lock is held with this token. If the transaction is applied, the result is still
+    /// valid at that point. Reads the lock.
     pub fn is_held_by(&self, token: u64) -> bool {
         self.holder().is_some_and(|holder| holder.token == token)
     }
 
-    /// Who holds the lock. Reads the lock.
+    /// Returns the holder. Reads the lock.
     pub fn holder(&self) -> Option<LockHolder> {
         let holder = self.draft.look(|_, base, read| base.read(read));
         holder.map(LockHolder::of)

@@ -32,12 +32,13 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{MapState, MapWrite, MapWrote, SortedMapState};
 use transaction::{MapTransaction, SortedMapTransaction};
 
-/// A replicated map, beside [`HashMap`](std::collections::HashMap): values by key, in no order.
+/// A replicated unordered map, similar to [`HashMap`](std::collections::HashMap).
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Writes are commands of the store's
-/// group: acknowledged once a majority has them, applied exactly once, and visible here when they return.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Writes are
+/// commands of the store's group. A write is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns.
 ///
-/// | method | here | on the wire |
+/// | method | local cost | on the wire |
 /// |---|---|---|
 /// | `get`, `contains_key` | O(1) | nothing |
 /// | `len`, `is_empty`, `view` | O(1) | nothing |
@@ -63,19 +64,20 @@ use transaction::{MapTransaction, SortedMapTransaction};
 #[derive(Debug)]
 pub struct Map<K, V>(PhantomData<fn() -> (K, V)>);
 
-/// A handle that reads and writes a [`Map`]. It reads as a [`MapReader`] does. Clones are the same map.
+/// A handle that reads and writes a [`Map`]. Dereferences to [`MapReader`]. Clones refer to the
+/// same map.
 pub struct MapWriter<K, V>(MapReader<K, V>);
 
-/// A handle that reads a [`Map`]. Clones are the same map.
+/// A handle that reads a [`Map`]. Clones refer to the same map.
 pub struct MapReader<K, V>(Handle<MapState<K, V>, state::MapChange<K, V>>);
 
-/// A [`Map`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`Map`], unaffected by later writes. Cloning is cheap.
 pub struct MapView<K, V>(Arc<MapState<K, V>>);
 
-/// A replicated map, beside [`BTreeMap`](std::collections::BTreeMap): values by key, in the order of the keys.
+/// A replicated map that is sorted by key, similar to [`BTreeMap`](std::collections::BTreeMap).
 ///
-/// It reads and writes as [`Map`] does, in O(log n) where that is O(1) and in less memory, and gives ranges of keys in
-/// O(log n + length of the range).
+/// A sorted map has the same operations as [`Map`] and uses less memory. Operations that are O(1)
+/// on a `Map` take O(log n). Reading a range of keys takes O(log n + length of the range).
 ///
 /// # Example
 /// ```no_run
@@ -94,52 +96,53 @@ pub struct MapView<K, V>(Arc<MapState<K, V>>);
 #[derive(Debug)]
 pub struct SortedMap<K, V>(PhantomData<fn() -> (K, V)>);
 
-/// A handle that reads and writes a [`SortedMap`]. It reads as a [`SortedMapReader`] does. Clones are the same map.
+/// A handle that reads and writes a [`SortedMap`]. Dereferences to [`SortedMapReader`]. Clones
+/// refer to the same map.
 pub struct SortedMapWriter<K, V>(SortedMapReader<K, V>);
 
-/// A handle that reads a [`SortedMap`]. Clones are the same map.
+/// A handle that reads a [`SortedMap`]. Clones refer to the same map.
 pub struct SortedMapReader<K, V>(Handle<SortedMapState<K, V>, state::MapChange<K, V>>);
 
-/// A [`SortedMap`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`SortedMap`], unaffected by later writes. Cloning is cheap.
 pub struct SortedMapView<K, V>(Arc<SortedMapState<K, V>>);
 
-/// What happens to a [`Map`], or with another view to a [`SortedMap`].
+/// A change to a [`Map`] or a [`SortedMap`]. `W` is the map's view type.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum MapChange<K, V, W = MapView<K, V>> {
-    /// This is the whole map: what was held of it before counts no longer. The first change of a feed, unless it goes on
-    /// from a version, and the next where it is so far behind that changes are missing.
+    /// The whole map, which replaces any earlier state. A feed starts with this change unless it
+    /// resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(W),
-    /// A key that was not there has a value.
+    /// A new key was inserted.
     Inserted {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value.
+        /// The new value.
         value: V,
     },
-    /// A key has another value, which may equal the one before.
+    /// A key was overwritten. The new value may equal the old value.
     Updated {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: V,
-        /// Its value.
+        /// The new value.
         new: V,
     },
-    /// A key is gone.
+    /// A key was removed.
     Removed {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: V,
     },
-    /// All keys are gone.
+    /// All keys were removed.
     Cleared,
-    /// A key is gone: it was there for [its time](MapWriter::insert_for).
+    /// A key was removed because its [time to live](MapWriter::insert_for) elapsed.
     Expired {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: V,
     },
 }
@@ -184,23 +187,23 @@ collection!(
     MapChange<K, V, SortedMapView<K, V>>, "the sorted map"
 );
 
-/// What both kinds of maps do alike.
+/// Generates the methods that both kinds of map share.
 macro_rules! map {
     ($Writer:ident, $Reader:ident, $View:ident) => {
         impl<K: Key, V: Value> $Reader<K, V> {
-            /// The value at a key; a clone.
+            /// Returns a clone of the value at a key.
             pub fn get(&self, key: &K) -> Option<V> {
                 self.0
                     .look(|map| map.get(key).map(|value| value.value().clone()))
             }
 
-            /// Whether there is a value at a key.
+            /// Whether the map contains the key.
             pub fn contains_key(&self, key: &K) -> bool {
                 self.0.look(|map| map.contains_key(key))
             }
 
-            /// When the value at a key [comes to its end](MapWriter::insert_for), by the group's clock. `None` if it
-            /// does not, or there is none.
+            /// Returns when a key [expires](MapWriter::insert_for), by the group's clock. Returns
+            /// `None` if the key is absent or never expires.
             pub fn expires_at(&self, key: &K) -> Option<SystemTime> {
                 self.0.look(|map| map.end_of(key)).and_then(moment)
             }
@@ -215,18 +218,18 @@ macro_rules! map {
                 self.len() == 0
             }
 
-            /// All entries, in the map's own order; clones. See [`view`](Self::view) for what borrows, and for other
-            /// orders.
+            /// Returns clones of all entries, in the map's own order. Use [`view`](Self::view) to
+            /// borrow the entries or to get another order.
             pub fn iter(&self) -> std::vec::IntoIter<(K, V)> {
                 self.collect(|(key, value)| (key.clone(), value.clone()))
             }
 
-            /// All keys, in the map's own order; clones.
+            /// Returns clones of all keys, in the map's own order.
             pub fn keys(&self) -> std::vec::IntoIter<K> {
                 self.collect(|(key, _)| key.clone())
             }
 
-            /// All values, in the order of [`keys`](Self::keys); clones.
+            /// Returns clones of all values, in the order of [`keys`](Self::keys).
             pub fn values(&self) -> std::vec::IntoIter<V> {
                 self.collect(|(_, value)| value.clone())
             }
@@ -238,10 +241,10 @@ macro_rules! map {
         }
 
         impl<K: Key, V: Value> $Writer<K, V> {
-            /// Puts a value at a key; returns the one that was there.
+            /// Inserts a value and returns the key's previous value.
             ///
             /// # Errors
-            /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+            /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
             pub fn insert(
                 &self,
                 key: K,
@@ -250,18 +253,22 @@ macro_rules! map {
                 self.old(&MapWrite::Insert(key, value))
             }
 
-            /// Puts a value at a key for some time; returns the one that was there.
+            /// Inserts a value with a time to live and returns the key's previous value.
             ///
-            /// It is there for as long as the group's clock says, not less, and then removed by the next command of the
-            /// store, whichever that is. If there is none the leader sends one, at once if it is idle; where very much
-            /// ends together, 4,096 keys go with each. Until then it can be read; a transaction that has read it is not
-            /// applied after that. Whatever else is put at the key is there for ever, or for a time of its own.
+            /// The entry lives for at least `time` by the group's clock. The store's next command
+            /// of any kind then removes it. If no command arrives, the leader sends one,
+            /// immediately if it is idle. One command removes at most 4,096 expired keys.
             ///
-            /// The group's clock begins as the wall clock, and goes on by the monotonic clocks of the leaders: a wall clock
-            /// that is set by more than 10 s is not followed in that. It goes on while there is no quorum.
+            /// The entry can be read until it is removed. After the removal, a transaction that has
+            /// read the entry is not applied. Overwriting the key discards its time to live: the
+            /// new value has its own, or never expires.
+            ///
+            /// The group's clock starts at wall-clock time and advances with the monotonic clocks
+            /// of the leaders. The clock ignores wall-clock jumps of more than 10 s, and keeps
+            /// running while there is no quorum.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert).
+            /// Same as [`insert`](Self::insert).
             pub fn insert_for(
                 &self,
                 key: K,
@@ -271,10 +278,10 @@ macro_rules! map {
                 self.old(&MapWrite::InsertFor(key, value, millis(time)))
             }
 
-            /// Removes a key; returns the value that was there.
+            /// Removes a key and returns its value.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert).
+            /// Same as [`insert`](Self::insert).
             pub fn remove(
                 &self,
                 key: K,
@@ -282,12 +289,16 @@ macro_rules! map {
                 self.old(&MapWrite::Remove(key))
             }
 
-            /// Puts `new` at a key if `current` is there, compared by value; `None` stands for no value. Returns what
-            /// was there: as `Ok` if it was exchanged, as `Err` if it was something else.
+            /// Sets a key to `new` if its value equals `current`. `None` means an absent key.
+            ///
+            /// Returns `Ok` with the previous value if the exchange happened, or `Err` with the
+            /// actual value otherwise.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert). The [outcome](crate::groups::Pending::outcome) of what has timed out is of the
-            /// inner type, and [`GroupError::Contended`] if it has to be tried again: then nothing was written.
+            /// Same as [`insert`](Self::insert). After a timeout, the
+            /// [outcome](crate::groups::Pending::outcome) has the type of the inner `Result`. If
+            /// the exchange needs a retry, the outcome is [`GroupError::Contended`] and nothing was
+            /// written.
             pub fn compare_exchange(
                 &self,
                 key: K,
@@ -308,11 +319,14 @@ macro_rules! map {
                 }
             }
 
-            /// Puts what `update` makes of the value at a key there, `None` for no value; returns that. Calls
-            /// `update` again if somebody else has changed the value meanwhile, as often as somebody is faster.
+            /// Replaces a key's value with the result of `update` and returns the new value. `None`
+            /// means an absent key.
+            ///
+            /// If another writer changes the value first, `update` is called again. The number of
+            /// retries is unlimited.
             ///
             /// # Errors
-            /// As [`compare_exchange`](Self::compare_exchange).
+            /// Same as [`compare_exchange`](Self::compare_exchange).
             pub fn update<F>(
                 &self,
                 key: K,
@@ -333,10 +347,11 @@ macro_rules! map {
                 }
             }
 
-            /// Puts values at keys, all together; returns how many of the keys were not there.
+            /// Inserts entries atomically. Returns the number of new keys.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert); [`GroupError::TooLarge`] for an item over 4 MiB, and for what is over 16 MiB.
+            /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item
+            /// exceeds 4 MiB or the whole write exceeds 16 MiB.
             pub fn extend<I: IntoIterator<Item = (K, V)>>(
                 &self,
                 entries: I,
@@ -344,10 +359,10 @@ macro_rules! map {
                 self.count(&MapWrite::Extend(entries.into_iter().collect())).boxed()
             }
 
-            /// Removes keys, all together; returns how many of them were there.
+            /// Removes keys atomically. Returns the number removed.
             ///
             /// # Errors
-            /// As [`extend`](Self::extend).
+            /// Same as [`extend`](Self::extend).
             pub fn remove_many<I: IntoIterator<Item = K>>(
                 &self,
                 keys: I,
@@ -355,10 +370,10 @@ macro_rules! map {
                 self.count(&MapWrite::RemoveMany(keys.into_iter().collect())).boxed()
             }
 
-            /// Removes the keys in a range; returns how many there were.
+            /// Removes the keys in a range. Returns the number removed.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert).
+            /// Same as [`insert`](Self::insert).
             pub fn remove_range<B: RangeBounds<K>>(
                 &self,
                 range: B,
@@ -366,10 +381,10 @@ macro_rules! map {
                 self.count(&MapWrite::RemoveRange(span(&range))).boxed()
             }
 
-            /// Removes the keys outside a range; returns how many there were.
+            /// Removes the keys outside a range. Returns the number removed.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert).
+            /// Same as [`insert`](Self::insert).
             pub fn retain_range<B: RangeBounds<K>>(
                 &self,
                 range: B,
@@ -377,10 +392,10 @@ macro_rules! map {
                 self.count(&MapWrite::RetainRange(span(&range))).boxed()
             }
 
-            /// Removes all keys; returns how many there were.
+            /// Removes all keys. Returns the number removed.
             ///
             /// # Errors
-            /// As [`insert`](Self::insert).
+            /// Same as [`insert`](Self::insert).
             pub fn clear(
                 &self,
             ) -> impl Future<Output = Result<u64, GroupError>> + Send + use<K, V> {
@@ -428,13 +443,13 @@ macro_rules! map {
                 self.0.get(key).map(Shared::value)
             }
 
-            /// Whether there is a value at a key.
+            /// Whether the map contains the key.
             pub fn contains_key(&self, key: &K) -> bool {
                 self.0.contains_key(key)
             }
 
-            /// When the value at a key [comes to its end](MapWriter::insert_for), by the group's clock. `None` if it
-            /// does not, or there is none.
+            /// Returns when a key [expires](MapWriter::insert_for), by the group's clock. Returns
+            /// `None` if the key is absent or never expires.
             pub fn expires_at(&self, key: &K) -> Option<SystemTime> {
                 self.0.end_of(key).and_then(moment)
             }
@@ -488,17 +503,18 @@ map!(MapWriter, MapReader, MapView);
 map!(SortedMapWriter, SortedMapReader, SortedMapView);
 
 impl<K: Key, V: Value> SortedMapReader<K, V> {
-    /// The entry with the least key; a clone.
+    /// Returns a clone of the entry with the smallest key.
     pub fn first(&self) -> Option<(K, V)> {
         self.0.look(|map| map.first().map(cloned))
     }
 
-    /// The entry with the greatest key; a clone.
+    /// Returns a clone of the entry with the greatest key.
     pub fn last(&self) -> Option<(K, V)> {
         self.0.look(|map| map.last().map(cloned))
     }
 
-    /// The entries in a range of keys, ascending, from either end; clones. See [`view`](Self::view) for what borrows.
+    /// Returns clones of the entries in a key range, in ascending order. Use [`view`](Self::view)
+    /// to borrow the entries.
     pub fn range(&self, range: impl RangeBounds<K>) -> std::vec::IntoIter<(K, V)> {
         let (start, end) = span(&range);
         let entries: Vec<_> = self.0.look(|map| {
@@ -510,7 +526,7 @@ impl<K: Key, V: Value> SortedMapReader<K, V> {
 }
 
 impl<K: Key, V: Value> SortedMapView<K, V> {
-    /// The entries in a range of keys, ascending, from either end.
+    /// Iterates over the entries in a key range, in ascending order.
     pub fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         let (start, end) = span(&range);
         self.0
@@ -518,7 +534,7 @@ impl<K: Key, V: Value> SortedMapView<K, V> {
             .map(|(key, value)| (key, value.value()))
     }
 
-    /// The entry with the least key.
+    /// The entry with the smallest key.
     pub fn first(&self) -> Option<(&K, &V)> {
         self.0.first().map(|(key, value)| (key, value.value()))
     }
@@ -533,18 +549,18 @@ fn cloned<K: Clone, V: Clone>((key, value): (&K, &Shared<V>)) -> (K, V) {
     (key.clone(), value.value().clone())
 }
 
-/// A duration in milliseconds, as it is sent; what is not whole counts as one more.
+/// Converts a duration to milliseconds for the wire, rounding up.
 pub(super) fn millis(duration: Duration) -> u64 {
     let millis = duration.as_nanos().div_ceil(1_000_000);
     u64::try_from(millis).unwrap_or(u64::MAX)
 }
 
-/// A moment of the group's clock; `None` if it is too far off to be told.
+/// Converts a time on the group's clock. Returns `None` on overflow.
 pub(super) fn moment(millis: u64) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(Duration::from_millis(millis))
 }
 
-/// A range, as it is sent.
+/// Converts a range to its wire form.
 pub(super) fn span<K: Clone>(range: &impl RangeBounds<K>) -> Span<K> {
     let owned = |bound: Bound<&K>| bound.cloned();
     (owned(range.start_bound()), owned(range.end_bound()))

@@ -1,4 +1,4 @@
-//! The map: values by key.
+//! The state machine of a map.
 
 use std::marker::PhantomData;
 
@@ -17,125 +17,121 @@ use crate::collections::state::{
     ttl::{Deadlines, Expiry},
 };
 
-/// Values by key, in a [table](Table) by hash or by order.
+/// The replicated state of a map, in a hashed or sorted [table](Table).
 ///
-/// The two are told apart by their type, and answer the same. By hash, a key is found in constant time and a range
-/// of keys costs a look at all of them; by order, both take logarithmic time.
+/// The type `B` selects the table, and both tables give the same results. The hashed table finds a
+/// key in constant time, but scans all keys for a range. The sorted table takes logarithmic time
+/// for both.
 #[derive(Clone, Debug)]
 pub struct MapState<K, V, B = HashTrie<K, Shared<V>>> {
     entries: Journaled<B, K, Shared<V>>,
     deadlines: Deadlines<K>,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
     types: PhantomData<fn() -> (K, V)>,
 }
 
-/// A map by order.
 pub(crate) type SortedMapState<K, V> = MapState<K, V, Sorted<K, Shared<V>>>;
 
-/// A change of a map that is asked for.
+/// A write command for a map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MapWrite<K, V> {
-    /// Puts a value at a key; answers [`MapWrote::Old`].
+    /// Inserts a value. Returns [`MapWrote::Old`].
     Insert(K, V),
-    /// Removes a key; answers [`MapWrote::Old`].
+    /// Removes a key. Returns [`MapWrote::Old`].
     Remove(K),
-    /// Puts or removes the value at a key if what is there is what is expected; answers [`MapWrote::Exchanged`].
+    /// Sets or removes a key's value if its version stamp matches. Returns [`MapWrote::Exchanged`].
     CompareExchange {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// The [stamp](exchange::guess) of the value that is expected; `None` expects none.
+        /// The expected [version stamp](exchange::guess). `None` expects an absent key.
         current: Option<Mark>,
-        /// The value to be there; `None` removes the key.
+        /// The new value. `None` removes the key.
         new: Option<V>,
     },
-    /// Puts values at keys, one after the other; answers the count of keys that were not there.
+    /// Inserts entries in order. Returns the number of new keys.
     Extend(Vec<(K, V)>),
-    /// Removes keys; answers the count of those that were there.
+    /// Removes keys. Returns the number removed.
     RemoveMany(Vec<K>),
-    /// Removes the keys in a range; answers their count.
+    /// Removes the keys in a range. Returns the number removed.
     RemoveRange(Span<K>),
-    /// Removes the keys outside a range; answers their count.
+    /// Removes the keys outside a range. Returns the number removed.
     RetainRange(Span<K>),
-    /// Removes all keys; answers their count.
+    /// Removes all keys. Returns the number removed.
     Clear,
-    /// Puts a value at a key, for so many milliseconds; answers [`MapWrote::Old`].
+    /// Inserts a value with a time to live in milliseconds. Returns [`MapWrote::Old`].
     InsertFor(K, V, u64),
 }
 
-/// What a write of a map answers.
+/// The result of a write to a map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MapWrote<T> {
-    /// What was at the key.
+    /// The key's previous value, if any.
     Old(Option<T>),
-    /// How a `compare_exchange` ended.
+    /// The result of a `compare_exchange` attempt.
     Exchanged(Exchanged<T>),
-    /// A number of keys.
+    /// The number of keys added or removed.
     Count(u64),
 }
 
-/// A change of a map that was made.
+/// An applied change to a map.
 #[derive(Clone, Debug)]
 pub enum MapChange<K, V> {
-    /// A key that was not there has a value.
+    /// A new key was inserted.
     Inserted {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value.
+        /// The new value.
         value: Shared<V>,
     },
-    /// A key has another value, which may equal the one before.
+    /// A key was overwritten. The new value may equal the old value.
     Updated {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: Shared<V>,
-        /// Its value.
+        /// The new value.
         new: Shared<V>,
     },
-    /// A key is gone.
+    /// A key was removed.
     Removed {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: Shared<V>,
     },
-    /// All keys are gone.
+    /// All keys were removed.
     Cleared,
-    /// A key is gone: it was there for its time.
+    /// A key was removed because its time to live elapsed.
     Expired {
-        /// The key.
+        /// The affected key.
         key: K,
-        /// Its value before.
+        /// The previous value.
         old: Shared<V>,
     },
 }
 
-/// What a transaction has read of a map.
+/// A transaction's read set for a map.
 pub(crate) type MapRead<K> = Seen<K>;
 
 impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
-    /// The value at a key.
     pub(crate) fn get(&self, key: &K) -> Option<&Shared<V>> {
         self.entries.get(key)
     }
 
-    /// Whether there is a value at a key.
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
 
-    /// Until when a key is there, if not for ever: milliseconds since 1970 by the group's clock.
+    /// Returns when a key expires, if ever, in Unix milliseconds by the group's clock.
     pub(crate) fn end_of(&self, key: &K) -> Option<u64> {
         self.deadlines.of(self.get(key)?.stamp())
     }
 
-    /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there are no keys.
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -145,19 +141,19 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         self.entries.iter()
     }
 
-    /// All entries, by ascending key. Sorts them first if the table is by hash.
+    /// All entries, by ascending key. A hashed table has to sort them first.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &Shared<V>)> {
         self.entries.ascending()
     }
 
-    /// Notes that a transaction reads the value at a key; returns it.
+    /// Returns a key's value and records the read in the read set.
     pub(crate) fn read_key(&self, key: &K, read: &mut MapRead<K>) -> Option<&Shared<V>> {
         let value = self.get(key);
         read.key(key.clone(), value.map(Shared::stamp));
         value
     }
 
-    /// Notes that a transaction reads all of it, or how much there is.
+    /// Records a read of the whole map or of its length.
     pub(crate) fn read_whole(&self, read: &mut MapRead<K>) {
         read.whole(self.changed);
     }
@@ -199,7 +195,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         old
     }
 
-    /// Takes out what is at a key.
+    /// Removes a key without recording a change.
     fn take(&mut self, key: &K, stamps: &mut Stamps) -> Option<Shared<V>> {
         let old = self.entries.remove(key)?;
         self.deadlines.forget(old.stamp());
@@ -277,7 +273,6 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
 }
 
 impl<K: Key, V: Value> SortedMapState<K, V> {
-    /// The entries in a range, by ascending key, from either end.
     pub(crate) fn range<'a>(
         &'a self,
         span: Span<&K>,
@@ -285,12 +280,10 @@ impl<K: Key, V: Value> SortedMapState<K, V> {
         table::range(&self.entries, span)
     }
 
-    /// The entry with the least key.
     pub(crate) fn first(&self) -> Option<(&K, &Shared<V>)> {
         self.entries.get_min().map(|(key, value)| (key, value))
     }
 
-    /// The entry with the greatest key.
     pub(crate) fn last(&self) -> Option<(&K, &Shared<V>)> {
         self.entries.get_max().map(|(key, value)| (key, value))
     }
@@ -387,8 +380,8 @@ impl<K, V, B: Default> Default for MapState<K, V, B> {
     }
 }
 
-/// Encodes the last change, then the entries by ascending key: the key, the stamp, the value; then the ends of those that
-/// do not live for ever, as they come: the time, the key.
+/// Encodes the stamp of the last change, then `(key, stamp, value)` by ascending key, then the
+/// deadlines as `(time, key)` in order of expiry.
 impl<K: Key, V: Value, B: Table<K, Shared<V>>> Serialize for MapState<K, V, B> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let entries = || {
@@ -417,7 +410,7 @@ impl<'de, K: Key, V: Value, B: Table<K, Shared<V>>> Deserialize<'de> for MapStat
     }
 }
 
-/// The entries that were read so far.
+/// The entries decoded so far.
 struct Entries<K, V, B> {
     entries: Journaled<B, K, Shared<V>>,
     order: Ascending<K>,
@@ -426,7 +419,7 @@ struct Entries<K, V, B> {
 }
 
 impl<K: Key, V: Value, B: Table<K, Shared<V>>> Entries<K, V, B> {
-    /// The ends of these, in the order in which they come.
+    /// Validates the decoded deadlines, which must be in order of expiry.
     fn deadlines(&self, ends: Vec<(u64, K)>) -> Result<Deadlines<K>, Unsound> {
         let mut deadlines = Deadlines::default();
         let mut last = None;

@@ -10,17 +10,19 @@ use crate::collections::{
     transaction::Draft,
 };
 
-/// A [`Map`](crate::collections::Map) in a transaction: see [there](super) for what counts as read.
+/// A [`Map`](crate::collections::Map) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 pub struct MapTransaction<K, V> {
     pub(in crate::collections) draft: Draft<MapState<K, V>, MapRead<K>>,
 }
 
-/// A [`SortedMap`](crate::collections::SortedMap) in a transaction: see [there](super) for what counts as read.
+/// A [`SortedMap`](crate::collections::SortedMap) in a transaction. See the [module
+/// documentation](super) for what counts as read.
 pub struct SortedMapTransaction<K, V> {
     pub(in crate::collections) draft: Draft<SortedMapState<K, V>, MapRead<K>>,
 }
 
-/// What both kinds of maps do alike.
+/// Generates the methods that both kinds of map share.
 macro_rules! map {
     ($Transaction:ident, $State:ident) => {
         impl<K: Key, V: Value> $Transaction<K, V> {
@@ -28,12 +30,12 @@ macro_rules! map {
                 Self { draft }
             }
 
-            /// The value at a key; a clone. Reads the key.
+            /// Returns a clone of the value at a key. Reads the key.
             pub fn get(&self, key: &K) -> Option<V> {
                 self.read(key).map(|value| value.value().clone())
             }
 
-            /// Whether there is a value at a key. Reads the key.
+            /// Whether the map contains the key. Reads the key.
             pub fn contains_key(&self, key: &K) -> bool {
                 self.read(key).is_some()
             }
@@ -65,42 +67,43 @@ macro_rules! map {
                 self.len() == 0
             }
 
-            /// All entries, in the map's own order; clones. Reads the whole map.
+            /// Returns clones of all entries, in the map's own order. Reads the whole map.
             pub fn iter(&self) -> impl Iterator<Item = (K, V)> + use<'_, K, V> {
                 let entries = self.whole().iter();
                 entries.map(|(key, value)| (key.clone(), value.value().clone()))
             }
 
-            /// All keys, in the map's own order; clones. Reads the whole map.
+            /// Returns clones of all keys, in the map's own order. Reads the whole map.
             pub fn keys(&self) -> impl Iterator<Item = K> + use<'_, K, V> {
                 self.whole().iter().map(|(key, _)| key.clone())
             }
 
-            /// All values, in the order of [`keys`](Self::keys); clones. Reads the whole map.
+            /// Returns clones of all values, in the order of [`keys`](Self::keys). Reads the whole
+            /// map.
             pub fn values(&self) -> impl Iterator<Item = V> + use<'_, K, V> {
                 self.whole().iter().map(|(_, value)| value.value().clone())
             }
 
-            /// Puts a value at a key. Reads nothing.
+            /// Inserts a value. Reads nothing.
             pub fn insert(&mut self, key: K, value: V) {
                 self.draft.write(MapWrite::Insert(key, value));
             }
 
-            /// Puts a value at a key for some time: see [`MapWriter::insert_for`](crate::collections::MapWriter::insert_for).
-            /// Reads nothing.
+            /// Inserts a value with a time to live, like
+            /// [`MapWriter::insert_for`](crate::collections::MapWriter::insert_for). Reads nothing.
             pub fn insert_for(&mut self, key: K, value: V, time: Duration) {
                 self.draft
                     .write(MapWrite::InsertFor(key, value, millis(time)));
             }
 
-            /// Puts a value at a key; returns the one that was there. Reads the key.
+            /// Inserts a value and returns the key's previous value. Reads the key.
             pub fn replace(&mut self, key: K, value: V) -> Option<V> {
                 let old = self.get(&key);
                 self.insert(key, value);
                 old
             }
 
-            /// Removes a key; returns the value that was there. Reads the key.
+            /// Removes a key and returns its value. Reads the key.
             pub fn remove(&mut self, key: &K) -> Option<V> {
                 self.read(key)?;
                 match self.draft.write(MapWrite::Remove(key.clone())) {
@@ -109,13 +112,13 @@ macro_rules! map {
                 }
             }
 
-            /// Puts values at keys. Reads nothing.
+            /// Inserts entries. Reads nothing.
             pub fn extend(&mut self, entries: impl IntoIterator<Item = (K, V)>) {
                 let entries = entries.into_iter().collect();
                 self.draft.write(MapWrite::Extend(entries));
             }
 
-            /// Removes keys, whether they are there or not. Reads nothing.
+            /// Removes the keys that are present. Reads nothing.
             pub fn remove_many(&mut self, keys: impl IntoIterator<Item = K>) {
                 let keys = keys.into_iter().collect();
                 self.draft.write(MapWrite::RemoveMany(keys));
@@ -149,7 +152,7 @@ map!(MapTransaction, MapState);
 map!(SortedMapTransaction, SortedMapState);
 
 impl<K: Key, V: Value> SortedMapTransaction<K, V> {
-    /// The entries in a range of keys, ascending, from either end; clones. Reads the whole map.
+    /// Returns clones of the entries in a key range, in ascending order. Reads the whole map.
     pub fn range(
         &self,
         range: impl RangeBounds<K>,
@@ -159,13 +162,13 @@ impl<K: Key, V: Value> SortedMapTransaction<K, V> {
         entries.map(|(key, value)| (key.clone(), value.value().clone()))
     }
 
-    /// The entry with the least key; a clone. Reads the whole map.
+    /// Returns a clone of the entry with the smallest key. Reads the whole map.
     pub fn first(&self) -> Option<(K, V)> {
         let (key, value) = self.whole().first()?;
         Some((key.clone(), value.value().clone()))
     }
 
-    /// The entry with the greatest key; a clone. Reads the whole map.
+    /// Returns a clone of the entry with the greatest key. Reads the whole map.
     pub fn last(&self) -> Option<(K, V)> {
         let (key, value) = self.whole().last()?;
         Some((key.clone(), value.value().clone()))

@@ -19,10 +19,11 @@ use super::{
 use crate::groups::{GroupError, Groups, Version};
 use state::{OnceState, OnceWrite, OnceWrote};
 
-/// A replicated cell that is set once, beside [`OnceLock`](std::sync::OnceLock): whoever is first decides for all.
+/// A replicated cell that is set once, similar to [`OnceLock`](std::sync::OnceLock). The first
+/// write wins.
 ///
-/// Reads are of this node's own copy: at once and without a lock. What is there stays there, so it is never stale;
-/// nothing may be there yet. All is O(1).
+/// Reads use the local replica: they are lock-free and never wait. The value never changes, so it
+/// cannot be stale, but it may not have arrived yet. All operations are O(1).
 ///
 /// # Example
 /// ```no_run
@@ -41,23 +42,24 @@ use state::{OnceState, OnceWrite, OnceWrote};
 #[derive(Debug)]
 pub struct Once<T>(PhantomData<fn() -> T>);
 
-/// A handle that reads and sets a [`Once`]. It reads as a [`OnceReader`] does. Clones are the same cell.
+/// A handle that reads and sets a [`Once`]. Dereferences to [`OnceReader`]. Clones refer to the
+/// same cell.
 pub struct OnceWriter<T>(OnceReader<T>);
 
-/// A handle that reads a [`Once`]. Clones are the same cell.
+/// A handle that reads a [`Once`]. Clones refer to the same cell.
 pub struct OnceReader<T>(Handle<OnceState<T>, state::OnceChange<T>>);
 
-/// A [`Once`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`Once`], unaffected by later writes. Cloning is cheap.
 pub struct OnceView<T>(Arc<OnceState<T>>);
 
-/// What happens to a [`Once`].
+/// A change to a [`Once`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum OnceChange<T> {
-    /// This is in the cell, if anything is: what was known of it before counts no longer. The first change of a feed, unless it
-    /// goes on from a version, and the next where it is so far behind that changes are missing.
+    /// The current value, if any, which replaces any earlier state. A feed starts with this change
+    /// unless it resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(Option<T>),
-    /// There is a value.
+    /// The value was set.
     Set(T),
 }
 
@@ -77,7 +79,7 @@ collection!(
 );
 
 impl<T: Value> OnceReader<T> {
-    /// The value; a clone. `None` if this node has not heard of one yet.
+    /// Returns a clone of the value, or `None` if this node has not received a value yet.
     pub fn get(&self) -> Option<T> {
         self.0.look(Self::get_in)
     }
@@ -85,7 +87,7 @@ impl<T: Value> OnceReader<T> {
     /// Waits for the value.
     ///
     /// # Errors
-    /// Why this node takes part in the store no longer, once it does not: see [`GroupError`].
+    /// If this node no longer takes part in the store, returns the reason as a [`GroupError`].
     pub fn wait(&self) -> impl Future<Output = Result<T, GroupError>> + Send + use<T> {
         let handle = self.0.clone();
         async move { handle.until(|| handle.look(Self::get_in)).await }
@@ -97,10 +99,10 @@ impl<T: Value> OnceReader<T> {
 }
 
 impl<T: Value> OnceWriter<T> {
-    /// Puts the value if there is none. The inner error gives it back if there was one.
+    /// Sets the value if the cell is empty. Otherwise returns `value` as the inner error.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn set(
         &self,
         value: T,
@@ -111,7 +113,7 @@ impl<T: Value> OnceWriter<T> {
 }
 
 impl<T: Value> OnceView<T> {
-    /// The value.
+    /// Returns the value, or `None` if it was not set yet.
     pub fn get(&self) -> Option<&T> {
         self.0.get().map(Shared::value)
     }

@@ -1,4 +1,4 @@
-//! The once: a value that is set once.
+//! The state machine of a `Once`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -12,41 +12,40 @@ use crate::collections::{
     },
 };
 
-/// A value that is set once, and stays.
+/// The replicated state of a `Once`: a value that never changes after it is set.
 #[derive(Clone, Debug)]
 pub struct OnceState<T> {
     value: Option<Shared<T>>,
 }
 
-/// A change of a once that is asked for.
+/// A write command for a `Once`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum OnceWrite<T> {
-    /// Puts the value if there is none.
+    /// Sets the value if the cell is empty.
     Set(T),
 }
 
-/// What a write of a once answers: the value that was proposed comes back if it is not the one.
+/// The result of a write to a `Once`. If the cell was already set, holds the rejected value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnceWrote<T>(pub(crate) Result<(), T>);
 
-/// A change of a once that was made: it has its value.
+/// The only change to a `Once`: its value was set.
 #[derive(Clone, Debug)]
 pub struct OnceChange<T>(pub(crate) Shared<T>);
 
 impl<T: Value> OnceState<T> {
-    /// The value.
     pub(crate) fn get(&self) -> Option<&Shared<T>> {
         self.value.as_ref()
     }
 
-    /// Notes that a transaction reads the value; returns it.
+    /// Returns the value and records the read in the read set.
     pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Shared<T>> {
         read.note(self.get());
         self.get()
     }
 }
 
-/// Tells a once from a cell, where layouts are compared.
+/// Marker that distinguishes a `Once` from a `Cell` in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetOnce;
 
@@ -88,7 +87,7 @@ impl<T> Default for OnceState<T> {
     }
 }
 
-/// Encodes as a cell does.
+/// Uses the same encoding as a cell.
 impl<T: Serialize> Serialize for OnceState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         state::serialize(self.value.as_ref(), serializer)

@@ -26,23 +26,26 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{End, Limit, QueueChange, QueueState, QueueWrite, QueueWrote, Queued};
 use transaction::PriorityQueueTransaction;
 
-/// A replicated priority queue, beside [`BinaryHeap`](std::collections::BinaryHeap): items with a priority, a key and a
-/// value, which can be taken from both ends, and found and changed by their keys.
+/// A replicated double-ended priority queue, similar to
+/// [`BinaryHeap`](std::collections::BinaryHeap). Each item has a priority, a key and a value, and
+/// can be looked up or updated by key.
 ///
-/// Among equal priorities, who came first is first, at both ends, as in the book of an exchange. An item that gets
-/// another priority is the last among those that have it; one that gets another value keeps its place.
+/// Items of equal priority are popped in arrival order at both ends, as in an order book. If an
+/// item's priority changes, the item goes last among the items with the new priority. If only its
+/// value changes, the item keeps its position.
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Writes are commands of the store's
-/// group: acknowledged once a majority has them, applied exactly once, and visible here when they return. So an item
-/// that is popped was popped by nobody else.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Writes are
+/// commands of the store's group. A write is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns. Each item is therefore popped by only one
+/// caller.
 ///
-/// | method | here | on the wire |
+/// | method | local cost | on the wire |
 /// |---|---|---|
 /// | `get`, `contains_key` | O(1) | nothing |
 /// | `peek_min`, `peek_max` | O(log n) | nothing |
 /// | `len`, `is_empty`, `view` | O(1) | nothing |
-/// | `insert`, `update_priority`, `update_value`, `remove` | O(log n) | key, and what is new |
-/// | `pop_min`, `pop_max` | O(log n) | the item that is answered |
+/// | `insert`, `update_priority`, `update_value`, `remove` | O(log n) | the key and the new data |
+/// | `pop_min`, `pop_max` | O(log n) | the popped item |
 /// | `extend`, `remove_range` | O(items × log n) | the items, or two priorities |
 ///
 /// # Example
@@ -60,71 +63,72 @@ use transaction::PriorityQueueTransaction;
 #[derive(Debug)]
 pub struct PriorityQueue<P, K, V>(PhantomData<(P, K, V)>);
 
-/// A handle that reads and writes a [`PriorityQueue`]. It reads as a [`PriorityQueueReader`] does. Clones are the same
-/// queue.
+/// A handle that reads and writes a [`PriorityQueue`]. Dereferences to [`PriorityQueueReader`].
+/// Clones refer to the same queue.
 pub struct PriorityQueueWriter<P, K, V>(PriorityQueueReader<P, K, V>);
 
-/// A handle that reads a [`PriorityQueue`]. Clones are the same queue.
+/// A handle that reads a [`PriorityQueue`]. Clones refer to the same queue.
 pub struct PriorityQueueReader<P, K, V>(Handle<QueueState<P, K, V>, QueueChange<P, K, V>>);
 
-/// A [`PriorityQueue`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`PriorityQueue`], unaffected by later writes. Cloning is cheap.
 pub struct PriorityQueueView<P, K, V>(Arc<QueueState<P, K, V>>);
 
-/// What became of an item that was put into a [`PriorityQueue`].
+/// The result of inserting an item into a [`PriorityQueue`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inserted<P, K, V> {
-    /// The priority and the value of the item with its key that was there.
+    /// The priority and value of the previous item with the same key.
     pub replaced: Option<(P, V)>,
-    /// The item that was evicted for it, where the queue has a limit; its own if it did not get in.
+    /// The item that was evicted to stay within the queue's limit. This can be the new item itself.
     pub evicted: Option<(P, K, V)>,
 }
 
-/// What happens to a [`PriorityQueue`].
+/// A change to a [`PriorityQueue`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum PriorityQueueChange<P, K, V, W = PriorityQueueView<P, K, V>> {
-    /// This is the whole queue: what was held of it before counts no longer. The first change of a feed, unless it goes
-    /// on from a version, and the next where it is so far behind that changes are missing.
+    /// The whole queue, which replaces any earlier state. A feed starts with this change unless it
+    /// resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(W),
-    /// There is an item whose key was not there: the last of its priority.
+    /// An item with a new key was inserted, last among the items of its priority.
     Inserted {
-        /// Its priority.
+        /// The item's priority.
         priority: P,
-        /// Its key.
+        /// The item's key.
         key: K,
-        /// Its value.
+        /// The item's value.
         value: V,
     },
-    /// An item has another value, another priority, or both. It is the last of its priority if that is another one.
+    /// An item's value, priority or both were updated. If the priority changed, the item is now
+    /// last among the items of that priority.
     Updated {
-        /// Its key.
+        /// The item's key.
         key: K,
-        /// Its priority and its value before.
+        /// The previous priority and value.
         old: (P, V),
-        /// Its priority and its value.
+        /// The new priority and value.
         new: (P, V),
     },
     /// An item was removed.
     Removed {
-        /// Its priority.
+        /// The item's priority.
         priority: P,
-        /// Its key.
+        /// The item's key.
         key: K,
-        /// Its value.
+        /// The item's value.
         value: V,
     },
-    /// An item had to go for the limit.
+    /// An item was evicted to stay within the limit.
     Evicted {
-        /// Its priority.
+        /// The item's priority.
         priority: P,
-        /// Its key.
+        /// The item's key.
         key: K,
-        /// Its value.
+        /// The item's value.
         value: V,
     },
-    /// All items are gone.
+    /// All items were removed.
     Cleared,
-    /// There is this limit from now on.
+    /// The limit was set or removed.
     Limited(Option<Limit>),
 }
 
@@ -180,7 +184,7 @@ collection!(
 );
 
 impl<P: Key, K: Key, V: Value> PriorityQueueReader<P, K, V> {
-    /// The priority and the value of the item with a key; clones.
+    /// Returns clones of the priority and the value of the item with this key.
     pub fn get(&self, key: &K) -> Option<(P, V)> {
         self.0.look(|queue| {
             let item = queue.get(key)?;
@@ -188,29 +192,30 @@ impl<P: Key, K: Key, V: Value> PriorityQueueReader<P, K, V> {
         })
     }
 
-    /// Whether there is an item with a key.
+    /// Whether there is an item with this key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.0.look(|queue| queue.get(key).is_some())
     }
 
-    /// The first item of the least priority; a clone.
+    /// Returns a clone of the first item with the lowest priority.
     pub fn peek_min(&self) -> Option<(P, K, V)> {
         self.0.look(|queue| queue.peek(End::Min).map(cloned))
     }
 
-    /// The first item of the greatest priority; a clone.
+    /// Returns a clone of the first item with the highest priority.
     pub fn peek_max(&self) -> Option<(P, K, V)> {
         self.0.look(|queue| queue.peek(End::Max).map(cloned))
     }
 
-    /// All items in the order in which [`pop_min`](PriorityQueueWriter::pop_min) takes them; clones. See
-    /// [`view`](Self::view) for what borrows.
+    /// Returns clones of all items in the order in which [`pop_min`](PriorityQueueWriter::pop_min)
+    /// takes them. Use [`view`](Self::view) to borrow them instead.
     pub fn ascending(&self) -> std::vec::IntoIter<(P, K, V)> {
         let items: Vec<_> = self.0.view().ascending().map(cloned).collect();
         items.into_iter()
     }
 
-    /// All items in the order in which [`pop_max`](PriorityQueueWriter::pop_max) takes them; clones.
+    /// Returns clones of all items in the order in which [`pop_max`](PriorityQueueWriter::pop_max)
+    /// takes them.
     pub fn descending(&self) -> std::vec::IntoIter<(P, K, V)> {
         let items: Vec<_> = self.0.view().descending().map(cloned).collect();
         items.into_iter()
@@ -226,17 +231,17 @@ impl<P: Key, K: Key, V: Value> PriorityQueueReader<P, K, V> {
         self.len() == 0
     }
 
-    /// How many items there may be, and which have to go, if there is a limit.
+    /// Returns the queue's length limit and eviction policy, if any.
     pub fn limit(&self) -> Option<Limit> {
         self.0.look(QueueState::limit)
     }
 }
 
 impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
-    /// Puts an item, in the place of one with its key.
+    /// Inserts an item, replacing any item with the same key.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn insert(
         &self,
         priority: P,
@@ -250,10 +255,11 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         })
     }
 
-    /// Puts items, all together; returns how many got in whose keys were not there.
+    /// Inserts items atomically. Returns the number of new keys that the queue admitted.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert); [`GroupError::TooLarge`] for an item over 4 MiB, and for what is over 16 MiB.
+    /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item exceeds 4 MiB
+    /// or the whole write exceeds 16 MiB.
     pub fn extend<I: IntoIterator<Item = (P, K, V)>>(
         &self,
         items: I,
@@ -268,10 +274,10 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
             .boxed()
     }
 
-    /// Gives the item with a key another priority; returns the one that it had, if there is such an item.
+    /// Sets the priority of the item with this key. If the item exists, returns the old priority.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn update_priority(
         &self,
         key: K,
@@ -284,10 +290,10 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         })
     }
 
-    /// Gives the item with a key another value; returns the one that it had, if there is such an item.
+    /// Sets the value of the item with this key. If the item exists, returns the old value.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn update_value(
         &self,
         key: K,
@@ -300,10 +306,10 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         })
     }
 
-    /// Removes the item with a key; returns its priority and its value.
+    /// Removes the item with this key. Returns its priority and its value.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn remove(
         &self,
         key: K,
@@ -315,30 +321,30 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         })
     }
 
-    /// Removes the first item of the least priority, and returns it.
+    /// Removes and returns the first item with the lowest priority.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn pop_min(
         &self,
     ) -> impl Future<Output = Result<Option<(P, K, V)>, GroupError>> + Send + use<P, K, V> {
         self.pop(End::Min)
     }
 
-    /// Removes the first item of the greatest priority, and returns it.
+    /// Removes and returns the first item with the highest priority.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn pop_max(
         &self,
     ) -> impl Future<Output = Result<Option<(P, K, V)>, GroupError>> + Send + use<P, K, V> {
         self.pop(End::Max)
     }
 
-    /// Removes the items whose priorities are in a range; returns how many there were.
+    /// Removes the items whose priorities are in a range. Returns the number removed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn remove_range<B: RangeBounds<P>>(
         &self,
         range: B,
@@ -346,18 +352,18 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
         self.count(&QueueWrite::RemoveRange(span(&range))).boxed()
     }
 
-    /// Removes all items; returns how many there were. A limit stays.
+    /// Removes all items. Returns the number removed. The limit is unchanged.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn clear(&self) -> impl Future<Output = Result<u64, GroupError>> + Send + use<P, K, V> {
         self.count(&QueueWrite::Clear)
     }
 
-    /// Sets how many items there may be from now on, or lifts that; returns how many had to go.
+    /// Sets or removes the length limit. Returns the number of evicted items.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn set_limit(
         &self,
         limit: Option<Limit>,
@@ -389,18 +395,18 @@ impl<P: Key, K: Key, V: Value> PriorityQueueWriter<P, K, V> {
 }
 
 impl<P: Key, K: Key, V: Value> PriorityQueueView<P, K, V> {
-    /// The priority and the value of the item with a key.
+    /// The priority and the value of the item with this key.
     pub fn get(&self, key: &K) -> Option<(&P, &V)> {
         let item = self.0.get(key)?;
         Some((&item.priority, item.value.value()))
     }
 
-    /// The first item of the least priority.
+    /// The first item with the lowest priority.
     pub fn peek_min(&self) -> Option<(&P, &K, &V)> {
         self.0.peek(End::Min).map(parts)
     }
 
-    /// The first item of the greatest priority.
+    /// The first item with the highest priority.
     pub fn peek_max(&self) -> Option<(&P, &K, &V)> {
         self.0.peek(End::Max).map(parts)
     }

@@ -1,4 +1,4 @@
-//! The priority queue: values by priority, that are found by key.
+//! The state machine of a priority queue.
 
 use std::{fmt, ops::Bound, sync::Arc};
 
@@ -18,34 +18,32 @@ use crate::collections::state::{
 mod apply;
 mod snapshot;
 
-/// A priority queue with two ends, whose items are found and updated by key.
+/// The replicated state of a double-ended priority queue, indexed by key.
 ///
-/// Among equal priorities, who came first is served first, at both ends (price-time priority). An item keeps its
-/// place for as long as its priority stays the same, whatever else becomes of it; with another priority it stands
-/// behind those who have that one.
+/// Items of equal priority are popped in arrival order at both ends (price-time priority). An item
+/// keeps its position while its priority is unchanged. If the priority changes, the item goes last
+/// among the items with the new priority.
 #[derive(Clone)]
 pub struct QueueState<P, K, V> {
     by_key: TracedHashed<K, Arc<Queued<P, K, V>>>,
     by_place: TracedSorted<Place<P>, Arc<Queued<P, K, V>>>,
     limit: Option<Limit>,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
 }
 
 /// An item of a queue.
 #[derive(Debug)]
 pub struct Queued<P, K, V> {
-    /// Its key.
     pub(crate) key: K,
-    /// Its priority.
     pub(crate) priority: P,
-    /// The stamp with which it got its place: among equal priorities the least is served first.
+    /// The stamp of the write that positioned the item. Among equal priorities, the lowest stamp is
+    /// popped first.
     pub(crate) order: Stamp,
-    /// Its value.
     pub(crate) value: Shared<V>,
 }
 
-/// Where an item stands.
+/// The sort key of an item.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place<P> {
     priority: P,
@@ -55,123 +53,124 @@ struct Place<P> {
 /// One of the ends of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum End {
-    /// Where the least priority is.
+    /// The end with the lowest priority.
     Min,
-    /// Where the greatest priority is.
+    /// The end with the highest priority.
     Max,
 }
 
-/// How many items a queue may have, and which go when there are more.
+/// The maximum length of a queue and its eviction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limit {
-    /// Number of items.
+    /// The maximum number of items.
     pub len: u64,
-    /// Items are evicted at this end; among equal priorities the one that came last.
+    /// The end at which items are evicted. Among equal priorities, the newest item is evicted
+    /// first.
     pub evict: End,
 }
 
-/// A change of a queue that is asked for.
+/// A write command for a queue.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum QueueWrite<P, K, V> {
-    /// Puts an item, in the place of one with its key; answers [`QueueWrote::Inserted`].
+    /// Inserts an item, replacing any item with the same key. Returns [`QueueWrote::Inserted`].
     Insert(P, K, V),
-    /// Puts items, one after the other; answers [`QueueWrote::Extended`].
+    /// Inserts items in order. Returns [`QueueWrote::Extended`].
     Extend(Vec<(P, K, V)>),
-    /// Gives the item with a key another priority; answers [`QueueWrote::Priority`].
+    /// Sets the priority of the item with this key. Returns [`QueueWrote::Priority`].
     UpdatePriority(K, P),
-    /// Gives the item with a key another value; answers [`QueueWrote::Value`].
+    /// Sets the value of the item with this key. Returns [`QueueWrote::Value`].
     UpdateValue(K, V),
-    /// Removes the item with a key; answers [`QueueWrote::Removed`].
+    /// Removes the item with this key. Returns [`QueueWrote::Removed`].
     Remove(K),
-    /// Removes the first item at an end; answers [`QueueWrote::Popped`].
+    /// Removes the first item at an end. Returns [`QueueWrote::Popped`].
     Pop(End),
-    /// Removes the items whose priority is in a range; answers their count.
+    /// Removes the items whose priority is in a range. Returns the number removed.
     RemoveRange(Span<P>),
-    /// Removes all items; answers their count. A limit stays.
+    /// Removes all items. Returns the number removed. The limit is unchanged.
     Clear,
-    /// Sets or lifts the limit; answers the count of items that were evicted.
+    /// Sets or removes the limit. Returns the number of evicted items.
     SetLimit(Option<Limit>),
 }
 
-/// What a write of a queue answers.
+/// The result of a write to a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueWrote<P, K, T> {
-    /// An item was put, or did not get in.
+    /// An item was inserted, or was rejected because of the limit.
     Inserted {
-        /// The item with its key that was there.
+        /// The previous item with the same key.
         replaced: Option<(P, T)>,
-        /// The item that was evicted for it; its own if it did not get in.
+        /// The evicted item, or the new item itself if it was rejected.
         evicted: Option<(P, K, T)>,
     },
-    /// Items were put.
+    /// Several items were inserted.
     Extended {
-        /// Number of those that got in, and whose key was not there.
+        /// The number of admitted items with a new key.
         inserted: u64,
-        /// Number of items that were evicted, with those that did not get in.
+        /// The number of evicted items, including rejected items.
         evicted: u64,
     },
-    /// The priority before, if there is such an item.
+    /// The previous priority, if the item exists.
     Priority(Option<P>),
-    /// The value before, if there is such an item.
+    /// The previous value, if the item exists.
     Value(Option<T>),
-    /// What was removed.
+    /// The priority and value of the removed item, if any.
     Removed(Option<(P, T)>),
-    /// What was removed.
+    /// The popped item, or `None` if the queue was empty.
     Popped(Option<(P, K, T)>),
-    /// A number of items.
+    /// The number of items removed or evicted.
     Count(u64),
 }
 
-/// A change of a queue that was made.
+/// An applied change to a queue.
 #[derive(Clone, Debug)]
 pub enum QueueChange<P, K, V> {
-    /// There is an item whose key was not there.
+    /// An item with a new key was inserted.
     Inserted(Arc<Queued<P, K, V>>),
-    /// An item has another priority, value, or both.
+    /// An item's priority, value or both were updated.
     Updated {
-        /// The item before.
+        /// The item before the update.
         old: Arc<Queued<P, K, V>>,
-        /// The item.
+        /// The item after the update.
         new: Arc<Queued<P, K, V>>,
     },
     /// An item was removed.
     Removed(Arc<Queued<P, K, V>>),
-    /// An item had to go for the limit.
+    /// An item was evicted to stay within the limit.
     Evicted(Arc<Queued<P, K, V>>),
-    /// All items are gone.
+    /// All items were removed.
     Cleared,
-    /// There is this limit from now on.
+    /// The limit was set or removed.
     Limited(Option<Limit>),
 }
 
-/// The read set of a transaction for a queue. A read of the whole queue replaces all other notes.
+/// A transaction's read set for a queue. A read of the whole queue replaces all other reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Ord + Deserialize<'de>"))]
 pub struct QueueRead<K> {
     keys: Seen<K>,
-    /// The stamps of the first items at the least priority, as far as they were read; `None` where there was no more.
+    /// The stamps of the items read from `End::Min`, in order. `None` records that no item was
+    /// left.
     min: Vec<Option<Stamp>>,
-    /// The same at the greatest priority.
+    /// Like `min`, for `End::Max`.
     max: Vec<Option<Stamp>>,
-    /// The limit, if that was read.
+    /// The limit, if it was read.
     limit: Option<Option<Limit>>,
 }
 
-/// How far a transaction has read a queue from its ends: the last item that was noted at each.
+/// The last item that a transaction has recorded as read at each end of a queue.
 pub(crate) struct Reached<P, K, V> {
     min: Option<Arc<Queued<P, K, V>>>,
     max: Option<Arc<Queued<P, K, V>>>,
 }
 
 impl<P, K, V> Queued<P, K, V> {
-    /// The stamp of its last change: that of its place or of its value.
+    /// The stamp of the last change to the item's position or value.
     pub(crate) fn stamp(&self) -> Stamp {
         self.order.max(self.value.stamp())
     }
 }
 
 impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
-    /// The item with a key.
     pub(crate) fn get(&self, key: &K) -> Option<&Queued<P, K, V>> {
         self.by_key.get(key).map(Arc::as_ref)
     }
@@ -181,27 +180,24 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         self.first_at(end).map(Arc::as_ref)
     }
 
-    /// Number of items.
     pub(crate) fn len(&self) -> usize {
         self.by_key.len()
     }
 
-    /// Whether there are no items.
     pub(crate) fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
 
-    /// The limit.
     pub(crate) fn limit(&self) -> Option<Limit> {
         self.limit
     }
 
-    /// All items as they would be popped at the least priority.
+    /// All items, in `pop_min` order.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = &Queued<P, K, V>> {
         self.by_place.iter().map(|(_, item)| item.as_ref())
     }
 
-    /// All items as they would be popped at the greatest priority.
+    /// All items, in `pop_max` order.
     pub(crate) fn descending(&self) -> impl Iterator<Item = &Queued<P, K, V>> {
         let highest = self.by_place.get_max().map(|(place, _)| &place.priority);
         let next = |priority: &&P| self.next_lower(priority);
@@ -209,22 +205,23 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         std::iter::successors(highest, next).flat_map(equals)
     }
 
-    /// The items whose priority is in a range, as they would be popped at the least priority.
+    /// The items whose priority is in a range, in `pop_min` order.
     pub(crate) fn range(&self, span: Span<&P>) -> impl Iterator<Item = &Queued<P, K, V>> {
         self.places(span).map(|(_, item)| item.as_ref())
     }
 
-    /// Notes that a transaction reads the item with a key; returns it.
+    /// Returns the item with this key and records the read in the read set.
     pub(crate) fn read_key(&self, key: &K, read: &mut QueueRead<K>) -> Option<&Queued<P, K, V>> {
         let item = self.get(key);
         read.keys.key(key.clone(), item.map(Queued::stamp));
         item
     }
 
-    /// Notes that a transaction reads the items at an end, up to the first that is still there for it.
+    /// Records reads of the items at one end, up to the first item that the transaction still sees.
     ///
-    /// The read continues at the item that earlier reads have `reached`. The items before it are gone for the
-    /// transaction, and never come back. So each item is passed once, however many are popped.
+    /// The scan resumes at the item that earlier reads have `reached`. The transaction never sees
+    /// the items before that one again. Each item is therefore visited once, however many are
+    /// popped.
     pub(crate) fn read_end(
         &self,
         end: End,
@@ -249,14 +246,14 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         }
     }
 
-    /// Notes that a transaction reads the limit.
+    /// Records a read of the limit.
     pub(crate) fn read_limit(&self, read: &mut QueueRead<K>) {
         if !read.keys.is_whole() {
             read.limit.get_or_insert(self.limit);
         }
     }
 
-    /// Notes that a transaction reads all of it, or how much there is.
+    /// Records a read of the whole queue or of its length.
     pub(crate) fn read_whole(&self, read: &mut QueueRead<K>) {
         if !read.keys.is_whole() {
             *read = QueueRead::default();
@@ -264,7 +261,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         }
     }
 
-    /// All items as they would be popped at an end.
+    /// All items, in the order in which they are popped at `end`.
     fn items_from(&self, end: End) -> impl Iterator<Item = &Queued<P, K, V>> {
         let ascending = (end == End::Min).then(|| self.ascending());
         let descending = (end == End::Max).then(|| self.descending());
@@ -280,7 +277,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             priority: priority.clone(),
             order,
         };
-        // No item has one of the two outermost stamps.
+        // No item has the stamp `NEVER` or `MAX`.
         let start = match start {
             Bound::Included(priority) => Bound::Included(place(priority, Stamp::NEVER)),
             Bound::Excluded(priority) => Bound::Excluded(place(priority, Stamp::MAX)),
@@ -294,7 +291,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         table::range(&self.by_place, table::as_ref(&(start, end)))
     }
 
-    /// Those whose priority equals the one at an end, in their order.
+    /// The items that share the outermost priority at `end`, in arrival order.
     fn equals_at(&self, end: End) -> impl DoubleEndedIterator<Item = &Arc<Queued<P, K, V>>> {
         let place = match end {
             End::Min => self.by_place.get_min(),
@@ -305,7 +302,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         priority.into_iter().flat_map(equals).map(|(_, item)| item)
     }
 
-    /// The greatest priority of an item that is below this one.
+    /// The highest priority in the queue that is below `priority`.
     fn next_lower(&self, priority: &P) -> Option<&P> {
         let below = (Bound::Unbounded, Bound::Excluded(priority));
         let place = self.places(below).next_back();
@@ -323,7 +320,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         };
         let upto = match end {
             End::Min => Bound::Unbounded,
-            // Items of one priority are ascending at this end, too: only their priorities descend.
+            // Only priorities descend at this end. Items of equal priority stay in arrival order.
             End::Max => Bound::Included(place(Stamp::MAX)),
         };
         let behind = (Bound::Excluded(place(last.order)), upto);
@@ -336,7 +333,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         equals.next().map(|(_, item)| item)
     }
 
-    /// The one that is popped next at an end.
+    /// The next item to pop at `end`.
     fn first_at(&self, end: End) -> Option<&Arc<Queued<P, K, V>>> {
         match end {
             End::Min => self.by_place.get_min().map(|(_, item)| item),
@@ -344,7 +341,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         }
     }
 
-    /// The one that is evicted next at an end.
+    /// The next item to evict at `end`.
     fn last_at(&self, end: End) -> Option<&Arc<Queued<P, K, V>>> {
         match end {
             End::Min => self.equals_at(end).next_back(),
@@ -353,7 +350,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     }
 }
 
-/// Tells a queue from what else holds a list, where layouts are compared.
+/// Marker that distinguishes a queue from other list-like collections in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ByPriority;
 

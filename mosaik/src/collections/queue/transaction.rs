@@ -5,21 +5,20 @@ use std::{cell::RefCell, fmt, ops::RangeBounds};
 use super::state::{QueueRead, QueueState, QueueWrite, QueueWrote, Queued, Reached};
 use crate::collections::{End, Key, Limit, Value, map::span, transaction::Draft};
 
-/// A [`PriorityQueue`](crate::collections::PriorityQueue) in a transaction: see [there](super) for what counts as
-/// read.
+/// A [`PriorityQueue`](crate::collections::PriorityQueue) in a transaction. See the [module
+/// documentation](super) for what counts as read.
 ///
-/// If the queue has a limit, whatever the transaction reads after it has written to the queue reads the whole queue: any
-/// item may have been evicted.
+/// If the queue has a limit, a write may evict any item. Every read after a write then counts as a
+/// read of the whole queue.
 ///
-/// If the queue has no limit, what stood there before [`clear`](Self::clear) does not count for the ends and keys that
-/// the transaction reads after it.
+/// If the queue has no limit, reads of ends and keys after [`clear`](Self::clear) do not depend on
+/// the earlier contents.
 pub struct PriorityQueueTransaction<P, K, V> {
     pub(in crate::collections) draft: Draft<QueueState<P, K, V>, QueueRead<K>>,
-    /// Whether there has been a limit at any time.
+    /// Whether the queue had a limit at any point in the transaction.
     was_limited: bool,
-    /// Whether nothing is left that was there when the transaction began.
+    /// Whether the transaction has cleared the queue.
     is_cleared: bool,
-    /// How far the ends were read.
     reached: RefCell<Reached<P, K, V>>,
 }
 
@@ -33,23 +32,23 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         }
     }
 
-    /// The priority and the value of the item with a key; clones. Reads the key.
+    /// Returns clones of the priority and the value of the item with this key. Reads the key.
     pub fn get(&self, key: &K) -> Option<(P, V)> {
         let item = self.read(key)?;
         Some((item.priority.clone(), item.value.value().clone()))
     }
 
-    /// Whether there is an item with a key. Reads the key.
+    /// Whether there is an item with this key. Reads the key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.read(key).is_some()
     }
 
-    /// The first item of the least priority; a clone. Reads it.
+    /// Returns a clone of the first item with the lowest priority. Reads that item.
     pub fn peek_min(&self) -> Option<(P, K, V)> {
         self.read_end(End::Min).map(cloned)
     }
 
-    /// The first item of the greatest priority; a clone. Reads it.
+    /// Returns a clone of the first item with the highest priority. Reads that item.
     pub fn peek_max(&self) -> Option<(P, K, V)> {
         self.read_end(End::Max).map(cloned)
     }
@@ -64,7 +63,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         self.whole().is_empty()
     }
 
-    /// How many items there may be, if there is a limit. Reads that.
+    /// Returns the length limit, if any. Reads the limit.
     pub fn limit(&self) -> Option<Limit> {
         self.draft.look(|now, base, read| {
             base.read_limit(read);
@@ -72,12 +71,14 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         })
     }
 
-    /// All items in the order in which [`pop_min`](Self::pop_min) takes them; clones. Reads the whole queue.
+    /// Returns clones of all items in the order in which [`pop_min`](Self::pop_min) takes them.
+    /// Reads the whole queue.
     pub fn ascending(&self) -> impl ExactSizeIterator<Item = (P, K, V)> + use<'_, P, K, V> {
         self.whole().ascending().map(cloned)
     }
 
-    /// All items in the order in which [`pop_max`](Self::pop_max) takes them; clones. Reads the whole queue.
+    /// Returns clones of all items in the order in which [`pop_max`](Self::pop_max) takes them.
+    /// Reads the whole queue.
     pub fn descending(&self) -> impl Iterator<Item = (P, K, V)> + use<'_, P, K, V> {
         self.whole().descending().map(cloned)
     }
@@ -89,7 +90,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         })
     }
 
-    /// Notes what all reads depend on that follow writes: what was evicted.
+    /// Records that a read after a write depends on the limit and on any evictions.
     fn note_limit(&self, base: &QueueState<P, K, V>, read: &mut QueueRead<K>) {
         if self.draft.has_written() {
             base.read_limit(read);
@@ -124,18 +125,19 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         })
     }
 
-    /// Puts an item, in the place of one with its key. Reads nothing.
+    /// Inserts an item, replacing any item with the same key. Reads nothing.
     pub fn insert(&mut self, priority: P, key: K, value: V) {
         self.draft.write(QueueWrite::Insert(priority, key, value));
     }
 
-    /// Puts items. Reads nothing.
+    /// Inserts items. Reads nothing.
     pub fn extend(&mut self, items: impl IntoIterator<Item = (P, K, V)>) {
         let items = items.into_iter().collect();
         self.draft.write(QueueWrite::Extend(items));
     }
 
-    /// Gives the item with a key another priority; returns the one that it had, if there is such an item. Reads the key.
+    /// Sets the priority of the item with this key. If the item exists, returns the old priority.
+    /// Reads the key.
     pub fn update_priority(&mut self, key: &K, priority: P) -> Option<P> {
         let before = self.read(key)?.priority.clone();
         let write = QueueWrite::UpdatePriority(key.clone(), priority);
@@ -143,7 +145,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         Some(before)
     }
 
-    /// Gives the item with a key another value; returns the one that it had, if there is such an item. Reads the key.
+    /// Sets the value of the item with this key. If the item exists, returns the old value. Reads
+    /// the key.
     pub fn update_value(&mut self, key: &K, value: V) -> Option<V> {
         let before = self.read(key)?.value.value().clone();
         let write = QueueWrite::UpdateValue(key.clone(), value);
@@ -151,19 +154,19 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         Some(before)
     }
 
-    /// Removes the item with a key; returns its priority and its value. Reads the key.
+    /// Removes the item with this key. Returns its priority and its value. Reads the key.
     pub fn remove(&mut self, key: &K) -> Option<(P, V)> {
         let item = self.get(key)?;
         self.draft.write(QueueWrite::Remove(key.clone()));
         Some(item)
     }
 
-    /// Removes the first item of the least priority, and returns it. Reads it.
+    /// Removes and returns the first item with the lowest priority. Reads that item.
     pub fn pop_min(&mut self) -> Option<(P, K, V)> {
         self.pop(End::Min)
     }
 
-    /// Removes the first item of the greatest priority, and returns it. Reads it.
+    /// Removes and returns the first item with the highest priority. Reads that item.
     pub fn pop_max(&mut self) -> Option<(P, K, V)> {
         self.pop(End::Max)
     }
@@ -183,13 +186,13 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
         self.draft.write(QueueWrite::RemoveRange(span(&range)));
     }
 
-    /// Removes all items. A limit stays. Reads nothing.
+    /// Removes all items. The limit is unchanged. Reads nothing.
     pub fn clear(&mut self) {
         self.draft.write(QueueWrite::Clear);
         self.is_cleared = true;
     }
 
-    /// Sets how many items there may be from now on, or lifts that. Reads nothing.
+    /// Sets or removes the length limit. Reads nothing.
     pub fn set_limit(&mut self, limit: Option<Limit>) {
         self.was_limited |= limit.is_some();
         self.draft.write(QueueWrite::SetLimit(limit));

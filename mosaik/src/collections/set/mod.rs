@@ -26,12 +26,13 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{SetState, SetWrite, SetWrote};
 use transaction::SetTransaction;
 
-/// A replicated set, beside [`HashSet`](std::collections::HashSet): elements in no order, each once.
+/// A replicated unordered set, similar to [`HashSet`](std::collections::HashSet).
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Writes are commands of the store's
-/// group: acknowledged once a majority has them, applied exactly once, and visible here when they return.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Writes are
+/// commands of the store's group. A write is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns.
 ///
-/// | method | here | on the wire |
+/// | method | local cost | on the wire |
 /// |---|---|---|
 /// | `contains` | O(1) | nothing |
 /// | `len`, `is_empty`, `view` | O(1) | nothing |
@@ -56,27 +57,28 @@ use transaction::SetTransaction;
 #[derive(Debug)]
 pub struct Set<T>(PhantomData<fn() -> T>);
 
-/// A handle that reads and writes a [`Set`]. It reads as a [`SetReader`] does. Clones are the same set.
+/// A handle that reads and writes a [`Set`]. Dereferences to [`SetReader`]. Clones refer to the
+/// same set.
 pub struct SetWriter<T>(SetReader<T>);
 
-/// A handle that reads a [`Set`]. Clones are the same set.
+/// A handle that reads a [`Set`]. Clones refer to the same set.
 pub struct SetReader<T>(Handle<SetState<T>, state::SetChange<T>>);
 
-/// A [`Set`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`Set`], unaffected by later writes. Cloning is cheap.
 pub struct SetView<T>(Arc<SetState<T>>);
 
-/// What happens to a [`Set`].
+/// A change to a [`Set`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum SetChange<T, W = SetView<T>> {
-    /// This is the whole set: what was held of it before counts no longer. The first change of a feed, unless it goes on
-    /// from a version, and the next where it is so far behind that changes are missing.
+    /// The whole set, which replaces any earlier state. A feed starts with this change unless it
+    /// resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(W),
-    /// An element is there.
+    /// An element was inserted.
     Inserted(T),
-    /// An element is gone.
+    /// An element was removed.
     Removed(T),
-    /// All elements are gone.
+    /// All elements were removed.
     Cleared,
 }
 
@@ -100,7 +102,7 @@ collection!(
 );
 
 impl<T: Key> SetReader<T> {
-    /// Whether an element is there.
+    /// Whether the set contains the element.
     pub fn contains(&self, element: &T) -> bool {
         self.0.look(|set| set.contains(element))
     }
@@ -115,7 +117,8 @@ impl<T: Key> SetReader<T> {
         self.len() == 0
     }
 
-    /// All elements, in no order; clones. See [`view`](Self::view) for what borrows, and for their order.
+    /// Returns clones of all elements, in arbitrary order. Use [`view`](Self::view) to borrow the
+    /// elements or to get them sorted.
     pub fn iter(&self) -> std::vec::IntoIter<T> {
         let elements: Vec<T> = self.view().iter().cloned().collect();
         elements.into_iter()
@@ -123,10 +126,10 @@ impl<T: Key> SetReader<T> {
 }
 
 impl<T: Key> SetWriter<T> {
-    /// Inserts an element; returns whether it was not there.
+    /// Inserts an element. Returns whether the element is new.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn insert(
         &self,
         element: T,
@@ -134,10 +137,10 @@ impl<T: Key> SetWriter<T> {
         self.did(&SetWrite::Insert(element))
     }
 
-    /// Removes an element; returns whether it was there.
+    /// Removes an element. Returns whether the element was present.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn remove(
         &self,
         element: T,
@@ -145,10 +148,11 @@ impl<T: Key> SetWriter<T> {
         self.did(&SetWrite::Remove(element))
     }
 
-    /// Inserts elements, all together; returns how many of them were not there.
+    /// Inserts elements atomically. Returns the number of new elements.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert); [`GroupError::TooLarge`] for an item over 4 MiB, and for what is over 16 MiB.
+    /// Same as [`insert`](Self::insert). Returns [`GroupError::TooLarge`] if an item exceeds 4 MiB
+    /// or the whole write exceeds 16 MiB.
     pub fn extend<I: IntoIterator<Item = T>>(
         &self,
         elements: I,
@@ -157,10 +161,10 @@ impl<T: Key> SetWriter<T> {
             .boxed()
     }
 
-    /// Removes elements, all together; returns how many of them were there.
+    /// Removes elements atomically. Returns the number removed.
     ///
     /// # Errors
-    /// As [`extend`](Self::extend).
+    /// Same as [`extend`](Self::extend).
     pub fn remove_many<I: IntoIterator<Item = T>>(
         &self,
         elements: I,
@@ -169,10 +173,10 @@ impl<T: Key> SetWriter<T> {
             .boxed()
     }
 
-    /// Removes the elements in a range; returns how many there were.
+    /// Removes the elements in a range. Returns the number removed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn remove_range<B: RangeBounds<T>>(
         &self,
         range: B,
@@ -180,10 +184,10 @@ impl<T: Key> SetWriter<T> {
         self.count(&SetWrite::RemoveRange(span(&range))).boxed()
     }
 
-    /// Removes the elements outside a range; returns how many there were.
+    /// Removes the elements outside a range. Returns the number removed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn retain_range<B: RangeBounds<T>>(
         &self,
         range: B,
@@ -191,10 +195,10 @@ impl<T: Key> SetWriter<T> {
         self.count(&SetWrite::RetainRange(span(&range))).boxed()
     }
 
-    /// Removes all elements; returns how many there were.
+    /// Removes all elements. Returns the number removed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Same as [`insert`](Self::insert).
     pub fn clear(&self) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
         self.count(&SetWrite::Clear)
     }
@@ -221,7 +225,7 @@ impl<T: Key> SetWriter<T> {
 }
 
 impl<T: Key> SetView<T> {
-    /// Whether an element is there.
+    /// Whether the set contains the element.
     pub fn contains(&self, element: &T) -> bool {
         self.0.contains(element)
     }
@@ -236,7 +240,7 @@ impl<T: Key> SetView<T> {
         self.0.is_empty()
     }
 
-    /// All elements, in no order.
+    /// All elements, in arbitrary order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &T> {
         self.0.iter()
     }
@@ -246,37 +250,37 @@ impl<T: Key> SetView<T> {
         self.0.ascending()
     }
 
-    /// The elements of both, each once.
+    /// The elements in `self` or `other`, without duplicates.
     pub fn union<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.iter().chain(other.difference(self))
     }
 
-    /// The elements that are in both.
+    /// The elements in both `self` and `other`.
     pub fn intersection<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.iter().filter(|element| other.contains(element))
     }
 
-    /// The elements that are here and not in the other.
+    /// The elements in `self` but not in `other`.
     pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.iter().filter(|element| !other.contains(element))
     }
 
-    /// The elements that are in one of the two only.
+    /// The elements in exactly one of the two sets.
     pub fn symmetric_difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a T> {
         self.difference(other).chain(other.difference(self))
     }
 
-    /// Whether all elements are in the other too.
+    /// Whether `other` contains every element of `self`.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.len() <= other.len() && self.iter().all(|element| other.contains(element))
     }
 
-    /// Whether all elements of the other are here too.
+    /// Whether `self` contains every element of `other`.
     pub fn is_superset(&self, other: &Self) -> bool {
         other.is_subset(self)
     }
 
-    /// Whether no element is in both.
+    /// Whether the two sets have no element in common.
     pub fn is_disjoint(&self, other: &Self) -> bool {
         self.intersection(other).next().is_none()
     }

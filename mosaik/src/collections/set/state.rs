@@ -1,4 +1,4 @@
-//! The set: elements that are in it or not.
+//! The state machine of a set.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -12,90 +12,87 @@ use crate::collections::state::{
     table::{Span, Table as _},
 };
 
-/// A set of elements. They have no stamps: one that was removed and inserted again is the same.
+/// The replicated state of a set. Elements have no version stamps, so an element that is removed
+/// and inserted again counts as unchanged.
 #[derive(Clone, Debug)]
 pub struct SetState<T> {
     elements: TracedHashed<T, ()>,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
 }
 
-/// A change of a set that is asked for.
+/// A write command for a set.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SetWrite<T> {
-    /// Inserts an element; answers whether it was not there.
+    /// Inserts an element. Returns whether the element is new.
     Insert(T),
-    /// Removes an element; answers whether it was there.
+    /// Removes an element. Returns whether the element was present.
     Remove(T),
-    /// Inserts elements; answers the count of those that were not there.
+    /// Inserts elements. Returns the number of new elements.
     Extend(Vec<T>),
-    /// Removes elements; answers the count of those that were there.
+    /// Removes elements. Returns the number removed.
     RemoveMany(Vec<T>),
-    /// Removes the elements in a range; answers their count.
+    /// Removes the elements in a range. Returns the number removed.
     RemoveRange(Span<T>),
-    /// Removes the elements outside a range; answers their count.
+    /// Removes the elements outside a range. Returns the number removed.
     RetainRange(Span<T>),
-    /// Removes all elements; answers their count.
+    /// Removes all elements. Returns the number removed.
     Clear,
 }
 
-/// What a write of a set answers.
+/// The result of a write to a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetWrote {
     /// Whether the element was inserted or removed.
     Did(bool),
-    /// A number of elements.
+    /// The number of elements inserted or removed.
     Count(u64),
 }
 
-/// A change of a set that was made.
+/// An applied change to a set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetChange<T> {
-    /// An element is there.
+    /// An element was inserted.
     Inserted(T),
-    /// An element is gone.
+    /// An element was removed.
     Removed(T),
-    /// All elements are gone.
+    /// All elements were removed.
     Cleared,
 }
 
-/// What a transaction has read of a set: whether elements were there.
+/// A transaction's read set for a set: whether each element was present.
 pub(crate) type SetRead<T> = Seen<T, bool>;
 
 impl<T: Key> SetState<T> {
-    /// Whether an element is there.
     pub(crate) fn contains(&self, element: &T) -> bool {
         self.elements.contains_key(element)
     }
 
-    /// Number of elements.
     pub(crate) fn len(&self) -> usize {
         self.elements.len()
     }
 
-    /// Whether there are no elements.
     pub(crate) fn is_empty(&self) -> bool {
         self.elements.is_empty()
     }
 
-    /// All elements, in no order.
+    /// All elements, in arbitrary order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &T> {
         self.elements.keys()
     }
 
-    /// All elements, sorted.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = &T> {
         self.elements.ascending().map(|(element, ())| element)
     }
 
-    /// Notes that a transaction reads whether an element is there; returns it.
+    /// Returns whether the element is present and records the read in the read set.
     pub(crate) fn read_key(&self, element: &T, read: &mut SetRead<T>) -> bool {
         let is_there = self.contains(element);
         read.key(element.clone(), is_there);
         is_there
     }
 
-    /// Notes that a transaction reads all of it, or how much there is.
+    /// Records a read of the whole set or of its length.
     pub(crate) fn read_whole(&self, read: &mut SetRead<T>) {
         read.whole(self.changed);
     }
@@ -150,7 +147,7 @@ impl<T: Key> SetState<T> {
     }
 }
 
-/// Tells a set from what else holds a list, where layouts are compared.
+/// Marker that distinguishes a set from other list-like collections in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EachOnce;
 
@@ -224,7 +221,7 @@ impl<T> Default for SetState<T> {
     }
 }
 
-/// Encodes the last change, then the elements, ascending.
+/// Encodes the stamp of the last change, then the elements in ascending order.
 impl<T: Key> Serialize for SetState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         (self.changed, Each(|| self.ascending())).serialize(serializer)
@@ -246,7 +243,7 @@ impl<'de, T: Key> Deserialize<'de> for SetState<T> {
     }
 }
 
-/// The elements that were read so far.
+/// The elements decoded so far.
 struct Elements<T> {
     elements: TracedHashed<T, ()>,
     order: Ascending<T>,

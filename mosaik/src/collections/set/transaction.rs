@@ -5,7 +5,8 @@ use std::{fmt, ops::RangeBounds};
 use super::state::{SetRead, SetState, SetWrite};
 use crate::collections::{Key, map::span, transaction::Draft};
 
-/// A [`Set`](crate::collections::Set) in a transaction: see [there](super) for what counts as read.
+/// A [`Set`](crate::collections::Set) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 pub struct SetTransaction<T> {
     pub(in crate::collections) draft: Draft<SetState<T>, SetRead<T>>,
 }
@@ -15,7 +16,7 @@ impl<T: Key> SetTransaction<T> {
         Self { draft }
     }
 
-    /// Whether an element is there. Reads that.
+    /// Whether the set contains the element. Reads that element.
     pub fn contains(&self, element: &T) -> bool {
         self.draft.look(|now, base, read| {
             let is_there = now.contains(element);
@@ -44,7 +45,7 @@ impl<T: Key> SetTransaction<T> {
         self.whole().is_empty()
     }
 
-    /// All elements, in no order; clones. Reads the whole set.
+    /// Returns clones of all elements, in arbitrary order. Reads the whole set.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = T> + use<'_, T> {
         self.whole().iter().cloned()
     }
@@ -54,7 +55,7 @@ impl<T: Key> SetTransaction<T> {
         self.draft.write(SetWrite::Insert(element));
     }
 
-    /// Removes an element; returns whether it was there. Reads that.
+    /// Removes an element. Returns whether the element was present. Reads that element.
     pub fn remove(&mut self, element: &T) -> bool {
         let was_there = self.contains(element);
         if was_there {
@@ -69,7 +70,7 @@ impl<T: Key> SetTransaction<T> {
         self.draft.write(SetWrite::Extend(elements));
     }
 
-    /// Removes elements, whether they are there or not. Reads nothing.
+    /// Removes the elements that are present. Reads nothing.
     pub fn remove_many(&mut self, elements: impl IntoIterator<Item = T>) {
         let elements = elements.into_iter().collect();
         self.draft.write(SetWrite::RemoveMany(elements));

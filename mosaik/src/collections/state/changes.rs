@@ -1,6 +1,7 @@
-//! The changes that writes make, kept for those who follow a collection.
+//! Records the changes that writes make, for the change feeds.
 
-/// Collects the changes that writes make, if anybody wants them. If nobody does, none is even put together.
+/// Collects the changes that writes make. If recording is off, the changes are not even
+/// constructed.
 #[derive(Debug)]
 pub struct Changes<C>(Option<Vec<C>>);
 
@@ -11,29 +12,26 @@ impl<C> Default for Changes<C> {
 }
 
 impl<C> Changes<C> {
-    /// Keeps changes.
     pub(crate) fn kept() -> Self {
         Self(Some(Vec::new()))
     }
 
-    /// Keeps none: nobody follows.
     pub(crate) fn ignored() -> Self {
         Self(None)
     }
 
-    /// Whether changes are kept.
     pub(crate) fn are_kept(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Keeps a change, if any are kept.
+    /// Records a change. Calls `change` only if recording is on.
     pub(crate) fn tell(&mut self, change: impl FnOnce() -> C) {
         if let Some(kept) = &mut self.0 {
             kept.push(change());
         }
     }
 
-    /// The changes since it was asked last, in the order in which they were made.
+    /// Takes the changes recorded since the last call, oldest first.
     pub(crate) fn take(&mut self) -> Vec<C> {
         self.0.as_mut().map(std::mem::take).unwrap_or_default()
     }

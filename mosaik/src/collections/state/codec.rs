@@ -1,7 +1,7 @@
-//! How states are written to snapshots, and checked when they are read from them.
+//! Snapshot encoding and validation for collection states.
 //!
-//! Both ways go item by item: neither holds a second copy of a collection in memory, and no length that is read is
-//! believed before its items have come.
+//! Encoding and decoding work item by item, so neither holds a second copy of a collection in
+//! memory. A decoded length is not trusted until its items have arrived.
 
 use std::{fmt, marker::PhantomData};
 
@@ -10,7 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::stamp::Stamp;
 use crate::wire;
 
-/// Bytes of the largest of these, encoded; what cannot be encoded counts as too large.
+/// Returns the encoded size of the largest item, in bytes. An item that cannot be encoded counts as
+/// too large.
 pub(crate) fn largest<T: Serialize>(items: &[T]) -> usize {
     let len = |item: &T| wire::encode(item).map_or(usize::MAX, |encoded| encoded.len());
     items.iter().map(len).max().unwrap_or(0)
@@ -30,15 +31,14 @@ where
     }
 }
 
-/// Something that is built from the items of a sequence as they are read.
+/// A value that is built item by item while a sequence is decoded.
 pub(crate) trait Gather: Default {
-    /// What the sequence consists of.
     type Item;
 
     /// Takes the next item.
     ///
     /// # Errors
-    /// When the item cannot follow those before.
+    /// Fails if the item is inconsistent with the earlier items.
     fn gather(&mut self, item: Self::Item) -> Result<(), Unsound>;
 }
 
@@ -79,10 +79,7 @@ pub(crate) struct Ascending<K> {
 }
 
 impl<K: Ord + Clone> Ascending<K> {
-    /// Checks the next key.
-    ///
-    /// # Errors
-    /// When it is not greater than the last one.
+    /// Fails unless `key` is greater than the previous key.
     pub(crate) fn check(&mut self, key: &K) -> Result<(), Unsound> {
         if self.last.as_ref().is_some_and(|last| last >= key) {
             return Err(Unsound::Disordered);
@@ -98,15 +95,12 @@ impl<K> Default for Ascending<K> {
     }
 }
 
-/// Checks that stamps mark something, and remembers the greatest.
+/// Validates decoded stamps and tracks the greatest.
 #[derive(Default)]
 pub(crate) struct Newest(Stamp);
 
 impl Newest {
-    /// Checks the next stamp.
-    ///
-    /// # Errors
-    /// When it is none that is ever given out.
+    /// Fails if `stamp` is a sentinel that is never issued.
     pub(crate) fn check(&mut self, stamp: Stamp) -> Result<(), Unsound> {
         if stamp == Stamp::NEVER || stamp == Stamp::MAX {
             return Err(Unsound::Stamps);
@@ -115,10 +109,7 @@ impl Newest {
         Ok(())
     }
 
-    /// Checks that a collection changed last when its newest value was written, or later.
-    ///
-    /// # Errors
-    /// When it did not.
+    /// Checks that the last change of a collection is no older than its newest value.
     pub(crate) fn check_changed(&self, changed: Stamp) -> Result<(), Unsound> {
         if changed < self.0 || changed == Stamp::MAX {
             return Err(Unsound::Stamps);
@@ -127,10 +118,7 @@ impl Newest {
     }
 }
 
-/// Checks that no stamp stands twice.
-///
-/// # Errors
-/// When one does.
+/// Checks that all stamps are distinct.
 pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), Unsound> {
     stamps.sort_unstable();
     if stamps.is_sorted_by(|one, next| one < next) {
@@ -140,26 +128,23 @@ pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), Unsound> {
     }
 }
 
-/// Why what was decoded is no state: the snapshot is faulty, and another one is needed.
+/// The reason why a decoded state is invalid. The snapshot is corrupt and must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum Unsound {
-    /// Items are not in their order, or stand twice.
+    /// Items are out of order or duplicated.
     #[error("the items are not in ascending order")]
     Disordered,
-    /// A key stands twice.
-    #[error("a key stands twice")]
+    #[error("a key occurs twice")]
     Repeated,
-    /// Stamps stand twice, or are newer than the last change.
+    /// Stamps are duplicated or newer than the last change.
     #[error("the stamps contradict each other")]
     Stamps,
-    /// What is not there comes to an end, or something does so twice, or not in its turn.
+    /// A deadline refers to an absent key, is duplicated or is out of order.
     #[error("the deadlines contradict the entries")]
     Deadlines,
-    /// A lock is held with a token that is not the last one.
-    #[error("the holder's token is not the last that was given out")]
+    #[error("the holder's token is not the last token issued")]
     Token,
-    /// There are more items than the collection's limit.
     #[error("there are more items than the limit allows")]
     OverLimit,
 }

@@ -1,34 +1,38 @@
 //! `compare_exchange`, by value.
 //!
-//! Values are compared by their own `PartialEq`, which only the caller is known to have: a collection holds any
-//! values. So a state compares stamps, and callers values. A caller sends the [stamp](guess) of the value in its own
-//! copy of the state that equals the one it expects. If the state has another stamp by then, it answers what it has,
-//! and only if that equals the expected value once more the caller [tries again](settle), with the new stamp.
+//! Values are compared with `PartialEq`. Only the caller has that bound, because a collection can
+//! hold any value type. The state machine therefore compares version stamps, and the caller
+//! compares values.
 //!
-//! That is by value to the letter: what is exchanged equals what was expected when the write was applied, and what
-//! is refused did not. A retry takes place only when somebody else wrote an equal value in between, or when the
-//! caller's copy is behind. Comparing encodings instead would need no retry, but two encodings of one value may
-//! differ (a `HashMap` in it suffices), and then replicas would disagree about who has won.
+//! If the caller's replica holds the expected value, the caller sends that value's [stamp](guess).
+//! If the stamp no longer matches, the state machine returns the actual value. If that value also
+//! equals the expected value, the caller [retries](reconcile) with the new stamp.
+//!
+//! The result is an exact comparison by value: an exchange succeeds if and only if the values are
+//! equal when the write is applied. A retry is needed only if another writer stored an equal value
+//! in between, or if the caller's replica is stale. Comparing encodings would avoid retries. But
+//! one value can have several encodings, for example if it contains a `HashMap`, and replicas would
+//! then disagree on the result.
 
 use super::{
     shared::Shared,
     stamp::{Mark, Origin, Stamp, Stamps},
 };
 
-/// What a state answers: what was there before the exchange, or what is there instead of what was expected.
+/// The result of one attempt: the previous value on success, or else the actual value and its mark.
 pub(crate) type Exchanged<T> = Result<Option<T>, Option<(Mark, T)>>;
 
-/// What a caller does with a state's answer.
+/// The caller's next step after an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Settled<T> {
-    /// That is the outcome: what was there before, or what is there instead.
+    /// The final result: the previous value on success, or else the actual value.
     Done(Result<Option<T>, Option<T>>),
-    /// The value is the expected one, written again: the same has to be asked with this stamp.
+    /// The value is as expected but has a different mark. Retry with this mark.
     Again(Mark),
 }
 
-/// The stamp to ask with at first, of a caller who sees `here`, of this origin, and expects `current`; `None` stands
-/// for no value.
+/// Returns the mark for the first attempt. `here` and `origin` come from the local replica, and
+/// `current` is the expected value. `None` means no value.
 pub(crate) fn guess<T: PartialEq>(
     here: Option<&Shared<T>>,
     origin: Origin,
@@ -36,17 +40,17 @@ pub(crate) fn guess<T: PartialEq>(
 ) -> Option<Mark> {
     let current = current?;
     let equal = here.filter(|here| here.value() == current);
-    // No value has the stamp `NEVER`: the state answers what it has.
+    // No value has the stamp `NEVER`, so the attempt fails and returns the actual value.
     let stamp = equal.map_or(Stamp::NEVER, Shared::stamp);
     Some(Mark { origin, stamp })
 }
 
-/// What marks the value in a caller's copy, of this origin, if there is one.
+/// Returns the mark of the value in the local replica, if any.
 pub(crate) fn mark<T>(here: Option<&Shared<T>>, origin: Origin) -> Option<Mark> {
     here.map(Shared::stamp).map(|stamp| Mark { origin, stamp })
 }
 
-/// What a caller who expects `current` makes of a state's answer.
+/// Decides whether a caller that expects `current` is done or must retry.
 pub(crate) fn settle<T: PartialEq>(answer: Exchanged<T>, current: Option<&T>) -> Settled<T> {
     match (answer, current) {
         (Ok(before), _) => Settled::Done(Ok(before)),
@@ -55,7 +59,7 @@ pub(crate) fn settle<T: PartialEq>(answer: Exchanged<T>, current: Option<&T>) ->
     }
 }
 
-/// The state's part: refuses, with what there is, if what there is has not the stamp `expected`.
+/// The check in the state machine. Fails with the actual value unless its mark is `expected`.
 pub(crate) fn check<T>(
     actual: Option<&Shared<T>>,
     expected: Option<Mark>,
@@ -122,7 +126,7 @@ mod tests {
         assert_eq!(
             (actual, *found),
             (stamps.mark(mark.stamp), 7),
-            "to try again with"
+            "the error must carry the mark for the retry"
         );
         assert!(check(Some(&value), Some(actual), &stamps).is_ok());
     }

@@ -1,15 +1,15 @@
-//! A persistent table by hash: a trie over the hashes of its keys, whose leaves hold up to 32 entries.
+//! A persistent hash table: a trie over key hashes, whose leaves hold up to 32 entries.
 //!
-//! A copy shares all nodes with its original, and what is written then has to be copied first, as far as it is shared.
-//! Where nothing is shared, all is done in place.
+//! A clone shares all nodes with the original. A write copies the shared nodes on its path, and
+//! updates unshared nodes in place.
 //!
-//! The first bits of a hash lead to a leaf, three at each branch. Its last byte, the *tag*, stands in the leaf beside
-//! those of the others there: the keys whose tags are equal are compared, which as a rule is one. A leaf has room for 8,
-//! 16 or 32 entries, as many as it needs, and becomes a branch beyond. More keys than that which not even 54 bits tell
-//! apart stand in a list, sorted.
+//! The high bits of a hash select a leaf, three bits per branch. The low byte is the *tag*, and a
+//! leaf stores the tags of its entries together. A lookup compares only keys with a matching tag,
+//! usually just one key. A leaf grows from 8 to 16 to 32 entries, and then becomes a branch. If
+//! more than 32 keys share all 54 path bits, they are kept in a sorted list.
 //!
-//! After P. Bagwell, *Ideal Hash Trees* (2001), with large leaves in place of small branches; tags after the tables of
-//! Abseil, *Swiss Tables Design Notes* (2018).
+//! Based on P. Bagwell, *Ideal Hash Trees* (2001), with large leaves instead of small branches. The
+//! tags come from Abseil's *Swiss Tables Design Notes* (2018).
 
 use std::{
     array, fmt,
@@ -20,29 +20,30 @@ use std::{
 
 use foldhash::fast::FixedState;
 
-/// Hashes with one seed everywhere, no number in particular. Peers trust each other, and nothing depends on the order
-/// that results: the seed is fixed so that replicas do the same work.
+/// The seed is arbitrary, but fixed so that all replicas do the same work. Peers trust each other,
+/// and nothing depends on the resulting order.
 const HASHING: FixedState = FixedState::with_seed(0x6d6f_7361_696b);
 
-/// Bits of a hash that tell the children of a branch apart.
+/// Number of hash bits that select a child of a branch.
 const BITS: u32 = 3;
-/// Children of a branch.
 const CHILDREN: usize = 1 << BITS;
-/// Branches on the way to a leaf at most. Their bits are none of the tag's.
+/// Maximum number of branches above a leaf. The path bits do not overlap with the tag.
 const DEPTH: u32 = 18;
-/// Entries of a branch at which it becomes a leaf again.
+/// A branch that shrinks to this many entries becomes a leaf again.
 const FEW: usize = 16;
 
-/// Bytes of a cache line, where most programs run.
+/// Size of a cache line on most machines, in bytes.
 const LINE: usize = 64;
-/// Cache lines that are read at once though one is wanted, at most: to read sixteen takes longer than to wait for two.
+/// Maximum number of cache lines to prefetch for one lookup. Reading sixteen lines takes longer
+/// than two cache misses.
 const MAX_LINES: usize = 8;
 
-/// Keys that are [read ahead](HashTrie::read_ahead) at once: about what a core fetches side by side.
+/// Number of keys that are [read ahead](HashTrie::read_ahead) together: about as many loads as a
+/// core runs in parallel.
 pub(crate) const AHEAD: usize = 16;
 
-/// A table by hash. A clone takes constant time; looking a key up, inserting and removing one do as well, but for three
-/// bits of hash a branch.
+/// A persistent hash table. Cloning takes constant time. Lookups, inserts and removals take
+/// constant time plus one branch step per three hash bits.
 pub struct HashTrie<K, T> {
     root: Node<K, T>,
     len: usize,
@@ -56,7 +57,7 @@ enum Node<K, T> {
     Middle(Arc<Leaf<K, T, 16>>),
     Large(Arc<Leaf<K, T, 32>>),
     Branch(Arc<Branch<K, T>>),
-    /// Entries of equal hashes, as far as that can be seen; ascending.
+    /// Entries whose hashes share all path bits, sorted by key.
     Crowd(Arc<Vec<(K, T)>>),
 }
 
@@ -66,14 +67,14 @@ struct Branch<K, T> {
     children: [Node<K, T>; CHILDREN],
 }
 
-/// Up to `N` entries, in no order.
+/// Up to `N` entries, in arbitrary order.
 struct Leaf<K, T, const N: usize> {
     tags: [u8; N],
     len: usize,
     entries: [Option<(K, T)>; N],
 }
 
-/// A hash, of which some branches have used their bits up.
+/// A hash and the number of branches that have consumed bits from it.
 #[derive(Clone, Copy)]
 struct Path {
     hash: u64,
@@ -85,13 +86,13 @@ impl Path {
         Self::from(0, key)
     }
 
-    /// The way to it from a branch at a depth.
+    /// The path to `key` from a branch at `depth`.
     fn from<K: Hash>(depth: u32, key: &K) -> Self {
         let hash = HASHING.hash_one(key);
         Self { hash, depth }
     }
 
-    /// The child that it leads to, and the way from there.
+    /// Returns the index of the next child and the remaining path.
     fn step(self) -> (usize, Self) {
         let shift = u64::BITS - BITS * (self.depth + 1);
         let child = (self.hash >> shift) as usize % CHILDREN;
@@ -105,7 +106,6 @@ impl Path {
 }
 
 impl<K: Hash + Ord, T> HashTrie<K, T> {
-    /// What stands at a key.
     pub(crate) fn get(&self, key: &K) -> Option<&T> {
         self.look(Path::to(key), key)
     }
@@ -131,17 +131,16 @@ impl<K: Hash + Ord, T> HashTrie<K, T> {
         }
     }
 
-    /// Whether something stands at a key.
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
 }
 
 impl<K: Hash, T> HashTrie<K, T> {
-    /// Reads what lies on the way to keys that are about to be written, up to [`AHEAD`] of them, side by side: what no
-    /// cache holds is waited for once a branch, and not for each. Changes nothing.
+    /// Prefetches the paths of up to [`AHEAD`] keys that are about to be written. The paths are
+    /// walked together, so cache misses stall once per level instead of once per key.
     ///
-    /// After S. Chen et al., *Improving Hash Join Performance through Prefetching* (2004).
+    /// Based on S. Chen et al., *Improving Hash Join Performance through Prefetching* (2004).
     pub(crate) fn read_ahead(&self, keys: &[K]) {
         let mut ways = [(&self.root, Path { hash: 0, depth: 0 }); AHEAD];
         let count = keys.len().min(AHEAD);
@@ -165,22 +164,20 @@ impl<K: Hash, T> HashTrie<K, T> {
 }
 
 impl<K, T> HashTrie<K, T> {
-    /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// All keys, in no order.
+    /// All keys, in arbitrary order.
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
 
-    /// All entries, in no order.
+    /// All entries, in arbitrary order.
     pub(crate) fn iter(&self) -> Iter<'_, K, T> {
         Iter {
             branches: vec![slice::from_ref(&self.root).iter()],
@@ -192,17 +189,16 @@ impl<K, T> HashTrie<K, T> {
 }
 
 impl<K: Hash + Ord + Clone, T: Clone> HashTrie<K, T> {
-    /// Puts `item` at a key, and the key in the place of one that is equal; returns what stood there.
+    /// Inserts `item` and returns the previous item. Also replaces the stored key with `key`.
     pub(crate) fn insert(&mut self, key: K, item: T) -> Option<T> {
         let old = self.root.insert(Path::to(&key), key, item);
         self.len += usize::from(old.is_none());
         old
     }
 
-    /// Removes what stands at a key, and returns it.
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
         let path = Path::to(key);
-        // Nothing is copied for a key that is not there.
+        // Look the key up first, so that an absent key copies no nodes.
         self.look(path, key)?;
         let removed = self.root.remove(path, key);
         self.len -= usize::from(removed.is_some());
@@ -211,7 +207,7 @@ impl<K: Hash + Ord + Clone, T: Clone> HashTrie<K, T> {
 }
 
 impl<K, T> Node<K, T> {
-    /// Reads where a write on this way reads, and returns something of it, which is of no use.
+    /// Touches the memory that a write on `path` will read. The return value is meaningless.
     fn read(&self, path: Path) -> usize {
         match self {
             Self::Small(leaf) => Arc::strong_count(leaf) + leaf.read(path),
@@ -250,7 +246,7 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
         }
     }
 
-    /// The same with room for more.
+    /// Converts the node to the next larger kind.
     fn grown(self, depth: u32) -> Self {
         match self {
             Self::Empty => Self::Small(Arc::default()),
@@ -291,7 +287,7 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
         removed
     }
 
-    /// Whether it has become a waste of memory.
+    /// Whether the node has so few entries that it wastes memory.
     fn is_too_large(&self) -> bool {
         match self {
             Self::Empty => false,
@@ -303,7 +299,7 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
         }
     }
 
-    /// The same with less room, for one that is too large.
+    /// Converts a node that `is_too_large` to a smaller kind.
     fn shrunk(self) -> Self {
         match self {
             Self::Middle(leaf) => Self::Small(Arc::new(leaf.moved())),
@@ -317,7 +313,6 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
         }
     }
 
-    /// Gives all entries away.
     fn drain(self, to: &mut impl FnMut(K, T)) {
         match self {
             Self::Empty => {}
@@ -359,7 +354,7 @@ impl<K: Hash + Ord, T, const N: usize> Leaf<K, T, N> {
         let mut candidates = equal(&self.tags, path.tag());
         while candidates != 0 {
             let index = candidates.trailing_zeros() as usize;
-            // What stands behind the entries is none, whatever the tag there.
+            // Unused slots are `None`, so a stale tag cannot match.
             if let Some(Some((there, _))) = self.entries.get(index)
                 && there == key
             {
@@ -376,7 +371,8 @@ impl<K: Hash + Ord, T, const N: usize> Leaf<K, T, N> {
         entry.map(|(_, item)| item)
     }
 
-    /// Puts `item` at a key, and returns what stood there; gives both back if there is no room.
+    /// Inserts `item` and returns the previous item. If the leaf is full, returns the key and item
+    /// as the error.
     fn insert(&mut self, path: Path, key: K, item: T) -> Result<Option<T>, (K, T)> {
         if let Some(index) = self.find(path, &key) {
             let old = self.entries[index].replace((key, item));
@@ -400,7 +396,7 @@ impl<K: Hash + Ord, T, const N: usize> Leaf<K, T, N> {
 }
 
 impl<K, T, const N: usize> Leaf<K, T, N> {
-    /// Reads the entry of this tag, or the place of the next.
+    /// Touches the entry with the path's tag, or the next free slot.
     fn read(&self, path: Path) -> usize {
         let candidates = equal(&self.tags, path.tag());
         let index = self.len.min(candidates.trailing_zeros() as usize);
@@ -409,8 +405,8 @@ impl<K, T, const N: usize> Leaf<K, T, N> {
             .map_or(N, |entry| usize::from(entry.is_some()))
     }
 
-    /// Reads from all cache lines on which entries are, unless there are many: the one that is wanted then comes together
-    /// with the tags, which say only later which it is. Changes nothing.
+    /// Prefetches all cache lines of the entries, unless there are more than `MAX_LINES`. The
+    /// wanted entry then loads in parallel with the tags that identify it.
     fn fetch(&self) {
         let each = (LINE / size_of::<Option<(K, T)>>()).max(1);
         if N / each <= MAX_LINES {
@@ -420,7 +416,7 @@ impl<K, T, const N: usize> Leaf<K, T, N> {
         }
     }
 
-    /// Adds an entry; there is room.
+    /// Adds an entry. The leaf must not be full.
     fn push(&mut self, tag: u8, entry: (K, T)) {
         self.tags[self.len] = tag;
         self.entries[self.len] = Some(entry);
@@ -439,7 +435,7 @@ impl<K, T, const N: usize> Leaf<K, T, N> {
 }
 
 impl<K: Clone, T: Clone, const N: usize> Leaf<K, T, N> {
-    /// The same entries in a leaf with room for them.
+    /// Moves the entries to a leaf of capacity `M`, which must be large enough.
     fn moved<const M: usize>(self: Arc<Self>) -> Leaf<K, T, M> {
         let mut moved = Leaf::default();
         let leaf = Arc::unwrap_or_clone(self);
@@ -452,9 +448,10 @@ impl<K: Clone, T: Clone, const N: usize> Leaf<K, T, N> {
     }
 }
 
-/// Which of some bytes are equal to one: a bit for each, the lowest for the first.
+/// Returns a mask in which bit `i` is set if `bytes[i] == byte`.
 ///
-/// Eight at once, without a branch. After H. Warren, *Hacker's Delight* (2012), section 6-1.
+/// Compares eight bytes at a time, without branching. See H. Warren, *Hacker's Delight* (2012),
+/// section 6-1.
 fn equal<const N: usize>(bytes: &[u8; N], byte: u8) -> u32 {
     const LOW: u64 = u64::MAX / 0xff;
     const REST: u64 = LOW * 0x7f;
@@ -472,9 +469,8 @@ fn equal<const N: usize>(bytes: &[u8; N], byte: u8) -> u32 {
     equal
 }
 
-/// All entries of a table.
 pub(crate) struct Iter<'a, K, T> {
-    /// What is still to come of the branches on the way to the leaf.
+    /// The unvisited children of each branch above the current leaf.
     branches: Vec<slice::Iter<'a, Node<K, T>>>,
     leaf: slice::Iter<'a, Option<(K, T)>>,
     crowd: slice::Iter<'a, (K, T)>,

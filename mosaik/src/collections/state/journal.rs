@@ -1,42 +1,38 @@
-//! Tables that remember what was written, so that a copy can be brought up to date.
+//! Tables that keep a journal of written keys, so that an older copy can catch up.
 
 use std::{marker::PhantomData, ops::Deref};
 
 use super::table::{AHEAD, HashTrie, Sorted, Table};
 
-/// Writes that are remembered at most; beyond, a copy is made anew. Few in tests, so that they come there.
+/// Maximum number of writes in a journal. Beyond this, the table is cloned instead. The limit is
+/// low in tests so that they reach it.
 const MAX_STEPS: usize = if cfg!(test) { 8 } else { 4096 };
 
-/// A [table](Table), and the keys that were written since it was cloned from another, or has caught up with one.
+/// A [table](Table) and the keys written since it was cloned or last caught up.
 #[derive(Debug)]
 pub(crate) struct Journaled<B, K, T> {
     table: B,
-    /// The keys, some of them perhaps twice; nothing if there were too many.
+    /// The written keys, possibly with duplicates. `None` after an overflow or a `clear`.
     steps: Option<Vec<K>>,
     items: PhantomData<T>,
 }
 
-/// A table by hash that remembers.
 pub(crate) type TracedHashed<K, T> = Journaled<HashTrie<K, T>, K, T>;
 
-/// A table by order that remembers.
 pub(crate) type TracedSorted<K, T> = Journaled<Sorted<K, T>, K, T>;
 
 impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
-    /// Puts `item` at a key; returns what stood there.
     pub(crate) fn insert(&mut self, key: K, item: T) -> Option<T> {
         self.note(&key);
         self.table.insert(key, item)
     }
 
-    /// Removes what stands at a key, and returns it.
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
         let removed = self.table.remove(key)?;
         self.note(key);
         Some(removed)
     }
 
-    /// Removes all.
     pub(crate) fn clear(&mut self) {
         self.table = B::default();
         self.steps = None;
@@ -49,13 +45,13 @@ impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
         }
     }
 
-    /// How many writes a copy is behind that is as this was when they began to be counted. `None` if it is not known by
-    /// which.
+    /// Returns the number of writes that an older copy must replay, or `None` if the journal was
+    /// discarded.
     pub(crate) fn ahead(&self) -> Option<usize> {
         self.steps.as_ref().map(Vec::len)
     }
 
-    /// Becomes as `newer` is; this is as that was when its writes began to be counted.
+    /// Replays the journal of `newer`. `self` must equal `newer` as of the start of that journal.
     pub(crate) fn catch_up(&mut self, newer: &Self) {
         match &newer.steps {
             Some(steps) => {
@@ -101,7 +97,7 @@ impl<B: Default, K, T> Default for Journaled<B, K, T> {
     }
 }
 
-/// Nothing was written yet.
+/// The clone starts with an empty journal.
 impl<B: Clone, K, T> Clone for Journaled<B, K, T> {
     fn clone(&self) -> Self {
         self.table.clone().into()

@@ -1,15 +1,16 @@
-//! What the replicated collections consist of: pure states that change in the same way on every replica.
+//! Building blocks for the deterministic state machines behind the collections.
 //!
-//! A [`State`] is changed by its [writes](State::Write) and by nothing else. It knows no chance, no order of hashing, and
-//! no time but that which each command brings: replicas that apply the same writes in the same order give the same
-//! answers, and encode to the same bytes. It is made of persistent structures, so a clone takes constant time and is a
-//! snapshot.
+//! A [`State`] changes only through its [writes](State::Write). A state does not depend on
+//! randomness or hash order, and its only clock is the time in each command. Replicas that apply
+//! the same writes in the same order return the same results and encode to the same bytes. States
+//! use persistent data structures, so a clone is a constant-time snapshot.
 //!
-//! Every value that is written gets a [`Stamp`](stamp::Stamp) of its own. Transactions live on them: a transaction
-//! remembers the stamps of what it [has read](State::Read), and its writes are applied only if it would read the
-//! same ones now. What was not read is not looked at, so transactions on different keys never meet.
+//! Every written value gets a unique version [`Stamp`](stamp::Stamp). A transaction records the
+//! stamps that it reads in its [read set](State::Read). Its writes are applied only if these stamps
+//! are unchanged. Nothing else is checked, so transactions on different keys never conflict.
 //!
-//! [Changes](State::Change) say what a write has done, and suffice to follow a collection from them alone.
+//! [Changes](State::Change) describe the effect of each write. A consumer can reconstruct a
+//! collection from the changes alone.
 
 use std::hash::Hash;
 
@@ -34,23 +35,25 @@ pub(crate) mod ttl;
 
 /// The state of one collection.
 ///
-/// Encoded it is what a snapshot holds of it, in an order that does not depend on how it came to be. Decoding
-/// refuses what no writes lead to, as far as anything relies on it; the store then asks [`State::fits`].
+/// Snapshots hold the encoded state, in an order that does not depend on the state's history.
+/// Decoding rejects a state that breaks an invariant that other code relies on. The store then
+/// checks [`State::fits`].
 pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 'static {
-    /// How its content looks to those who compare layouts: traced, and never built.
+    /// The type that represents the contents in the schema. This type is only traced, never
+    /// constructed.
     type Layout: Serialize + DeserializeOwned;
-    /// A change that is asked for.
+    /// A write command.
     type Write: Serialize + DeserializeOwned + Clone + Send + 'static;
-    /// What a write answers, as the state has it: values are shared with the state. Encodes as [`State::Answer`].
+    /// The result of a write, which shares its values with the state. Encodes as [`State::Answer`].
     type Wrote: Serialize + Send + 'static;
-    /// What a write answers, as it arrives at who asked.
+    /// The result of a write, as the caller decodes it.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
-    /// What a transaction has read of it; at first nothing.
+    /// A transaction's read set, empty by default.
     type Read: Serialize + DeserializeOwned + Clone + Default + Eq + Send + 'static;
-    /// A change that was made.
+    /// An applied change, for the change feeds.
     type Change: Clone + Send + Sync + 'static;
 
-    /// Applies a write. One that has no effect takes no stamp and makes no change.
+    /// Applies a write. A write without effect takes no stamp and records no change.
     fn write(
         &mut self,
         write: Self::Write,
@@ -58,39 +61,42 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
         changes: &mut Changes<Self::Change>,
     ) -> Self::Wrote;
 
-    /// Bytes of the largest item of a write of many; `None` for a write of one.
+    /// Returns the size in bytes of the largest item in a bulk write, or `None` for other writes.
     fn largest(_write: &Self::Write) -> Option<usize> {
         None
     }
 
-    /// Removes what has come to its end at the time of the command under way, but for what is kept for the next command;
-    /// returns how much it was.
+    /// Removes the values that have expired by the time of the current command, up to a limit per
+    /// command. Returns the number removed.
     fn expire(&mut self, _stamps: &mut Stamps, _changes: &mut Changes<Self::Change>) -> usize {
         0
     }
 
-    /// When something in it comes to its end.
+    /// Returns the time of the next expiry.
     fn expiry(&self) -> Expiry {
         Expiry::default()
     }
 
-    /// How many writes [`State::catch_up`] makes good with it. `None` if it is not known which: this is to be cloned.
+    /// Returns the number of writes that [`State::catch_up`] replays from this state. If the writes
+    /// are unknown, returns `None` and the state must be cloned.
     fn ahead(&self) -> Option<usize> {
         None
     }
 
-    /// Becomes as `newer` is; this is as that was when it was cloned from another, or itself had caught up with one.
+    /// Makes `self` equal to `newer`. `self` must hold the contents that `newer` had when it was
+    /// cloned or last caught up.
     fn catch_up(&mut self, newer: &Self) {
         self.clone_from(newer);
     }
 
-    /// Whether a transaction would read now what it has read.
+    /// Whether every read in the read set would return the same result now.
     fn reads_still_valid(&self, read: &Self::Read) -> bool;
 
-    /// The greatest stamp in it, [`Stamp::NEVER`] if there is none.
+    /// The greatest stamp in the state, or [`Stamp::NEVER`] if there is none.
     fn last_stamp(&self) -> Stamp;
 
-    /// Whether its stamps can be from `stamps`: for a state and stamps that were decoded, each on its own.
+    /// Whether `stamps` can have issued all stamps in the state. Checked after the two were decoded
+    /// separately.
     fn fits(&self, stamps: &Stamps) -> bool {
         stamps.gave(self.last_stamp())
     }
@@ -101,7 +107,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     note = "it needs `Ord`, `Hash`, `Eq`, `Clone`, `Serialize` and `DeserializeOwned`: \
             `#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]`"
 )]
-/// What keys of collections, elements of sets and priorities have to be.
+/// The requirements for keys, set elements and priorities.
 pub trait Key: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<K> Key for K where K: Ord + Hash + Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
@@ -110,9 +116,10 @@ impl<K> Key for K where K: Ord + Hash + Clone + Serialize + DeserializeOwned + S
     message = "`{Self}` cannot be a value in a replicated collection",
     note = "it needs `Clone`, `Serialize` and `DeserializeOwned`: `#[derive(Clone, Serialize, Deserialize)]`"
 )]
-/// What values in collections have to be.
+/// The requirements for values in a collection.
 ///
-/// One that may be encoded in several ways, such as a `HashMap`, is the same on all replicas, and its bytes are not.
+/// A value with several possible encodings, such as a `HashMap`, is equal on all replicas although
+/// its bytes may differ.
 pub trait Value: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<V> Value for V where V: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
@@ -124,7 +131,7 @@ mod tests {
     use super::*;
     use crate::collections::{cell, counter, lock, map, once, queue, set, vec};
 
-    /// Knows nothing of equality, nor of order.
+    /// A value that implements neither `PartialEq` nor `Ord`.
     #[derive(Clone, Serialize, Deserialize)]
     struct Opaque;
 

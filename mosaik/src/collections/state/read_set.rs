@@ -1,4 +1,4 @@
-//! What transactions have read.
+//! The read sets of transactions.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -8,20 +8,22 @@ use super::stamp::Stamp;
 
 /// The read set of a transaction for a collection: some of its keys, or the whole collection.
 ///
-/// A read of all of it takes the place of every other: if the whole is the same, each key is.
+/// A read of the whole collection replaces all key reads: if the collection is unchanged, so is
+/// every key.
 ///
-/// `S` is what a read of one key is known by, by default the stamp of what stands there.
+/// `S` identifies the result of reading one key. The default is the version stamp of the key's
+/// value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "K: Ord + Deserialize<'de>, S: Deserialize<'de>"))]
 pub struct Seen<K, S = Option<Stamp>> {
     keys: BTreeMap<K, S>,
-    /// When the collection had changed last, if all of it was read.
+    /// The stamp of the collection's last change, if the whole collection was read.
     whole: Option<Stamp>,
 }
 
 impl<K: Ord, S: Eq> Seen<K, S> {
-    /// Notes that `seen` is what stood at a key. What a transaction read first counts: later reads are of the same
-    /// state, or of its own writes.
+    /// Records that a read of `key` found `seen`. Only the first read is kept, because later reads
+    /// see the same state or the transaction's own writes.
     pub(crate) fn key(&mut self, key: K, seen: S) {
         if self.is_whole() {
             return;
@@ -31,14 +33,14 @@ impl<K: Ord, S: Eq> Seen<K, S> {
         }
     }
 
-    /// Notes that all of a collection was read that had last changed at `changed`.
+    /// Records a read of the whole collection, whose last change has the stamp `changed`.
     pub(crate) fn whole(&mut self, changed: Stamp) {
         self.whole.get_or_insert(changed);
         self.keys.clear();
     }
 
-    /// Whether it would be seen again in a collection that last changed at `changed`, where `now` says what stands
-    /// at a key.
+    /// Whether the reads are still valid. `changed` is the stamp of the collection's last change,
+    /// and `now` reads a key again.
     pub(crate) fn is_still(&self, changed: Stamp, mut now: impl FnMut(&K) -> S) -> bool {
         match self.whole {
             Some(whole) => whole == changed,

@@ -1,4 +1,4 @@
-//! Values as the states keep them: stamped, and shared by all who have a use for them.
+//! Reference-counted values with a version stamp.
 
 use std::{fmt, ops::Deref, sync::Arc};
 
@@ -6,10 +6,10 @@ use serde::{Serialize, Serializer};
 
 use super::stamp::Stamp;
 
-/// A value with the stamp that it got when it was written.
+/// A value with the version stamp of the write that stored it.
 ///
-/// It is shared by a state, its snapshots, the answers of writes and the feeds of changes: a clone takes constant
-/// time, and no value is ever copied for any of them. Encodes as the value alone, which is what an answer carries.
+/// The state, its snapshots, write results and change feeds all share the value without copying it.
+/// Cloning takes constant time. Only the value is encoded, because results carry no stamp.
 pub struct Shared<V>(Arc<Entry<V>>);
 
 struct Entry<V> {
@@ -18,17 +18,14 @@ struct Entry<V> {
 }
 
 impl<V> Shared<V> {
-    /// The value `value`, marked by `stamp`.
     pub(crate) fn new(stamp: Stamp, value: V) -> Self {
         Self(Arc::new(Entry { stamp, value }))
     }
 
-    /// The stamp that marks it.
     pub(crate) fn stamp(&self) -> Stamp {
         self.0.stamp
     }
 
-    /// The value.
     pub(crate) fn value(&self) -> &V {
         &self.0.value
     }

@@ -1,39 +1,41 @@
-//! Stamps: the names of everything that was ever written to a store.
+//! Version stamps, which identify every write to a store.
 
 use serde::{Deserialize, Serialize};
 
-/// Marks one value that was written to a store, or one change of a collection. Never used twice, so whoever finds a
-/// stamp again finds what it marked, unchanged.
+/// The version stamp of one written value or one change to a collection. Stamps are never reused,
+/// so an equal stamp means an unchanged value.
 #[derive(
     Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Stamp(u64);
 
 impl Stamp {
-    /// Below all stamps, and marks nothing.
+    /// A sentinel below all issued stamps.
     pub(crate) const NEVER: Self = Self(0);
-    /// Not below any stamp, and marks nothing.
+    /// A sentinel that no stamp exceeds.
     pub(crate) const MAX: Self = Self(u64::MAX);
 }
 
-/// Whose stamps they are. A group that was founded anew may give out stamps that an earlier charter gave out too, for
-/// other values, and so may one whose state was imported: whoever compares stamps of two moments compares their
+/// Identifies the history in which stamps were issued.
+///
+/// After a group is founded again or its state is imported, the group may reissue a stamp for a
+/// different value. Any comparison of stamps from different times must therefore compare their
 /// origins too.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// The charter of the group whose members give them out.
+    /// The charter id of the group that issues the stamps.
     epoch: [u8; 16],
-    /// The index of the entry that the state was imported in; 0 if it was not.
+    /// The log index at which the state was imported, or 0 if it was not imported.
     imported: u64,
 }
 
 impl Origin {
-    /// That of a state that came to be under a charter.
+    /// The origin of a state that was built under this charter id.
     pub(crate) const fn of(epoch: [u8; 16]) -> Self {
         Self::imported(epoch, 0)
     }
 
-    /// That of a state that was imported under a charter, in the entry at `index`.
+    /// The origin of a state that was imported at log index `index` under this charter id.
     pub(crate) const fn imported(epoch: [u8; 16], index: u64) -> Self {
         Self {
             epoch,
@@ -41,44 +43,45 @@ impl Origin {
         }
     }
 
-    /// The charter.
+    /// The charter id.
     pub(crate) fn epoch(&self) -> [u8; 16] {
         self.epoch
     }
 }
 
-/// A stamp, and whose it is.
+/// A version stamp together with its origin.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub(crate) origin: Origin,
     pub(crate) stamp: Stamp,
 }
 
-/// When a command is applied, by both clocks of its group, in milliseconds.
+/// The time of a command on both clocks of its group, in milliseconds.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Moment {
-    /// Since 1970. It never goes back, and does not follow clocks that are set.
+    /// Time since the Unix epoch. This clock never goes back and ignores wall-clock jumps.
     pub(crate) clock: u64,
-    /// For how long the group had leaders. It goes no faster than time does.
+    /// Total time during which the group had a leader. This clock never runs faster than real time.
     pub(crate) uptime: u64,
 }
 
-/// Gives out stamps, and says what time it is. A part of a store's state, one for all its collections, so the same on
-/// every replica.
+/// Issues version stamps and holds the current command's time. All collections of a store share one
+/// instance, which is part of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(Origin, u64)", into = "(Origin, u64)")]
 pub struct Stamps {
     origin: Origin,
     next: u64,
-    /// The time of the command under way, which each says anew.
+    /// The time of the current command. Every command sets this field.
     now: Moment,
 }
 
-/// Stamps that are decoded have given out fewer: what is left lasts for longer than anything runs.
+/// A decoded stamp counter must be below this limit, so that the remaining stamps never run out in
+/// practice.
 const MOST_GIVEN: u64 = 1 << 63;
 
 impl Stamps {
-    /// Gives out stamps behind `last`.
+    /// Starts issuing stamps after `last`.
     pub(crate) fn behind(last: Stamp) -> Self {
         Self {
             origin: Origin::default(),
@@ -87,45 +90,44 @@ impl Stamps {
         }
     }
 
-    /// Whose they are.
     pub(crate) fn origin(&self) -> Origin {
         self.origin
     }
 
-    /// Goes on giving them out, as `origin`.
+    /// Changes the origin without resetting the counter.
     pub(crate) fn go_on(&mut self, origin: Origin) {
         self.origin = origin;
     }
 
-    /// A command begins at this time.
+    /// Starts a command at time `now`.
     pub(crate) fn begin(&mut self, now: Moment) {
         self.now = now;
     }
 
-    /// The time of the command under way.
+    /// The time of the current command.
     pub(crate) fn now(&self) -> Moment {
         self.now
     }
 
-    /// The stamp, as one of these.
+    /// Pairs `stamp` with the current origin.
     pub(crate) fn mark(&self, stamp: Stamp) -> Mark {
         let origin = self.origin;
         Mark { origin, stamp }
     }
 
-    /// Gives out a stamp that was not given out before.
+    /// Issues a new stamp.
     pub(crate) fn take(&mut self) -> Stamp {
         let stamp = Stamp(self.next);
         self.next = self.next.saturating_add(1);
         stamp
     }
 
-    /// A number that grows with each stamp that is given out.
+    /// A number that grows with each issued stamp.
     pub(crate) fn given(&self) -> u64 {
         self.next
     }
 
-    /// Whether it has given out `stamp`, or `stamp` is [`Stamp::NEVER`].
+    /// Whether `stamp` was already issued or is [`Stamp::NEVER`].
     pub(crate) fn gave(&self, stamp: Stamp) -> bool {
         stamp.0 < self.next
     }
@@ -156,9 +158,9 @@ impl TryFrom<(Origin, u64)> for Stamps {
     }
 }
 
-/// A number that is no next stamp: the snapshot is faulty, and another one is needed.
+/// A decoded stamp counter is out of range. The snapshot is corrupt and must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{next} is no next stamp")]
+#[error("the stamp counter {next} is out of range")]
 pub struct NoStamps {
     next: u64,
 }

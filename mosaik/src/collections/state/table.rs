@@ -1,4 +1,4 @@
-//! Persistent tables, which maps, sets and queues are made of: one by hash, one by order.
+//! The persistent tables behind maps, sets and queues: one hashed and one sorted.
 
 use std::{
     hash::Hash,
@@ -10,41 +10,40 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(crate) use super::hash_trie::{AHEAD, HashTrie};
 
-/// A table by order.
 pub(crate) type Sorted<K, T> = GenericOrdMap<K, T, ArcK>;
 
-/// A range of keys as it travels; one that ends before it begins is empty.
+/// A key range in wire form. A range whose end precedes its start is empty.
 pub(crate) type Span<K> = (Bound<K>, Bound<K>);
 
-/// The kind of a table by hash.
+/// Marks a hashed table in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ByHash;
 
-/// The kind of a table by order.
+/// Marks a sorted table in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ByOrder;
 
-/// A persistent table: what the two have in common.
+/// The common interface of the hashed and the sorted table.
 pub trait Table<K, T>: Clone + Default + Send + Sync + 'static {
-    /// What tells it from tables of other kinds, where layouts are compared.
+    /// The marker that identifies this kind of table in the schema.
     type Kind: Serialize + DeserializeOwned;
 
-    /// What stands at a key.
+    /// Returns the item for a key.
     fn get(&self, key: &K) -> Option<&T>;
-    /// Puts `item` at a key, and the key in the place of one that is equal; returns what stood there.
+    /// Inserts `item` and returns the previous item. Also replaces the stored key with `key`.
     fn insert(&mut self, key: K, item: T) -> Option<T>;
-    /// Removes what stands at a key, and returns it.
+    /// Removes a key and returns its item.
     fn remove(&mut self, key: &K) -> Option<T>;
-    /// Reads what lies on the way to keys that are about to be written, where that is worth it; changes nothing.
+    /// Prefetches the nodes for keys that are about to be written, if the table benefits from that.
     fn read_ahead(&self, keys: &[K]);
     /// Number of keys.
     fn len(&self) -> usize;
-    /// All keys, in the table's own order.
+    /// All entries, in the table's own order.
     fn iter<'a>(&'a self) -> impl Iterator<Item = (&'a K, &'a T)>
     where
         K: 'a,
         T: 'a;
-    /// All keys, ascending.
+    /// All entries, by ascending key.
     fn ascending<'a>(&'a self) -> impl ExactSizeIterator<Item = (&'a K, &'a T)>
     where
         K: 'a,
@@ -128,7 +127,7 @@ where
         Sorted::remove(self, key)
     }
 
-    /// Its nodes are found only by comparing keys in the one before.
+    /// Does nothing, because finding a node requires comparing the keys in its parent.
     fn read_ahead(&self, _: &[K]) {}
 
     fn len(&self) -> usize {
@@ -168,12 +167,11 @@ pub(crate) fn range<'a, K: Ord, T>(
     table: &'a Sorted<K, T>,
     span: Span<&K>,
 ) -> impl DoubleEndedIterator<Item = (&'a K, &'a T)> + use<'a, K, T> {
-    // What imbl does with a range that ends before it begins is nowhere said.
+    // imbl does not document its behaviour for inverted ranges.
     let items = (!is_empty(&span)).then(|| table.range::<_, K>(span));
     items.into_iter().flatten()
 }
 
-/// The range of references.
 pub(crate) fn as_ref<K>((start, end): &Span<K>) -> Span<&K> {
     (start.as_ref(), end.as_ref())
 }

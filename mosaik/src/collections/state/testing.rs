@@ -1,4 +1,4 @@
-//! What the tests of the states have in common: replicas, and properties that hold for every state.
+//! Shared test helpers: a replica, and checks of the properties that hold for every state.
 
 use std::{
     fmt::Debug,
@@ -18,12 +18,12 @@ use super::{
 };
 use crate::collections::double_buffer::DoubleBuffer;
 
-/// Encodes as snapshots and answers are.
+/// Encodes a value in the format of snapshots and results.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_stdvec(value).unwrap()
 }
 
-/// Decodes what fills `bytes`.
+/// Decodes a value and rejects trailing bytes.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::Error> {
     let (value, rest) = postcard::take_from_bytes(bytes)?;
     if rest.is_empty() {
@@ -33,7 +33,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::E
     }
 }
 
-/// A key whose hashes collide: the whole of them in half of all pairs.
+/// A key with only two distinct hashes, so half of all pairs collide fully.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Crowded(pub(crate) u8);
 
@@ -49,7 +49,7 @@ impl From<u8> for Crowded {
     }
 }
 
-/// When both clocks show this.
+/// The moment at which both clocks read `millis`.
 fn at(millis: u64) -> Moment {
     Moment {
         clock: millis,
@@ -57,12 +57,12 @@ fn at(millis: u64) -> Moment {
     }
 }
 
-/// Ranges of keys, of which some end before they begin.
+/// Key ranges, including inverted ranges.
 pub(crate) fn spans<K: From<u8> + Clone + Debug>() -> impl Strategy<Value = Span<K>> {
     spans_below(16)
 }
 
-/// Such ranges whose bounds are below `end`.
+/// Like `spans`, with bounds below `end`.
 pub(crate) fn spans_below<K: From<u8> + Clone + Debug>(end: u8) -> impl Strategy<Value = Span<K>> {
     let bound = move || {
         prop_oneof![
@@ -74,7 +74,7 @@ pub(crate) fn spans_below<K: From<u8> + Clone + Debug>(end: u8) -> impl Strategy
     (bound(), bound())
 }
 
-/// Stamps that may be some that were given out, or none at all.
+/// Optional marks whose stamps are small enough to have been issued.
 pub(crate) fn guesses() -> impl Strategy<Value = Option<Mark>> {
     let mark = |stamp: u64| Mark {
         origin: Origin::default(),
@@ -91,7 +91,8 @@ pub(crate) struct Replica<S> {
 }
 
 impl<S: State> Replica<S> {
-    /// Applies a write as it comes from the log; returns the answer as it arrives, and the changes.
+    /// Applies a write and returns the result and the changes. The write and the result pass
+    /// through their wire encoding.
     pub(crate) fn write(&mut self, write: &S::Write) -> (S::Answer, Vec<S::Change>) {
         let before = (encode(&self.state), encode(&self.stamps));
         let mut changes = Changes::kept();
@@ -105,7 +106,8 @@ impl<S: State> Replica<S> {
         (decode(&encode(&wrote)).unwrap(), changes)
     }
 
-    /// As [`Self::write`], of a collection that remembers when it changed: it does so exactly if there are changes.
+    /// Like [`Self::write`], but also checks that the last stamp advances if and only if there are
+    /// changes.
     pub(crate) fn write_marked(&mut self, write: &S::Write) -> (S::Answer, Vec<S::Change>) {
         let before = self.state.last_stamp();
         let (answer, changes) = self.write(write);
@@ -113,7 +115,7 @@ impl<S: State> Replica<S> {
         (answer, changes)
     }
 
-    /// The next command comes at this time: removes what has come to its end, and returns the changes.
+    /// Starts a command at time `now`, removes expired values and returns the changes.
     pub(crate) fn elapse(&mut self, now: u64) -> Vec<S::Change> {
         let now = at(now);
         self.stamps.begin(now);
@@ -125,14 +127,14 @@ impl<S: State> Replica<S> {
         changes
     }
 
-    /// The same, of a state that nobody follows.
+    /// Like `elapse`, without recording changes.
     pub(crate) fn elapse_unseen(&mut self, now: u64) {
         self.stamps.begin(at(now));
         let ignored = &mut Changes::ignored();
         self.state.expire(&mut self.stamps, ignored);
     }
 
-    /// Checks that none of the writes changes anything, or says that it did.
+    /// Checks that none of the writes makes or reports a change.
     pub(crate) fn check_no_effect(&mut self, writes: &[S::Write]) {
         for (n, write) in writes.iter().enumerate() {
             let (_, changes) = self.write(write);
@@ -140,7 +142,7 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// Applies writes whose answers and changes are of no interest.
+    /// Applies writes and ignores their results and changes.
     pub(crate) fn write_all(&mut self, writes: &[S::Write]) {
         for write in writes {
             let ignored = &mut Changes::ignored();
@@ -148,7 +150,7 @@ impl<S: State> Replica<S> {
         }
     }
 
-    /// The replica that restores a snapshot of this one.
+    /// Returns a new replica that is restored from a snapshot of `self`.
     pub(crate) fn restored(&self) -> Self {
         let (state, stamps) = (encode(&self.state), encode(&self.stamps));
         let restored = Self {
@@ -161,8 +163,9 @@ impl<S: State> Replica<S> {
     }
 }
 
-/// Replicas that apply the same writes agree to the byte, and answer the same: one that is followed, one that nobody
-/// follows, and one that restores a snapshot in the midst. What was cloned in the midst stays as it was.
+/// Checks that replicas that apply the same writes have identical encodings and results. One
+/// replica records changes, one does not, and one restores a snapshot midway. A clone taken midway
+/// must not change.
 pub(crate) fn check_replicas<S: State>(writes: &[S::Write], midst: Index)
 where
     S::Answer: PartialEq + Debug,
@@ -192,9 +195,9 @@ where
     check_twin::<S>(writes, midst.index(usize::MAX), &encode(&other.state));
 }
 
-/// A state that is written to while it is shown, and what was shown before is still read, comes to the same.
+/// Checks that a double buffer reaches the `expected` state while readers hold published copies.
 ///
-/// What is shown when, and read for how long, is up to `choices`.
+/// The bits of `choices` decide when the state is published and how long readers hold it.
 fn check_twin<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
     let (mut twin, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
     let mut shown = twin.share();
@@ -224,17 +227,17 @@ fn check_twin<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
     read.into_iter().for_each(check_read);
 }
 
-/// How bytes are spoilt: at a place, a byte is put in the place of one, inserted, or removed.
+/// A corruption that replaces, inserts or removes one byte: `(position, kind, byte)`.
 pub(crate) type Mutation = (Index, u8, u8);
 
-/// One or more mutations.
 pub(crate) fn mutations() -> impl Strategy<Value = Vec<Mutation>> {
-    // Small bytes are those of small stamps and keys.
+    // Small bytes are likely to decode as plausible stamps and keys.
     let byte = prop_oneof![0..24u8, any::<u8>()];
     prop::collection::vec((any::<Index>(), 0..4u8, byte), 1..4)
 }
 
-/// What is spoilt is refused, or is a state like any other: `check_sound` holds for it, and after further writes.
+/// Checks that a corrupted snapshot is either rejected or valid. A valid state passes `check_sound`
+/// before and after further writes.
 pub(crate) fn check_mutated<S: State>(
     writes: &[S::Write],
     mutations: &[Mutation],
@@ -272,7 +275,7 @@ pub(crate) fn check_mutated<S: State>(
 }
 
 impl<S: State> Replica<S> {
-    /// The state of its snapshot, whether or not the stamps fit.
+    /// Encodes and decodes the state without checking it against the stamp counter.
     fn restored_state(&self) -> S {
         let bytes = encode(&self.state);
         let state: S = decode(&bytes).unwrap();
@@ -281,10 +284,10 @@ impl<S: State> Replica<S> {
     }
 }
 
-/// A transaction that has read what `read` reads of `probes` is still valid after further writes if and only if
-/// every probe finds the same stamps; then it finds the same values, too.
+/// Checks that the read set of `probes` stays valid after further writes if and only if every probe
+/// finds the same stamps. In that case the probes must also find the same values.
 ///
-/// `read` notes what it reads, and returns the stamps and the values.
+/// `read` records one probe in the read set and returns the stamps and the values.
 pub(crate) fn check_reads<S: State, P, F: PartialEq + Debug, O: PartialEq + Debug>(
     writes: &[S::Write],
     later: &[S::Write],
@@ -318,7 +321,8 @@ pub(crate) fn check_reads<S: State, P, F: PartialEq + Debug, O: PartialEq + Debu
     }
 }
 
-/// Asks by value until it is settled, as a caller does that is `behind`: `ask` puts the question to the state.
+/// Runs a compare-and-exchange by value for a caller whose possibly stale replica holds `behind`.
+/// `ask` submits one attempt.
 pub(crate) fn exchange<T: PartialEq + Clone>(
     behind: Option<&super::shared::Shared<T>>,
     current: Option<&T>,
@@ -332,5 +336,5 @@ pub(crate) fn exchange<T: PartialEq + Clone>(
             Settled::Again(actual) => mark = Some(actual),
         }
     }
-    panic!("nobody else writes, and yet it has to be asked a third time");
+    panic!("an uncontended exchange needed more than two attempts");
 }

@@ -1,25 +1,26 @@
-//! Until when the values of a collection live, of those that do not live for ever.
+//! Deadlines of the values that have a time to live.
 
 use super::{
     stamp::{Moment, Stamp},
     table::{Sorted, Table as _},
 };
 
-/// Values that are removed with one command at most: what is due is done beside what was asked for, and must not keep
-/// that waiting for long. The others follow with the next.
+/// Maximum number of expired values that one command removes. Expiry runs as part of other commands
+/// and must not delay them for long. Later commands remove the remaining values.
 pub(crate) const MOST_EXPIRED: usize = 4096;
 
-/// When something comes to its end, by either clock of the group, in milliseconds; `None` if nothing does.
+/// The next expiry on each clock of the group, in milliseconds. `None` means that nothing expires
+/// on that clock.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
-    /// By the one that shows the time since 1970.
+    /// In time since the Unix epoch.
     pub(crate) clock: Option<u64>,
-    /// By the one that shows for how long it had leaders.
+    /// In total time during which the group had a leader.
     pub(crate) uptime: Option<u64>,
 }
 
 impl Expiry {
-    /// The earlier of both, by each clock.
+    /// Returns the earlier expiry on each clock.
     pub(crate) fn or(self, other: Self) -> Self {
         let earlier = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         Self {
@@ -28,16 +29,16 @@ impl Expiry {
         }
     }
 
-    /// Whether something has come to its end by then.
     pub(crate) fn is_due(self, now: Moment) -> bool {
         self.clock.is_some_and(|at| at <= now.clock)
             || self.uptime.is_some_and(|at| at <= now.uptime)
     }
 }
 
-/// The ends of values, by time and by the stamp of the value. Costs nothing as long as all live for ever.
+/// The deadlines of values, indexed by time and by version stamp. Values without a time to live
+/// cost nothing.
 ///
-/// Times are the group's, in milliseconds since 1970.
+/// Times are Unix milliseconds on the group's clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadlines<K> {
     by_time: Sorted<(u64, Stamp), K>,
@@ -45,33 +46,30 @@ pub(crate) struct Deadlines<K> {
 }
 
 impl<K: Clone + Send + Sync + 'static> Deadlines<K> {
-    /// The value with this stamp, at `key`, lives until then.
     pub(crate) fn set(&mut self, stamp: Stamp, until: u64, key: K) {
         self.forget(stamp);
         self.by_time.insert((until, stamp), key);
         self.by_stamp.insert(stamp, until);
     }
 
-    /// The value with this stamp is gone.
     pub(crate) fn forget(&mut self, stamp: Stamp) {
         if let Some(until) = self.by_stamp.remove(&stamp) {
             self.by_time.remove(&(until, stamp));
         }
     }
 
-    /// Until when the value with this stamp lives, if not for ever.
+    /// Returns the deadline of the value with this stamp, if any.
     pub(crate) fn of(&self, stamp: Stamp) -> Option<u64> {
         self.by_stamp.get(&stamp).copied()
     }
 
-    /// Until when the value lives that lives shortest.
+    /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<u64> {
         let ((until, _), _) = self.by_time.get_min()?;
         Some(*until)
     }
 
-    /// The keys of the values that have lived for their time at `now`, those first that were due first, as many as may
-    /// be removed at once.
+    /// Returns up to `MAX_EXPIRED` keys that have expired by `now`, earliest first.
     pub(crate) fn due(&self, now: u64) -> Vec<K> {
         let due = self
             .by_time
@@ -80,7 +78,7 @@ impl<K: Clone + Send + Sync + 'static> Deadlines<K> {
         due.take(MOST_EXPIRED).map(|(_, key)| key.clone()).collect()
     }
 
-    /// All of them, those first that are due first.
+    /// All deadlines, earliest first.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (u64, &K)> {
         let all = self.by_time.ascending();
         all.map(|((until, _), key)| (*until, key))

@@ -1,4 +1,4 @@
-//! What a transaction sees of one collection, and does to it, until it is put to the log.
+//! Buffers the reads and writes of a transaction until it is proposed to the log.
 
 use std::{cell::RefCell, fmt, sync::Arc};
 
@@ -18,14 +18,14 @@ use crate::{
     wire::Rules,
 };
 
-/// A collection as a transaction finds it, and as it becomes by what the transaction writes.
+/// A transaction's working copy of one collection.
 ///
-/// What it writes is applied to a copy, which costs nothing to begin with, so the transaction reads what it has
-/// written. What it reads is noted by what it was when the transaction began.
+/// Writes are applied to a cheap clone of the state, so the transaction reads its own writes. Reads
+/// are recorded against the state at the start of the transaction.
 pub struct Draft<S, R> {
-    /// The collection's place in the list that the store consists of.
+    /// The index of the collection in the store's layout.
     index: usize,
-    /// The number of the command that writes to it.
+    /// The number of the collection's write command.
     number: u64,
     base: Arc<S>,
     now: S,
@@ -40,7 +40,7 @@ pub struct Draft<S, R> {
 struct Writes {
     count: u64,
     bytes: Vec<u8>,
-    /// Why there is one that cannot be sent.
+    /// The error of the first write that cannot be sent.
     fault: Option<GroupError>,
 }
 
@@ -60,7 +60,6 @@ impl Writes {
 }
 
 impl<S: State> Draft<S, S::Read> {
-    /// Begins with the collection at a place as it is, which the command of this number writes to, by these rules.
     pub(crate) fn new(index: usize, number: u64, base: Arc<S>, rules: Arc<Rules>) -> Self {
         Self {
             index,
@@ -74,27 +73,27 @@ impl<S: State> Draft<S, S::Read> {
         }
     }
 
-    /// Looks at the collection as it is by now; `look` is given the one it was, and notes there what it reads.
+    /// Calls the closure with the working copy, the base state and the read set. The closure must
+    /// record its reads against the base state.
     pub(crate) fn look<'a, T>(&'a self, look: impl FnOnce(&'a S, &'a S, &mut S::Read) -> T) -> T {
         look(&self.now, &self.base, &mut self.read.borrow_mut())
     }
 
-    /// The collection as it is by now, of which nothing is noted.
+    /// Returns the working copy without recording a read.
     pub(crate) fn now(&self) -> &S {
         &self.now
     }
 
-    /// Whether the transaction has written what has this stamp.
+    /// Whether this transaction wrote the value with this stamp.
     pub(crate) fn is_own(&self, stamp: Stamp) -> bool {
         stamp > self.base.last_stamp()
     }
 
-    /// Whether the transaction has written anything to it.
     pub(crate) fn has_written(&self) -> bool {
         self.writes.count > 0
     }
 
-    /// Writes to it.
+    /// Buffers a write and applies it to the working copy.
     pub(crate) fn write(&mut self, write: S::Write) -> S::Wrote {
         let pushed = self.writes.push::<S>(&self.rules, self.number, &write);
         self.writes.fault = self.writes.fault.take().or(pushed.err());
@@ -102,7 +101,7 @@ impl<S: State> Draft<S, S::Read> {
         self.now.write(write, &mut self.stamps, ignored)
     }
 
-    /// What was read and written, as it comes from the log.
+    /// Returns the read set and the writes as a replica would decode them from the log.
     #[cfg(test)]
     pub(crate) fn recorded(self) -> (S::Read, Vec<S::Write>) {
         let head = (self.read.into_inner(), self.writes.count);
@@ -111,7 +110,7 @@ impl<S: State> Draft<S, S::Read> {
         crate::wire::decode(&bytes).unwrap()
     }
 
-    /// Puts it to `proposal`.
+    /// Adds the read set and the writes to `proposal`.
     pub(crate) fn put(self, proposal: &mut Proposal) {
         let Self {
             index,
@@ -142,23 +141,22 @@ impl<S, R> fmt::Debug for Draft<S, R> {
     }
 }
 
-/// Whether what was read of a collection would be read again.
+/// Checks whether the reads of one collection are still valid in a snapshot.
 type IsStill = Box<dyn Fn(&StoreSnapshot) -> bool + Send>;
 
-/// What a transaction has read and writes, of all collections.
+/// The read sets and writes of a transaction, for all collections.
 pub struct Proposal {
     origin: Origin,
     count: u32,
     bytes: Vec<u8>,
     has_writes: bool,
-    /// Whether what it has read of each collection is still the same.
     reads: Vec<IsStill>,
-    /// Why it cannot be sent.
+    /// The first error that prevents sending the proposal.
     fault: Option<GroupError>,
 }
 
 impl Proposal {
-    /// Of one that began with what was shown then.
+    /// Creates an empty proposal for a transaction that started from this snapshot.
     pub(crate) fn new(shot: &StoreSnapshot) -> Self {
         Self {
             origin: shot.origin,
@@ -187,20 +185,18 @@ impl Proposal {
         Ok(())
     }
 
-    /// Whether it writes anything.
     pub(crate) fn has_writes(&self) -> bool {
         self.has_writes
     }
 
-    /// Whether it would read what it has read if it began with this.
     pub(crate) fn reads_still_valid(&self, shot: &StoreSnapshot) -> bool {
         self.origin == shot.origin && self.reads.iter().all(|is_still| is_still(shot))
     }
 
-    /// The arguments of the command.
+    /// Encodes the arguments of the transaction command.
     ///
     /// # Errors
-    /// When something in it cannot be sent.
+    /// Fails if a read set or a write cannot be sent.
     pub(crate) fn encode(mut self) -> Result<Vec<u8>, GroupError> {
         if let Some(fault) = self.fault {
             return Err(fault);

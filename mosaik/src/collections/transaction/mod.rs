@@ -1,43 +1,47 @@
-//! Transactions: reads and writes of the collections of a store, as if nobody else read or wrote meanwhile.
+//! Transactions: atomic, isolated reads and writes on the collections of a store.
 //!
-//! A transaction is a closure. It is called with the collections as this node has them, reads them at once, and sees
-//! what it has written itself. When it returns `Some` or `Ok`, what it has read and what it writes go to the store's
-//! log as one command. Every replica applies the writes, all of them, if what was read is still the same at that point
-//! of the log, and none of them otherwise; then the closure is called again, with what there is by then. So it may be
-//! called several times, and nothing but its last call counts: what else it does has to bear that.
+//! A transaction is a closure. The closure reads the local replica without waiting, and sees its
+//! own writes. If it returns `Some` or `Ok`, its read set and its writes go to the store's log as
+//! one command. If the reads are still valid at that point in the log, every replica applies all
+//! the writes. Otherwise no write is applied, and the closure is called again on the newer state.
+//! Only the last call counts, so any side effects of the closure must be safe to repeat.
 //!
-//! When it returns `None` or an `Err`, nothing is written, and the transaction returns `None`. That is decided by what
-//! was acknowledged before the transaction began, too: the node asks the leader whether it has everything, and if what
-//! was read turns out not to be up to date, the closure is called again. It is the same for one that writes nothing.
-//! Transactions are therefore strictly serializable: each takes effect at one moment between its call and its return,
-//! in one order for all.
+//! If the closure returns `None` or an `Err`, nothing is written and the transaction returns
+//! `None`. This decision also reflects every write that was acknowledged before the transaction
+//! began. The node checks with the leader that it is up to date, and calls the closure again if the
+//! reads were stale. Read-only transactions are checked in the same way. Transactions are therefore
+//! strictly serializable: each takes effect at one instant between its call and its return, in a
+//! single global order.
 //!
-//! It is tried again until the store's `command_timeout` has passed; the last try may take as long once more, as what
-//! becomes of it has to be known.
+//! A transaction is retried until the store's `command_timeout` has passed. The last attempt may
+//! take up to another `command_timeout`, because its result must be awaited.
 //!
 //! # What counts as read
 //! | a transaction that | is applied if |
 //! |---|---|
-//! | reads a key, with `get`, `contains_key`, `contains`, `remove` | what stood there is still there, not written since, or there still is nothing |
-//! | reads an index of a [`Vec`](super::Vec) | the same element is still there |
-//! | reads the front of a `Vec`, or pops it | the same elements are still there |
-//! | reads the back of a `Vec`, or pops it | the same element is still last; for what stands before it, or once the transaction has written to the vector, it also has the same length |
-//! | reads an end of a [`PriorityQueue`](super::PriorityQueue), or pops it | the same items are still first there, as many as were popped, and one more if one was read behind them |
-//! | reads a `PriorityQueue` after it has written to it | what was read is still there, and the limit is the same; if there is one, nobody has changed anything in the queue |
-//! | reads the length of a `Vec` | it has the same length |
-//! | reads a [`Cell`](super::Cell) or a [`Once`](super::Once) | the same value is still there, not written since, or there still is none |
-//! | reads a [`Counter`](super::Counter) | nobody has changed it |
-//! | reads a [`Lock`](super::Lock) | the same holder holds it, with the same token, or still nobody does |
-//! | reads a whole collection, with `iter`, `len`, `index_of` or the like | nobody has changed anything in it |
+//! | reads a key, with `get`, `contains_key`, `contains`, `remove` | the key has not been written since, or is still absent |
+//! | reads an index of a [`Vec`](super::Vec) | the same element is still at that index |
+//! | reads the front of a `Vec`, or pops it | the same elements are still at the front |
+//! | reads the back of a `Vec`, or pops it | the same element is still last; for earlier elements, or after the transaction has written to the vector, the length must also be unchanged |
+//! | reads an end of a [`PriorityQueue`](super::PriorityQueue), or pops it | the popped items, and the next item if it was read, are still first at that end |
+//! | reads a `PriorityQueue` after writing to it | the items read and the limit are unchanged; if there is a limit, the whole queue must be unchanged |
+//! | reads the length of a `Vec` | the length is unchanged |
+//! | reads a [`Cell`](super::Cell) or a [`Once`](super::Once) | the value has not been written since, or the cell is still empty |
+//! | reads a [`Counter`](super::Counter) | the counter has not changed since |
+//! | reads a [`Lock`](super::Lock) | the lock has the same holder and token, or is still free |
+//! | reads a whole collection, with `iter`, `len`, `index_of` or the like | nothing in the collection has changed |
 //! | only writes, with `insert`, `push_back`, `set`, `add`, `extend`, `clear` | always: blind writes conflict with nothing |
 //!
-//! What is only written is not read, and to find out what was there would be to read it, so `insert` and the like return
-//! nothing here: read first where that matters. A value that the transaction has put itself does not count when it reads
-//! it, at a key or in a cell; in a vector its place does, and so the length. What stood in a queue that it has cleared
-//! does not count either, unless there is a limit.
+//! Returning the previous value would count as a read, so `insert` and similar methods return
+//! nothing in a transaction. If you need the previous value, read it first.
 //!
-//! An operation takes as long after thousands of others as at first. What is noted grows with what is read; a read of a
-//! whole collection takes the place of all other notes about the collection.
+//! Reading the transaction's own write from a key or a cell does not count as a read. In a vector
+//! the element's position matters, so such a read counts as reading the length. After the
+//! transaction clears a queue that has no limit, later reads do not depend on the earlier contents.
+//!
+//! The cost of an operation does not grow with the number of earlier operations. The read set grows
+//! with each read. A read of a whole collection replaces all other recorded reads of that
+//! collection.
 //!
 //! # Example
 //! ```no_run
@@ -90,12 +94,13 @@ use crate::{
     label = "neither an `Option` nor a `Result`",
     note = "end its closure with `Some(())`"
 )]
-/// What the closure of a transaction returns: `Some` or `Ok` to apply what it writes, `None` or `Err` not to.
+/// The return type of a transaction's closure. `Some` or `Ok` applies the writes, and `None` or
+/// `Err` discards them.
 pub trait Outcome {
-    /// What the transaction returns if it is applied.
+    /// The value that an applied transaction returns.
     type Value: Send;
 
-    /// That, if it is to be applied.
+    /// Returns the value if the transaction should be applied.
     fn value(self) -> Option<Self::Value>;
 }
 
@@ -115,16 +120,17 @@ impl<T: Send, E> Outcome for Result<T, E> {
     }
 }
 
-/// Runs a transaction. `attempt` is given what is shown, and returns what comes of it.
+/// Runs a transaction. `attempt` receives the published snapshot and returns the closure's value
+/// and the proposal.
 ///
 /// # Errors
-/// As [`MapWriter::transaction`](super::MapWriter::transaction).
+/// Same as [`MapWriter::transaction`](super::MapWriter::transaction).
 pub(super) async fn transact<T>(
     store: &Store,
     mut attempt: impl FnMut(&StoreSnapshot) -> (Option<T>, Proposal),
 ) -> Result<Option<T>, GroupError> {
     let deadline = rt::now() + store.command_timeout();
-    // Whether what is shown holds all that was acknowledged before this was called.
+    // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
     loop {
         let shot = store.place().load_full();
@@ -145,7 +151,7 @@ pub(super) async fn transact<T>(
                 return Ok(outcome);
             }
         }
-        // An answer comes once this node has what it depends on, too.
+        // A result arrives only after this node has applied the entries that the result depends on.
         is_fresh = true;
         if rt::now() >= deadline {
             return Err(GroupError::Contended);
@@ -156,7 +162,7 @@ pub(super) async fn transact<T>(
 /// Runs a transaction of one collection.
 ///
 /// # Errors
-/// As [`MapWriter::transaction`](super::MapWriter::transaction).
+/// Same as [`MapWriter::transaction`](super::MapWriter::transaction).
 pub(super) async fn transact_alone<C: Stored, T>(
     handle: HandleOf<C>,
     mut body: impl FnMut(&mut C::Transaction) -> Option<T> + Send,

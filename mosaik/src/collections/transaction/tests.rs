@@ -1,7 +1,8 @@
-//! Transactions beside each other, without a network.
+//! Tests of concurrent transactions, without a network.
 //!
-//! A transaction is a script. It is played on a state, and others write after that. If the state holds that it is as it
-//! was read, the script has to see the same when it is played on that state, and to leave what its recorded writes leave.
+//! A transaction is a script that runs on a state, after which other writes are applied. If the
+//! read set is still valid, the script must see the same values when it runs on the new state. That
+//! second run must also produce the same state as the recorded writes.
 
 use std::{fmt::Debug, ops::Bound, sync::Arc, time::Duration};
 
@@ -34,7 +35,7 @@ mod cost;
 
 type Write<C> = <<C as Stored>::State as State>::Write;
 
-/// Plays `script` on a state: what it sees, and what it did.
+/// Runs `script` on a state. Returns the values that the script saw, and its draft.
 fn play<C: Stored, T>(
     state: &C::State,
     script: &[T],
@@ -46,8 +47,8 @@ fn play<C: Stored, T>(
     (seen.collect(), C::end(transaction))
 }
 
-/// Checks that a transaction is as good as one that was played later, whenever it is held to be so. `content` says what
-/// is in a state, stamps aside.
+/// Checks that a transaction with valid reads is equivalent to running it after the `later` writes.
+/// `content` formats a state without its stamps.
 fn check<C: Stored, T>(
     before: &[Write<C>],
     script: &[T],
@@ -84,7 +85,6 @@ fn key() -> impl Strategy<Value = Crowded> {
     (0..5u8).prop_map(Crowded)
 }
 
-/// One of these, several times.
 fn several<T: Debug>(
     strategy: impl Strategy<Value = T>,
     most: usize,
@@ -475,7 +475,8 @@ proptest! {
     }
 }
 
-/// Whether what a transaction does survives what others write: 3 elements, or keys 1 to 3, are there.
+/// Whether a transaction that runs after the `before` writes is still valid after the `later`
+/// writes.
 fn survives<C: Stored>(
     before: &[Write<C>],
     transaction: impl Fn(&mut C::Transaction),
@@ -503,7 +504,7 @@ fn what_others_do_elsewhere_is_no_conflict() {
         &[insert(2), insert(4)]
     ));
     assert!(!survives::<Prices>(&three, reads_one, &[insert(1)]));
-    // What it has written itself is no read.
+    // A read of the transaction's own write is not recorded.
     let own = |map: &mut MapTransaction<u8, u8>| {
         map.insert(1, 7);
         assert_eq!(map.get(&1), Some(7));
@@ -562,9 +563,9 @@ fn who_matches_orders_does_not_meet_those_that_come_behind() {
     }));
     assert!(
         !survives::<Orders>(&three, own, &[limit]),
-        "its own may have been evicted"
+        "the inserted item may have been evicted"
     );
-    // What has gone by a limit that was lifted again has gone by it.
+    // Evictions by a limit still count after the limit is removed.
     let lifted = |queue: &mut PriorityQueueTransaction<u8, u8, u8>| {
         queue.set_limit(Some(Limit {
             len: 1,

@@ -25,14 +25,15 @@ use crate::groups::{GroupError, Groups, Version};
 use state::{OutOfBounds, VecState, VecWrite, VecWrote};
 use transaction::VecTransaction;
 
-/// A replicated vector, beside [`Vec`](std::vec::Vec) and [`VecDeque`](std::collections::VecDeque): elements in a row,
-/// which both ends can grow and shrink.
+/// A replicated sequence that can grow and shrink at both ends, similar to [`Vec`](std::vec::Vec)
+/// and [`VecDeque`](std::collections::VecDeque).
 ///
-/// Reads are of this node's own copy: at once, without a lock, and possibly stale. Writes are commands of the store's
-/// group: acknowledged once a majority has them, applied exactly once, and visible here when they return. Others may
-/// write in between: an index that is computed here may mean another element when it is used.
+/// Reads use the local replica: they are lock-free, never wait and may be stale. Writes are
+/// commands of the store's group. A write is acknowledged once a majority has it, is applied
+/// exactly once, and is visible locally when it returns. Other writers may act in between, so an
+/// index computed locally may refer to a different element when the write is applied.
 ///
-/// | method | here | on the wire |
+/// | method | local cost | on the wire |
 /// |---|---|---|
 /// | `get`, `front`, `back` | O(log n) | nothing |
 /// | `len`, `is_empty`, `view` | O(1) | nothing |
@@ -58,48 +59,49 @@ use transaction::VecTransaction;
 #[derive(Debug)]
 pub struct Vec<T>(PhantomData<fn() -> T>);
 
-/// A handle that reads and writes a [`Vec`]. It reads as a [`VecReader`] does. Clones are the same vector.
+/// A handle that reads and writes a [`Vec`]. Dereferences to [`VecReader`]. Clones refer to the
+/// same vector.
 pub struct VecWriter<T>(VecReader<T>);
 
-/// A handle that reads a [`Vec`]. Clones are the same vector.
+/// A handle that reads a [`Vec`]. Clones refer to the same vector.
 pub struct VecReader<T>(Handle<VecState<T>, state::VecChange<T>>);
 
-/// A [`Vec`] as it was at one moment: whatever is written later does not show in it. Clones cost nothing.
+/// A snapshot of a [`Vec`], unaffected by later writes. Cloning is cheap.
 pub struct VecView<T>(Arc<VecState<T>>);
 
-/// What happens to a [`Vec`].
+/// A change to a [`Vec`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum VecChange<T, W = VecView<T>> {
-    /// This is the whole vector: what was held of it before counts no longer. The first change of a feed, unless it goes
-    /// on from a version, and the next where it is so far behind that changes are missing.
+    /// The whole vector, which replaces any earlier state. A feed starts with this change unless it
+    /// resumes from a version. A feed that falls too far behind also receives a reset.
     Reset(W),
-    /// There is a new element at an index; those from there on have moved up.
+    /// An element was inserted, and later elements moved up by one.
     Inserted {
-        /// The index, at most the length before.
+        /// The index of the new element, at most the previous length.
         index: usize,
-        /// The element.
+        /// The new element.
         value: T,
     },
-    /// There is another element at an index, which may equal the one before.
+    /// An element was overwritten. The new element may equal the old element.
     Updated {
-        /// The index.
+        /// The index of the affected element.
         index: usize,
-        /// The element before.
+        /// The previous element.
         old: T,
-        /// The element.
+        /// The new element.
         new: T,
     },
-    /// The element at an index is gone; those behind it have moved down.
+    /// An element was removed, and later elements moved down by one.
     Removed {
-        /// The index.
+        /// The index of the affected element.
         index: usize,
-        /// The element before.
+        /// The previous element.
         old: T,
     },
-    /// The elements at two different indices have changed places.
+    /// The elements at two different indices were swapped.
     Swapped(usize, usize),
-    /// The elements from this index on are gone.
+    /// The elements from this index on were removed.
     Truncated(usize),
 }
 
@@ -110,7 +112,7 @@ impl<T: Clone, W> VecChange<T, W> {
 
     fn of(change: state::VecChange<T>) -> Self {
         let owned = |value: Shared<T>| value.value().clone();
-        // What is there fits into memory.
+        // The vector is in memory, so its indices fit in `usize`.
         let index = |index: u64| usize::try_from(index).unwrap_or(usize::MAX);
         match change {
             state::VecChange::Inserted { index: at, value } => Self::Inserted {
@@ -142,17 +144,17 @@ collection!(
 );
 
 impl<T: Value> VecReader<T> {
-    /// The element at an index; a clone.
+    /// Returns a clone of the element at an index.
     pub fn get(&self, index: usize) -> Option<T> {
         self.0.look(|vec| vec.get(index as u64).map(cloned))
     }
 
-    /// The first element; a clone.
+    /// Returns a clone of the first element.
     pub fn front(&self) -> Option<T> {
         self.0.look(|vec| vec.front().map(cloned))
     }
 
-    /// The last element; a clone.
+    /// Returns a clone of the last element.
     pub fn back(&self) -> Option<T> {
         self.0.look(|vec| vec.back().map(cloned))
     }
@@ -175,7 +177,7 @@ impl<T: Value> VecReader<T> {
         self.0.look(|vec| index_of(vec, value))
     }
 
-    /// All elements; clones. See [`view`](Self::view) for what borrows.
+    /// Returns clones of all elements. Use [`view`](Self::view) to borrow them instead.
     pub fn iter(&self) -> std::vec::IntoIter<T> {
         let elements: std::vec::Vec<T> = self.view().iter().cloned().collect();
         elements.into_iter()
@@ -186,7 +188,7 @@ impl<T: Value> VecWriter<T> {
     /// Appends an element.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the write is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`] the write is still in flight.
     pub fn push_back(
         &self,
         value: T,
@@ -194,10 +196,10 @@ impl<T: Value> VecWriter<T> {
         self.done(&VecWrite::PushBack(value))
     }
 
-    /// Puts an element in front of all others.
+    /// Prepends an element.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn push_front(
         &self,
         value: T,
@@ -205,10 +207,11 @@ impl<T: Value> VecWriter<T> {
         self.done(&VecWrite::PushFront(value))
     }
 
-    /// Appends elements, all together.
+    /// Appends elements atomically.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back); [`GroupError::TooLarge`] for an item over 4 MiB, and for what is over 16 MiB.
+    /// Same as [`push_back`](Self::push_back). Returns [`GroupError::TooLarge`] if an item exceeds
+    /// 4 MiB or the whole write exceeds 16 MiB.
     pub fn extend<I: IntoIterator<Item = T>>(
         &self,
         values: I,
@@ -217,26 +220,28 @@ impl<T: Value> VecWriter<T> {
             .boxed()
     }
 
-    /// Removes the last element, and returns it.
+    /// Removes and returns the last element.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn pop_back(&self) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
         self.old(&VecWrite::PopBack)
     }
 
-    /// Removes the first element, and returns it.
+    /// Removes and returns the first element.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn pop_front(&self) -> impl Future<Output = Result<Option<T>, GroupError>> + Send + use<T> {
         self.old(&VecWrite::PopFront)
     }
 
-    /// Puts an element at an index, in front of what is there: at the end if the index is the length.
+    /// Inserts an element at an index and shifts later elements up. An index equal to the length
+    /// appends the element.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back). The inner one if the index was over the length when the write was applied.
+    /// Same as [`push_back`](Self::push_back). Returns the inner error if the index exceeds the
+    /// length when the write is applied.
     pub fn insert(
         &self,
         index: usize,
@@ -245,10 +250,11 @@ impl<T: Value> VecWriter<T> {
         self.moved(&VecWrite::Insert(index as u64, value))
     }
 
-    /// Removes the element at an index, and returns it; `None` if there was none when the write was applied.
+    /// Removes and returns the element at an index. Returns `None` if the index is out of bounds
+    /// when the write is applied.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn remove(
         &self,
         index: usize,
@@ -259,8 +265,8 @@ impl<T: Value> VecWriter<T> {
     /// Exchanges two elements.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back). The inner one if there was no element at an index when the write was
-    /// applied.
+    /// Same as [`push_back`](Self::push_back). Returns the inner error if an index is out of bounds
+    /// when the write is applied.
     pub fn swap(
         &self,
         one: usize,
@@ -269,10 +275,10 @@ impl<T: Value> VecWriter<T> {
         self.moved(&VecWrite::Swap(one as u64, other as u64))
     }
 
-    /// Puts an element in the place of the one at an index, which is returned.
+    /// Replaces the element at an index and returns the previous element.
     ///
     /// # Errors
-    /// As [`swap`](Self::swap).
+    /// Same as [`swap`](Self::swap).
     pub fn set(
         &self,
         index: usize,
@@ -285,10 +291,10 @@ impl<T: Value> VecWriter<T> {
         })
     }
 
-    /// Removes all elements but the first `len`; returns how many were removed.
+    /// Removes all elements but the first `len`. Returns how many were removed.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn truncate(
         &self,
         len: usize,
@@ -296,10 +302,10 @@ impl<T: Value> VecWriter<T> {
         self.count(&VecWrite::Truncate(len as u64))
     }
 
-    /// Removes all elements; returns how many there were.
+    /// Removes all elements. Returns the number removed.
     ///
     /// # Errors
-    /// As [`push_back`](Self::push_back).
+    /// Same as [`push_back`](Self::push_back).
     pub fn clear(&self) -> impl Future<Output = Result<u64, GroupError>> + Send + use<T> {
         self.count(&VecWrite::Clear)
     }
@@ -376,7 +382,7 @@ impl<T: Value> VecView<T> {
         self.0.iter().map(Shared::value)
     }
 
-    /// The elements whose indices are in a range; none of those that are not there.
+    /// The elements whose indices are in a range. Indices that are out of bounds are ignored.
     pub fn range(
         &self,
         range: impl RangeBounds<usize>,
@@ -416,7 +422,7 @@ impl<T: Value + fmt::Debug> fmt::Debug for VecView<T> {
 }
 
 fn index_of<T: Value + PartialEq>(vec: &VecState<T>, value: &T) -> Option<usize> {
-    // What is there fits into memory.
+    // The vector is in memory, so its indices fit in `usize`.
     usize::try_from(vec.index_of(value)?).ok()
 }
 

@@ -1,4 +1,4 @@
-//! The vector: elements by index.
+//! The state machine of a vector.
 
 use imbl::Vector;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -12,50 +12,52 @@ use crate::collections::state::{
     stamp::{Stamp, Stamps},
 };
 
-/// Elements by index, which grow and shrink at both ends.
+/// The replicated state of a vector, which can grow and shrink at both ends.
 ///
-/// Both ends and single elements are reached in nearly constant time. To insert or remove in between takes
-/// logarithmic time, yet some hundred times as long as at an end: the tree is split there and joined again.
+/// Access to either end or to a single element takes nearly constant time. Inserting or removing in
+/// the middle splits and rejoins the tree. That takes logarithmic time, but is a few hundred times
+/// slower than at an end.
 ///
-/// An element keeps its stamp where it moves, so an index holds what it held if it has the same stamp.
+/// An element keeps its version stamp when it moves, so the same stamp at an index means the same
+/// element.
 #[derive(Clone, Debug)]
 pub struct VecState<T> {
     elements: Vector<Shared<T>>,
-    /// The stamp of the last change.
+    /// The version stamp of the last change.
     changed: Stamp,
 }
 
-/// A change of a vector that is asked for.
+/// A write command for a vector.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum VecWrite<T> {
-    /// Appends an element; answers [`VecWrote::Done`].
+    /// Appends an element. Returns [`VecWrote::Done`].
     PushBack(T),
-    /// Prepends an element; answers [`VecWrote::Done`].
+    /// Prepends an element. Returns [`VecWrote::Done`].
     PushFront(T),
-    /// Appends elements; answers [`VecWrote::Done`].
+    /// Appends elements. Returns [`VecWrote::Done`].
     Extend(Vec<T>),
-    /// Removes the last element; answers [`VecWrote::Old`].
+    /// Removes the last element. Returns [`VecWrote::Old`].
     PopBack,
-    /// Removes the first element; answers [`VecWrote::Old`].
+    /// Removes the first element. Returns [`VecWrote::Old`].
     PopFront,
-    /// Puts an element at an index, in front of what is there; answers [`VecWrote::Moved`].
+    /// Inserts an element at an index and shifts later elements up. Returns [`VecWrote::Moved`].
     Insert(u64, T),
-    /// Removes the element at an index, if there is one; answers [`VecWrote::Old`].
+    /// Removes the element at an index, if there is one. Returns [`VecWrote::Old`].
     Remove(u64),
-    /// Exchanges the elements at two indices; answers [`VecWrote::Moved`].
+    /// Exchanges the elements at two indices. Returns [`VecWrote::Moved`].
     Swap(u64, u64),
-    /// Puts an element in the place of the one at an index; answers [`VecWrote::Replaced`].
+    /// Replaces the element at an index. Returns [`VecWrote::Replaced`].
     Set(u64, T),
-    /// Removes the elements from an index on; answers their count.
+    /// Removes the elements from an index on. Returns the number removed.
     Truncate(u64),
-    /// Removes all elements; answers their count.
+    /// Removes all elements. Returns the number removed.
     Clear,
 }
 
-/// What a write of a vector answers.
+/// The result of a write to a vector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VecWrote<T> {
-    /// Nothing that was not known.
+    /// The write was applied and has no return value.
     Done,
     /// The element that was removed.
     Old(Option<T>),
@@ -63,92 +65,86 @@ pub enum VecWrote<T> {
     Moved(Result<(), OutOfBounds>),
     /// The element that was replaced.
     Replaced(Result<T, OutOfBounds>),
-    /// A number of elements.
+    /// The number of elements removed.
     Count(u64),
 }
 
-/// There is no element at an index, or no place: ask for one below the length.
+/// An index is out of bounds. Use an index below the length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the index is out of bounds: the length is {len}")]
 pub struct OutOfBounds {
-    /// Number of elements.
+    /// The length of the vector at the time of the operation.
     pub len: u64,
 }
 
-/// A change of a vector that was made.
+/// An applied change to a vector.
 #[derive(Clone, Debug)]
 pub enum VecChange<T> {
-    /// There is a new element at an index; those from there on have moved up.
+    /// An element was inserted, and later elements moved up by one.
     Inserted {
-        /// The index, at most the length before.
+        /// The index of the new element, at most the previous length.
         index: u64,
-        /// The element.
+        /// The new element.
         value: Shared<T>,
     },
-    /// There is another element at an index.
+    /// An element was overwritten.
     Updated {
-        /// The index.
+        /// The index of the affected element.
         index: u64,
-        /// The element before.
+        /// The previous element.
         old: Shared<T>,
-        /// The element.
+        /// The new element.
         new: Shared<T>,
     },
-    /// The element at an index is gone; those behind it have moved down.
+    /// An element was removed, and later elements moved down by one.
     Removed {
-        /// The index.
+        /// The index of the affected element.
         index: u64,
-        /// The element before.
+        /// The previous element.
         old: Shared<T>,
     },
-    /// The elements at two different indices have changed places.
+    /// The elements at two different indices were swapped.
     Swapped(u64, u64),
-    /// The elements from this index on are gone.
+    /// The elements from this index on were removed.
     Truncated(u64),
 }
 
-/// The read set of a transaction for a vector. A read of the whole vector replaces all other notes.
+/// A transaction's read set for a vector. A read of the whole vector replaces all other reads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct VecRead {
     indices: Seen<u64>,
-    /// What was read at the back: the stamp of the last element, if there was one.
+    /// If the back was read: the stamp of the last element, or `None` for an empty vector.
     back: Option<Option<Stamp>>,
-    /// How many elements there were, if that was read.
+    /// The length, if it was read.
     len: Option<u64>,
 }
 
 impl<T: Value> VecState<T> {
-    /// The element at an index.
     pub(crate) fn get(&self, index: u64) -> Option<&Shared<T>> {
         self.elements.get(usize::try_from(index).ok()?)
     }
 
-    /// The first element.
     pub(crate) fn front(&self) -> Option<&Shared<T>> {
         self.elements.front()
     }
 
-    /// The last element.
     pub(crate) fn back(&self) -> Option<&Shared<T>> {
         self.elements.back()
     }
 
-    /// Number of elements.
     pub(crate) fn len(&self) -> u64 {
         self.elements.len() as u64
     }
 
-    /// Whether there are no elements.
     pub(crate) fn is_empty(&self) -> bool {
         self.elements.is_empty()
     }
 
-    /// All elements, from either end.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Shared<T>> + ExactSizeIterator {
         self.elements.iter()
     }
 
-    /// The elements from index `start` on that are below `end`, as far as there are any.
+    /// The elements in `start..end`, clamped to the length.
     pub(crate) fn range(
         &self,
         start: u64,
@@ -169,14 +165,14 @@ impl<T: Value> VecState<T> {
         index.map(|index| index as u64)
     }
 
-    /// Notes that a transaction reads the element at an index, or that there is none; returns it.
+    /// Returns the element at an index and records the read, even if there is no element.
     pub(crate) fn read_index(&self, index: u64, read: &mut VecRead) -> Option<&Shared<T>> {
         let element = self.get(index);
         read.indices.key(index, element.map(Shared::stamp));
         element
     }
 
-    /// Notes that a transaction reads the last element, or that there is none; returns it.
+    /// Returns the last element and records the read, even if the vector is empty.
     pub(crate) fn read_back(&self, read: &mut VecRead) -> Option<&Shared<T>> {
         let element = self.back();
         if !read.indices.is_whole() {
@@ -185,14 +181,14 @@ impl<T: Value> VecState<T> {
         element
     }
 
-    /// Notes that a transaction reads how many elements there are.
+    /// Records a read of the length.
     pub(crate) fn read_len(&self, read: &mut VecRead) {
         if !read.indices.is_whole() {
             read.len.get_or_insert(self.len());
         }
     }
 
-    /// Notes that a transaction reads all of it.
+    /// Records a read of the whole vector.
     pub(crate) fn read_whole(&self, read: &mut VecRead) {
         if !read.indices.is_whole() {
             *read = VecRead::default();
@@ -200,7 +196,7 @@ impl<T: Value> VecState<T> {
         }
     }
 
-    /// The place of an index below `end`.
+    /// Converts `index` to `usize` if it is below `end`.
     fn place(&self, index: u64, end: u64) -> Result<usize, OutOfBounds> {
         let place = usize::try_from(index).ok().filter(|_| index < end);
         place.ok_or(OutOfBounds { len: self.len() })
@@ -319,7 +315,7 @@ impl<T: Value> VecState<T> {
     }
 }
 
-/// Tells a vector from what else holds a list, where layouts are compared.
+/// Marker that distinguishes a vector from other list-like collections in the schema.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct InARow;
 
@@ -391,7 +387,7 @@ impl<T> Default for VecState<T> {
     }
 }
 
-/// Encodes the last change, then the elements: the stamp, the value.
+/// Encodes the stamp of the last change, then each element as `(stamp, value)`.
 impl<T: Value> Serialize for VecState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let elements = || self.iter().map(|element| (element.stamp(), element));
@@ -414,7 +410,7 @@ impl<'de, T: Value> Deserialize<'de> for VecState<T> {
     }
 }
 
-/// The elements that were read so far.
+/// The elements decoded so far.
 struct Elements<T> {
     elements: Vector<Shared<T>>,
     stamps: Vec<Stamp>,

@@ -5,21 +5,22 @@ use std::{cmp::Ordering, fmt};
 use super::state::{VecRead, VecState, VecWrite, VecWrote};
 use crate::collections::{OutOfBounds, Value, state::shared::Shared, transaction::Draft};
 
-/// A [`Vec`](crate::collections::Vec) in a transaction: see [there](super) for what counts as read.
+/// A [`Vec`](crate::collections::Vec) in a transaction. See the [module documentation](super) for
+/// what counts as read.
 ///
-/// Once the transaction has inserted or removed elements elsewhere than at the ends, whatever it reads reads the whole
-/// vector.
+/// After the transaction inserts or removes an element in the middle, every later read counts as a
+/// read of the whole vector.
 pub struct VecTransaction<T> {
     pub(in crate::collections) draft: Draft<VecState<T>, VecRead>,
     moved: Moved,
 }
 
-/// Where elements stand that stood elsewhere when the transaction began.
+/// How the original elements have moved since the start of the transaction.
 #[derive(Clone, Copy, Debug)]
 enum Moved {
-    /// As many places further behind; further ahead if this is negative.
+    /// All indices have changed by this offset.
     By(i64),
-    /// Not all by the same.
+    /// The elements have moved by different offsets.
     Apart,
 }
 
@@ -31,17 +32,17 @@ impl<T: Value> VecTransaction<T> {
         }
     }
 
-    /// The element at an index; a clone. Reads the index.
+    /// Returns a clone of the element at an index. Reads the index.
     pub fn get(&self, index: usize) -> Option<T> {
         self.read(index as u64).map(|value| value.value().clone())
     }
 
-    /// The first element; a clone. Reads it.
+    /// Returns a clone of the first element. Reads that element.
     pub fn front(&self) -> Option<T> {
         self.get(0)
     }
 
-    /// The last element; a clone. Reads it.
+    /// Returns a clone of the last element. Reads that element.
     pub fn back(&self) -> Option<T> {
         self.read_back().map(|value| value.value().clone())
     }
@@ -59,7 +60,7 @@ impl<T: Value> VecTransaction<T> {
         self.len() == 0
     }
 
-    /// All elements, in their order; clones. Reads the whole vector.
+    /// Returns clones of all elements, in their order. Reads the whole vector.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = T> + ExactSizeIterator + use<'_, T> {
         self.whole().iter().map(|element| element.value().clone())
     }
@@ -93,7 +94,7 @@ impl<T: Value> VecTransaction<T> {
             if !self.draft.has_written() {
                 return base.read_back(read);
             }
-            // What is last depends on how much there was.
+            // The index of the last element depends on the original length.
             base.read_len(read);
             let element = now.back();
             if let Some(last) = now.len().checked_sub(1) {
@@ -103,7 +104,7 @@ impl<T: Value> VecTransaction<T> {
         })
     }
 
-    /// Notes that `element` is read, which stands at `index` by now.
+    /// Records a read of `element`, which is at `index` in the working copy.
     fn note(
         &self,
         element: Option<&Shared<T>>,
@@ -122,12 +123,12 @@ impl<T: Value> VecTransaction<T> {
             (None, Some(before)) if !self.draft.has_written() => {
                 base.read_index(before, read);
             }
-            // Where its own elements stand, and where there are none, depends on how much there was.
+            // The original length determines where new elements are and which indices are vacant.
             _ => base.read_len(read),
         }
     }
 
-    /// Elements from some index on stand further behind, or ahead, from now on.
+    /// Records that the elements from `index` on have moved by `by` positions.
     fn shift(&mut self, index: u64, by: i64) {
         self.moved = match (self.moved, index.cmp(&0)) {
             (Moved::By(places), Ordering::Equal) => Moved::By(places + by),
@@ -152,13 +153,13 @@ impl<T: Value> VecTransaction<T> {
         self.draft.write(VecWrite::Extend(values));
     }
 
-    /// Removes the last element, and returns it. Reads it.
+    /// Removes and returns the last element. Reads that element.
     pub fn pop_back(&mut self) -> Option<T> {
         self.read_back()?;
         self.removed(VecWrite::PopBack)
     }
 
-    /// Removes the first element, and returns it. Reads it.
+    /// Removes and returns the first element. Reads that element.
     pub fn pop_front(&mut self) -> Option<T> {
         self.read(0)?;
         let removed = self.removed(VecWrite::PopFront);
@@ -166,10 +167,10 @@ impl<T: Value> VecTransaction<T> {
         removed
     }
 
-    /// Puts an element at an index, in front of what is there. Reads the length.
+    /// Inserts an element at an index and shifts later elements up. Reads the length.
     ///
     /// # Errors
-    /// When the index is over the length.
+    /// Fails if the index exceeds the length.
     pub fn insert(&mut self, index: usize, value: T) -> Result<(), OutOfBounds> {
         if index > self.len() {
             return Err(self.out_of_bounds());
@@ -180,7 +181,7 @@ impl<T: Value> VecTransaction<T> {
         Ok(())
     }
 
-    /// Removes the element at an index, and returns it. Reads the index.
+    /// Removes and returns the element at an index. Reads the index.
     pub fn remove(&mut self, index: usize) -> Option<T> {
         let index = index as u64;
         self.read(index)?;
@@ -192,7 +193,7 @@ impl<T: Value> VecTransaction<T> {
     /// Exchanges the elements at two indices. Reads both.
     ///
     /// # Errors
-    /// When there is none at one of them.
+    /// Fails if either index is out of bounds.
     pub fn swap(&mut self, one: usize, other: usize) -> Result<(), OutOfBounds> {
         let (one, other) = (one as u64, other as u64);
         if self.read(one).and(self.read(other)).is_none() {
@@ -202,10 +203,10 @@ impl<T: Value> VecTransaction<T> {
         Ok(())
     }
 
-    /// Puts an element in the place of the one at an index; returns that. Reads the index.
+    /// Replaces the element at an index and returns the previous element. Reads the index.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if the index is out of bounds.
     pub fn set(&mut self, index: usize, value: T) -> Result<T, OutOfBounds> {
         let Some(old) = self.get(index) else {
             return Err(self.out_of_bounds());
@@ -214,7 +215,7 @@ impl<T: Value> VecTransaction<T> {
         Ok(old)
     }
 
-    /// Tells the length, and so reads it.
+    /// The error reveals the length, so creating it counts as a read of the length.
     fn out_of_bounds(&self) -> OutOfBounds {
         let len = self.len() as u64;
         OutOfBounds { len }

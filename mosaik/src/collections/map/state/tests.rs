@@ -1,4 +1,4 @@
-//! Maps beside those of std.
+//! Tests of the map state against `BTreeMap` as a model.
 
 use std::{
     cmp::Ordering,
@@ -13,7 +13,6 @@ use proptest::{prelude::*, sample::Index};
 use super::*;
 use crate::collections::state::testing::{self, Crowded, Replica, encode};
 
-/// A key as the tests use them.
 trait Keys: Key + Copy + Debug + From<u8> {}
 
 impl<K: Key + Copy + Debug + From<u8>> Keys for K {}
@@ -43,7 +42,7 @@ fn writes<K: Keys>() -> impl Strategy<Value = Vec<Write<K>>> {
     prop::collection::vec(write, 0..40)
 }
 
-/// What std's map answers.
+/// Applies a write to the model and returns the expected result.
 fn expected<K: Keys>(model: &mut BTreeMap<K, u8>, write: &Write<K>) -> MapWrote<u8> {
     let before = model.len();
     match write.clone() {
@@ -108,21 +107,21 @@ fn check_sound<K: Keys, B: Table<K, Shared<u8>>>(state: &MapState<K, u8, B>) {
     }
 }
 
-/// When the keys of a model come to their end.
+/// The expiry times of the model's keys.
 struct Ends<K> {
     now: u64,
     ends: BTreeMap<K, u64>,
 }
 
 impl<K: Keys> Ends<K> {
-    /// Time passes: returns the keys that have come to their end.
+    /// Advances time and returns the expired keys.
     fn elapse(&mut self, millis: u64) -> Vec<K> {
         self.now += millis;
         let due = self.ends.extract_if(.., |_, at| *at <= self.now);
         due.map(|(key, _)| key).collect()
     }
 
-    /// A write has led to what `model` is now.
+    /// Updates the expiry times after `write` was applied to `model`.
     fn follow(&mut self, write: &Write<K>, model: &BTreeMap<K, u8>) {
         let mut put = Vec::new();
         match write {
@@ -138,7 +137,8 @@ impl<K: Keys> Ends<K> {
     }
 }
 
-/// A write, or a `compare_exchange` by value of a caller who is behind or not; and how much time passes before.
+/// A write, the value that a `compare_exchange` expects, whether the caller's replica is stale, and
+/// the delay before the write.
 type Step<K> = (Write<K>, Option<u8>, bool, u64);
 
 fn check_model<K: Keys, B: Table<K, Shared<u8>>>(steps: Vec<Step<K>>) {
@@ -207,7 +207,7 @@ fn steps<K: Keys>() -> impl Strategy<Value = Vec<Step<K>>> {
     writes().prop_flat_map(move |writes| writes.into_iter().map(with).collect::<Vec<_>>())
 }
 
-/// A key, or the whole.
+/// A read of one key, or of the whole map if `None`.
 type Probe<K> = Option<K>;
 
 fn check_reads<K: Keys, B: Table<K, Shared<u8>>>(
@@ -313,7 +313,7 @@ fn what_has_no_effect_leaves_no_trace() {
         exchange(2, never, Some(1)),
         exchange(2, None, None),
     ]);
-    // The same value once more is another.
+    // Writing the same value again counts as a change.
     let (_, changes) = replica.write(&MapWrite::Insert(1, 1));
     assert!(matches!(changes.as_slice(), [MapChange::Updated { .. }]));
 }
@@ -366,11 +366,11 @@ fn what_no_writes_lead_to_is_refused() {
     check(false, 5, &[(1, 1, 0), (1, 2, 0)]);
     check(false, u64::MAX, &[]);
     check(false, u64::MAX, &[(1, u64::MAX, 0)]);
-    // A length that is not there.
+    // The length prefix exceeds the input.
     assert!(testing::decode::<MapState<u8, u8>>(&encode(&(1, u64::MAX))).is_err());
 }
 
-/// A name that is the same in capitals, and remembers how it was written.
+/// A case-insensitive name that preserves its spelling.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Name(String);
 
@@ -402,7 +402,7 @@ impl Ord for Name {
 
 impl Hash for Name {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // As many as a leaf holds, and more, have one hash.
+        // More names share one hash than fit in a leaf.
         self.0.len().hash(state);
     }
 }

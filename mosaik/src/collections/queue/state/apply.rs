@@ -1,4 +1,4 @@
-//! What each write of a queue does.
+//! Applies writes to a queue.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -31,12 +31,12 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         Some(item)
     }
 
-    /// Whether an item that is not there would be evicted at once.
+    /// Whether a new item with this priority would be evicted immediately.
     pub(super) fn is_refused(&self, priority: &P) -> bool {
         let Some(limit) = self.limit.filter(|limit| self.len() as u64 >= limit.len) else {
             return false;
         };
-        // It would be the last among its equals.
+        // The new item would be last among equal priorities, so it loses a tie.
         self.last_at(limit.evict)
             .is_none_or(|last| match limit.evict {
                 End::Min => *priority <= last.priority,
@@ -44,7 +44,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             })
     }
 
-    /// Evicts one, if there are too many.
+    /// Evicts one item if the queue is over its limit.
     pub(super) fn evict(
         &mut self,
         changes: &mut Changes<QueueChange<P, K, V>>,

@@ -1,4 +1,4 @@
-//! How a queue is written to snapshots, and checked when it is read from them.
+//! Snapshot encoding and validation for queues.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use crate::collections::state::{
     stamp::Stamp,
 };
 
-/// Encodes the last change, the limit, then the items as they would be popped at the least priority: the priority,
-/// the stamps of place and value, the key, the value.
+/// Encodes the stamp of the last change, the limit, then the items in `pop_min` order. Each item is
+/// `(priority, (position stamp, value stamp), key, value)`.
 impl<P: Key, K: Key, V: Value> Serialize for QueueState<P, K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let items = || {
@@ -34,7 +34,7 @@ impl<'de, P: Key, K: Key, V: Value> Deserialize<'de> for QueueState<P, K, V> {
     }
 }
 
-/// The items that were read so far.
+/// The items decoded so far.
 struct Items<P, K, V> {
     queue: QueueState<P, K, V>,
     places: Ascending<Place<P>>,

@@ -1,4 +1,4 @@
-//! Queues beside a list that is searched from end to end.
+//! Tests of the queue state against a linearly searched list as a model.
 
 use std::{collections::BTreeMap, ops::RangeBounds};
 
@@ -40,7 +40,7 @@ fn writes() -> impl Strategy<Value = Vec<Write>> {
     prop::collection::vec(write, 0..40)
 }
 
-/// The items in the order in which they got their places.
+/// The reference model, which keeps items in arrival order.
 #[derive(Default)]
 struct Model {
     items: Vec<Triple>,
@@ -144,7 +144,7 @@ impl Model {
     }
 }
 
-/// What who follows the changes has: a map of the items, and the limit.
+/// The queue as a consumer reconstructs it from the changes.
 #[derive(Default)]
 struct Followed {
     items: BTreeMap<Crowded, (u8, Stamp, u8)>,
@@ -207,7 +207,7 @@ fn check_sound(state: &State) {
     );
 }
 
-/// What a transaction reads.
+/// A read by a transaction.
 #[derive(Clone, Copy, Debug)]
 enum Probe {
     Key(Crowded),
@@ -309,7 +309,7 @@ fn who_came_first_is_served_first_at_both_ends() {
     let mut replica = Replica::<State>::default();
     let put = |key, value| QueueWrite::Insert(1, Crowded(key), value);
     replica.write_all(&[put(1, 0), put(2, 0), put(3, 0)]);
-    // A value, or the same priority once more, leaves an item where it is; another priority does not.
+    // Only a different priority moves an item. A new value or the same priority does not.
     replica.write_all(&[
         QueueWrite::UpdateValue(Crowded(1), 9),
         QueueWrite::UpdatePriority(Crowded(1), 1),
@@ -327,7 +327,7 @@ fn who_came_first_is_served_first_at_both_ends() {
     }
 }
 
-/// As many items as make the trees several levels deep.
+/// Uses enough items to make the trees several levels deep.
 #[test]
 fn many_items_come_and_go() {
     let mut replica = Replica::<QueueState<u64, u64, u64>>::default();

@@ -1,4 +1,4 @@
-//! Sets beside those of std.
+//! Tests of the set state against `BTreeSet` as a model.
 
 use std::{collections::BTreeSet, ops::RangeBounds};
 
@@ -25,7 +25,7 @@ fn writes() -> impl Strategy<Value = Vec<SetWrite<Crowded>>> {
     prop::collection::vec(write, 0..40)
 }
 
-/// What std's set answers.
+/// Applies a write to the model and returns the expected result.
 fn expected(model: &mut BTreeSet<Crowded>, write: SetWrite<Crowded>) -> SetWrote {
     let before = model.len();
     match write {

@@ -1,4 +1,4 @@
-//! The table beside a map of std.
+//! Tests of the hash trie against `BTreeMap` as a model.
 
 use std::{collections::BTreeMap, hash::Hasher, sync::Weak};
 
@@ -16,14 +16,14 @@ impl<const N: u16> Hash for OneOf<N> {
     }
 }
 
-/// The hash of a key is the key.
 fn at(hash: u64, depth: u32) -> Path {
     Path { hash, depth }
 }
 
 type Table<const N: u16> = HashTrie<OneOf<N>, Arc<u32>>;
 
-/// Checks that all below a node is where it is looked for, and nothing larger than need be; returns the count of it.
+/// Checks that every entry below `node` is on its hash path and that no node is oversized. Returns
+/// the number of entries.
 fn check_node<const N: u16>(node: &Node<OneOf<N>, Arc<u32>>, depth: u32, prefix: u64) -> usize {
     assert!(!node.is_too_large());
     match node {
@@ -80,7 +80,7 @@ fn check_table<const N: u16>(table: &Table<N>, model: &BTreeMap<u16, u32>) {
 enum Step {
     Insert(u16),
     Remove(u16),
-    /// Keeps a copy, which is to stay as it is.
+    /// Keeps a clone, which later steps must not change.
     Copy,
     /// Removes all but a few.
     Thin(u16),
@@ -97,7 +97,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..600)
 }
 
-/// Does the same to a table and to a map of std.
+/// Applies the same steps to a trie and to the model.
 fn check_model<const N: u16>(steps: &[Step]) {
     let (mut table, mut model) = (Table::<N>::default(), BTreeMap::new());
     let mut copies = Vec::new();
@@ -122,7 +122,7 @@ fn check_model<const N: u16>(steps: &[Step]) {
         }
     }
     check_table(&table, &model);
-    // Whether they are there or not, and however many.
+    // Prefetching accepts any number of keys, present or absent.
     for few in [0, 1, AHEAD, 300] {
         table.read_ahead(&(0..few as u16).map(OneOf).collect::<Vec<_>>());
     }
@@ -189,7 +189,7 @@ fn what_is_not_shared_is_not_copied_and_nothing_that_is_gone_is_kept() {
             held
         })
         .collect();
-    // Had a leaf been copied, what it holds would be there twice.
+    // A copied leaf would hold a second reference to its values.
     assert!(held.iter().all(|item| item.strong_count() == 1));
     for key in 0..500 {
         table.remove(&key);
@@ -198,7 +198,7 @@ fn what_is_not_shared_is_not_copied_and_nothing_that_is_gone_is_kept() {
     assert!(held[500..].iter().all(|item| item.strong_count() == 1));
     let copy = table.clone();
     assert!(held[500..].iter().all(|item| item.strong_count() == 1));
-    // What is not there is not written, and copies nothing.
+    // Removing an absent key copies nothing.
     assert_eq!(table.remove(&0), None);
     assert!(held[500..].iter().all(|item| item.strong_count() == 1));
     table.insert(0, Arc::new(0));

@@ -22,7 +22,6 @@ use crate::{
     rt,
 };
 
-/// A queue of items by priority, with a number each.
 type Queue<P> = PriorityQueue<P, u32, u8>;
 
 thread_local! {
@@ -47,20 +46,19 @@ impl PartialOrd for Counted {
     }
 }
 
-/// A replica with a collection that these writes lead to.
 fn replica<C: Stored>(writes: &[Write<C>]) -> Replica<C::State> {
     let mut replica = Replica::default();
     replica.write_all(writes);
     replica
 }
 
-/// A transaction that begins with the collection of a replica.
 fn begin<C: Stored>(replica: &Replica<C::State>) -> C::Transaction {
     let state = Arc::new(replica.state.clone());
     C::begin(Draft::new(0, 0, state, Arc::default()))
 }
 
-/// How often priorities are compared when a transaction pops all of `count` items, is validated and is applied.
+/// How often priorities are compared when a transaction pops all of `count` items, is validated and
+/// is applied.
 fn comparisons(count: u32, end: End) -> u64 {
     let items = (0..count).map(|number| (Counted(number), number, 0));
     let mut replica = replica::<Queue<Counted>>(&[QueueWrite::Extend(items.collect())]);
@@ -84,12 +82,12 @@ fn comparisons(count: u32, end: End) -> u64 {
 fn ten_times_the_pops_take_ten_times_the_comparisons() {
     for end in [End::Min, End::Max] {
         let (few, many) = (comparisons(200, end), comparisons(2_000, end));
-        // A larger tree is deeper, too: that takes half as many comparisons again.
+        // The larger tree is also deeper, which adds about 50% more comparisons.
         assert!(many < 30 * few, "{end:?}: {few}, then {many}");
     }
 }
 
-/// The time of fifty pops: the least of several, which does not depend on what else the machine does.
+/// Times fifty pops. Takes the minimum of several runs to exclude other load on the machine.
 fn time_of_pops(queue: &mut PriorityQueueTransaction<u32, u32, u8>) -> Duration {
     let times = (0..20).map(|_| {
         let began = rt::now();
@@ -101,7 +99,7 @@ fn time_of_pops(queue: &mut PriorityQueueTransaction<u32, u32, u8>) -> Duration 
     times.min().unwrap_or_default()
 }
 
-/// An item that is passed in the order of `pop_min` is not compared, so this needs a clock.
+/// Skipping an item in `pop_min` order needs no comparison, so this test measures time instead.
 #[test]
 fn pop_after_thousands_takes_as_long_as_the_first() {
     let items = (0..20_000).map(|number| (number, number, 0));
@@ -115,7 +113,7 @@ fn pop_after_thousands_takes_as_long_as_the_first() {
     assert!(last < 8 * first, "{first:?}, then {last:?}");
 }
 
-/// Checks that what a transaction notes of a collection takes a few bytes, whatever it does.
+/// Checks that the read set of `body` encodes to a few bytes.
 fn check_few_bytes<C: Stored>(writes: &[Write<C>], body: impl Fn(&mut C::Transaction)) {
     let replica = replica::<C>(writes);
     let mut transaction = begin::<C>(&replica);

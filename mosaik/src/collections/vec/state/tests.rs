@@ -1,4 +1,4 @@
-//! Vectors beside those of std.
+//! Tests of the vector state against `VecDeque` as a model.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::collections::state::testing::{self, Replica, encode};
 
 type Write = VecWrite<u8>;
 
-/// Indices inside and outside, and the greatest there is.
+/// Indices in and out of bounds, including `u64::MAX`.
 fn indices() -> impl Strategy<Value = u64> {
     prop_oneof![8 => 0..16u64, 4 => 0..300u64, 1 => Just(u64::MAX)]
 }
@@ -32,7 +32,8 @@ fn writes() -> impl Strategy<Value = Vec<Write>> {
     prop::collection::vec(write, 0..30)
 }
 
-/// What std's deque answers, where it does not panic.
+/// Applies a write to the model and returns the expected result. Returns `OutOfBounds` where
+/// `VecDeque` would panic.
 fn expected(model: &mut VecDeque<u8>, write: &Write) -> VecWrote<u8> {
     let len = model.len();
     let out = OutOfBounds { len: len as u64 };
@@ -108,7 +109,7 @@ fn check_sound(state: &VecState<u8>) {
     assert_eq!(codec::check_differ(stamps), Ok(()));
 }
 
-/// What a transaction reads.
+/// A read by a transaction.
 #[derive(Clone, Copy, Debug)]
 enum Probe {
     Index(u64),
@@ -187,7 +188,7 @@ proptest! {
             }
             Probe::Len => {
                 state.read_len(read);
-                // A length is as good as any stamp.
+                // The length serves as the stamp of this read.
                 let len: Stamp = testing::decode(&encode(&state.len())).unwrap();
                 (Some(len), Some(vec![state.len() as u8]))
             }
@@ -200,7 +201,7 @@ proptest! {
     }
 }
 
-/// As many elements as make the tree several levels deep, with splits and joins all over it.
+/// Uses enough elements to make the tree several levels deep, with splits and joins throughout.
 #[test]
 fn many_elements_come_and_go() {
     let mut replica = Replica::<VecState<u32>>::default();
@@ -244,7 +245,7 @@ fn blind_writes_at_the_back_disturb_nobody_who_reads_an_index() {
     assert!(replica.state.reads_still_valid(&index));
     assert!(!replica.state.reads_still_valid(&back));
     assert!(!replica.state.reads_still_valid(&whole));
-    // What moves is noticed, even if its value is the same.
+    // A swap invalidates the read even if the two values are equal.
     replica.write(&VecWrite::Swap(1, 2));
     assert!(!replica.state.reads_still_valid(&index));
     replica.write(&VecWrite::Swap(2, 1));
