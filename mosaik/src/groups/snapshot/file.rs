@@ -1,9 +1,12 @@
-//! Files of snapshots.
+//! Snapshot files.
 //!
-//! A file holds the chunks, each with its checksum, then the header, its length as a little-endian `u32`, and
-//! eight bytes that say what it is. It is written under the name that it will have with `.new` behind it,
-//! synced and renamed. Which file counts is said in the log, with the digest of its header, so every bit is
-//! covered: those of the chunks by the checksums, those by the header, the header by the log.
+//! A file starts with the chunks, each followed by its checksum. Then come the header, the header's
+//! length as a little-endian `u32`, and eight magic bytes. The file is written with the suffix
+//! `.new`, synced, and renamed.
+//!
+//! The log metadata names the current file and holds the digest of its header. Every bit is
+//! therefore protected: the log covers the header, the header covers the checksums, and the
+//! checksums cover the chunks.
 
 use std::{
     io,
@@ -28,29 +31,28 @@ use crate::{
     wire,
 };
 
-/// What ends a file.
+/// The last bytes of every snapshot file.
 const MAGIC: [u8; 8] = *b"mosaik-1";
-/// Length of what stands behind the header.
+/// Length of the trailer that follows the header.
 const TAIL: usize = 4 + MAGIC.len();
-/// Bytes of an encoded header: its membership, and what else there is.
+/// Maximum size of an encoded header in bytes: the membership, plus room for the other fields.
 const MAX_HEADER: usize = MAX_MEMBERSHIP + 1024;
 /// The format of [`Pointer`].
 const POINTER_FORMAT: u8 = 1;
 
-/// Says in the log which snapshot counts.
+/// The log metadata value that identifies the current snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pointer {
     version: u8,
-    /// The last entry that is in it.
+    /// The last entry that the snapshot covers.
     last: LogId,
-    /// What makes the name of its file.
+    /// The random part of the file name.
     name: u64,
-    /// Of its encoded header.
+    /// Digest of the encoded header.
     digest: [u8; 32],
 }
 
 impl Pointer {
-    /// Points to the snapshot with this header, in the file of that name.
     pub(crate) fn new(header: &Header, name: u64) -> io::Result<Self> {
         let header_bytes = wire::encode(header).map_err(io::Error::other)?;
         Ok(Self {
@@ -61,13 +63,11 @@ impl Pointer {
         })
     }
 
-    /// As it stands in the log.
     pub(crate) fn encode(&self) -> io::Result<Bytes> {
         let encoded = wire::encode(self).map_err(io::Error::other)?;
         Ok(encoded.into())
     }
 
-    /// What stands in the log.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let pointer: Self = wire::decode(bytes).map_err(|error| error.to_string())?;
         if pointer.version == POINTER_FORMAT {
@@ -80,23 +80,21 @@ impl Pointer {
         }
     }
 
-    /// The file.
     pub(crate) fn path(&self, dir: &Path, group: GroupId) -> PathBuf {
         path(dir, group, self.name)
     }
 }
 
-/// The file of that name.
 fn path(dir: &Path, group: GroupId, name: u64) -> PathBuf {
     dir.join(format!("{}{name:016x}.snapshot", prefix(group)))
 }
 
-/// What the names of all snapshots of a group begin with.
+/// The file name prefix of all snapshots of a group.
 fn prefix(group: GroupId) -> String {
     format!("{group}.")
 }
 
-/// Removes the files of a group's snapshots, but for that at `kept`.
+/// Removes all snapshot files of a group, except `kept`.
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
     let prefix = prefix(group);
     let mut removed = false;
@@ -117,14 +115,15 @@ pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> 
     Ok(())
 }
 
-/// Files that nobody needs any more, to be removed where that may block.
+/// Unused files, queued for removal on a thread that may block.
 #[derive(Debug, Default)]
 pub(crate) struct StaleFiles {
     paths: Mutex<Vec<PathBuf>>,
 }
 
 impl StaleFiles {
-    /// Removes what there is. What cannot be removed goes when the snapshots are opened anew.
+    /// Removes the queued files. If a removal fails, the file is removed when the store is
+    /// reopened.
     pub(crate) fn sweep(&self) {
         for path in std::mem::take(&mut *rt::lock(&self.paths)) {
             if let Err(error) = fs::remove(&path)
@@ -135,20 +134,19 @@ impl StaleFiles {
         }
     }
 
-    /// Whether there is nothing to remove.
     pub(crate) fn is_empty(&self) -> bool {
         rt::lock(&self.paths).is_empty()
     }
 
     fn add(litter: &Weak<Self>, path: &Path) {
-        // Without a store, it goes when the snapshots are opened anew.
+        // If the store is gone, cleanup is left to the next time it is opened.
         if let Some(litter) = litter.upgrade() {
             rt::lock(&litter.paths).push(path.to_path_buf());
         }
     }
 }
 
-/// The file of a snapshot; it is litter when it is dropped before its store.
+/// A complete snapshot file. If dropped before its store, the file is queued for removal.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     path: PathBuf,
@@ -208,7 +206,7 @@ impl Drop for SnapshotFile {
     }
 }
 
-/// A file that is being written; it is litter when it is dropped before it is finished.
+/// A snapshot file that is being written. If dropped unfinished, the file is queued for removal.
 #[derive(Debug)]
 pub(crate) struct Draft {
     dir: PathBuf,
@@ -221,7 +219,6 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Begins a file.
     pub(crate) fn create(dir: &Path, group: GroupId, litter: &Arc<StaleFiles>) -> io::Result<Self> {
         let name = rt::random_u64();
         let path = path(dir, group, name);
@@ -242,7 +239,7 @@ impl Draft {
         self.file.write_at(place(n), chunk)
     }
 
-    /// Gives it its name, on the disk.
+    /// Writes the header, syncs the file, and durably renames it to its final name.
     pub(crate) fn finish(&self, header: &Header) -> io::Result<SnapshotFile> {
         let mut tail = wire::encode(header).map_err(io::Error::other)?;
         let len = u32::try_from(tail.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
@@ -271,12 +268,12 @@ impl Drop for Draft {
     }
 }
 
-/// Where a chunk is.
+/// The file offset of chunk `n`.
 fn place(n: u64) -> u64 {
     n.saturating_mul((CHUNK + CHECK_LEN) as u64)
 }
 
-/// Where the chunks end.
+/// The file offset at which the chunks end.
 fn end(header: &Header) -> u64 {
     header.bytes + header.chunks * CHECK_LEN as u64
 }

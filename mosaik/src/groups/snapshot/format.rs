@@ -17,69 +17,63 @@ use crate::{
 
 /// The format of snapshots that this version writes and reads.
 pub(crate) const SNAPSHOT_FORMAT: u8 = 2;
-/// Bytes of a chunk, but for the last, which may have fewer: 256 KiB.
+/// Size of a chunk: 256 KiB. The last chunk may be shorter.
 pub(crate) const CHUNK: usize = 256 * 1024;
-/// Bytes of the checksum behind each chunk.
+/// Length of the checksum that follows each chunk, in bytes.
 pub(crate) const CHECK_LEN: usize = 32;
-/// Bytes of a snapshot: 64 GiB.
+/// Maximum size of a snapshot: 64 GiB.
 pub(crate) const MAX_SNAPSHOT: u64 = 64 << 30;
-/// Bytes of an encoded membership: 64 KiB.
+/// Maximum size of an encoded membership: 64 KiB.
 pub(crate) const MAX_MEMBERSHIP: usize = 64 * 1024;
 
-/// What a snapshot is of.
+/// Describes a snapshot's origin, log position and contents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// Its format.
+    /// The snapshot format version.
     pub(crate) version: u8,
-    /// The group.
     pub(crate) group: GroupId,
-    /// The charter's epoch.
     pub(crate) charter_id: CharterId,
-    /// The last entry that is in it.
+    /// The last entry that the snapshot covers.
     pub(crate) last: LogId,
-    /// The last membership among its entries, as it stands in a log; empty if there is none.
+    /// The last membership among the covered entries, encoded as in the log. Empty if there is
+    /// none.
     pub(crate) membership: Bytes,
-    /// The entry that it is in.
+    /// The entry that holds `membership`.
     pub(crate) membership_at: Option<LogId>,
     /// Number of chunks.
     pub(crate) chunks: u64,
     /// Bytes of all chunks, without checksums.
     pub(crate) bytes: u64,
-    /// Of the checksums of all chunks.
+    /// Digest of the checksums of all chunks.
     pub(crate) digest: [u8; 32],
 }
 
-/// Why a header is none that this version takes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum HeaderError {
     /// The sender runs a newer version: update this member.
     #[error("a snapshot has format {found}, this version knows {SNAPSHOT_FORMAT}")]
     Format {
-        /// Its format.
         found: u8,
     },
-    /// A fault of the sender: it is of something else.
+    /// The sender is faulty: the snapshot belongs to another group or charter.
     #[error("a snapshot is of {group:?} in {charter_id:?}")]
     Foreign {
-        /// The group.
         group: GroupId,
-        /// The epoch.
         charter_id: CharterId,
     },
     /// The state is too large, or the sender is faulty.
     #[error("a snapshot of {bytes} bytes is over the limit of {MAX_SNAPSHOT}")]
     TooLarge {
-        /// Its size.
         bytes: u64,
     },
-    /// A fault of the sender.
+    /// The sender is faulty: the header's fields are inconsistent.
     #[error("a snapshot's header contradicts itself")]
     Unsound,
 }
 
 impl Header {
-    /// Whether it can be that of a snapshot of the group in that epoch.
+    /// Checks that the header is well-formed and belongs to the given group and charter.
     pub(crate) fn verify(&self, group: GroupId, charter_id: CharterId) -> Result<(), HeaderError> {
         if self.version != SNAPSHOT_FORMAT {
             let found = self.version;
@@ -103,14 +97,14 @@ impl Header {
         sound.then_some(()).ok_or(HeaderError::Unsound)
     }
 
-    /// Length of a chunk, without its checksum; `None` past the last.
+    /// Length of chunk `n` without its checksum, or `None` past the last chunk.
     pub(crate) fn chunk_len(&self, n: u64) -> Option<usize> {
         let before = n.checked_mul(CHUNK as u64)?;
         let rest = self.bytes.checked_sub(before).filter(|rest| *rest > 0)?;
         Some(usize::try_from(rest).map_or(CHUNK, |rest| rest.min(CHUNK)))
     }
 
-    /// The payload of a chunk, if it is of the right length, and what was written.
+    /// Verifies the length and checksum of chunk `n`. Returns the payload and the checksum.
     pub(crate) fn verify_chunk(&self, n: u64, mut chunk: Bytes) -> io::Result<(Bytes, Bytes)> {
         let len = self
             .chunk_len(n)
@@ -135,7 +129,7 @@ pub(crate) fn check(n: u64, payload: &[u8]) -> [u8; CHECK_LEN] {
     *hasher.finalize().as_bytes()
 }
 
-/// A snapshot, in memory or in a file. Clones share it; its file is there as long as there are any.
+/// A shared handle to a snapshot in memory or in a file. The file is kept while any clone exists.
 #[derive(Clone)]
 pub(crate) struct Snapshot {
     inner: Arc<Inner>,
@@ -146,11 +140,9 @@ struct Inner {
     place: Place,
 }
 
-/// Where a snapshot is.
 pub(crate) enum Place {
     /// All chunks, each with its checksum.
     Memory(Vec<Bytes>),
-    /// A file.
     File(Arc<SnapshotFile>),
 }
 
@@ -160,12 +152,11 @@ impl Snapshot {
         Self { inner }
     }
 
-    /// What it is of.
     pub(crate) fn header(&self) -> &Header {
         &self.inner.header
     }
 
-    /// A chunk and its checksum, verified, as it is sent; `None` past the last.
+    /// Returns verified chunk `n` with its checksum, ready to send, or `None` past the last chunk.
     pub(crate) async fn chunk(&self, n: u64) -> io::Result<Option<Bytes>> {
         if self.header().chunk_len(n).is_none() {
             return Ok(None);
@@ -182,7 +173,7 @@ impl Snapshot {
         }
     }
 
-    /// All that it holds, verified.
+    /// Reads and verifies the whole payload.
     pub(crate) async fn content(&self) -> io::Result<Vec<u8>> {
         let inner = self.inner.clone();
         rt::blocking(move || {
@@ -199,7 +190,7 @@ impl Snapshot {
         .await
     }
 
-    /// What makes the name of its file; 0 in memory.
+    /// The random part of the file name, or 0 for an in-memory snapshot.
     pub(crate) fn name(&self) -> u64 {
         match &self.inner.place {
             Place::Memory(_) => 0,
@@ -207,7 +198,6 @@ impl Snapshot {
         }
     }
 
-    /// Its file.
     pub(crate) fn path(&self) -> Option<&Path> {
         match &self.inner.place {
             Place::Memory(_) => None,
@@ -236,7 +226,7 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// Cuts what is written into chunks, with their checksums, and hands each to `put`.
+/// A writer that splits its input into checksummed chunks and passes each chunk to `put`.
 pub(crate) struct Chunker<P> {
     put: P,
     chunk: BytesMut,
@@ -256,7 +246,8 @@ impl<P: FnMut(u64, Bytes) -> io::Result<()>> Chunker<P> {
         }
     }
 
-    /// Hands out the last chunk; returns how many there are, how many bytes they hold, and the digest.
+    /// Emits the last chunk. Returns the number of chunks, their total payload bytes, and the
+    /// digest.
     pub(crate) fn finish(mut self) -> io::Result<(u64, u64, [u8; 32])> {
         if !self.chunk.is_empty() {
             self.seal()?;

@@ -1,4 +1,4 @@
-//! Images: the user's state as it was at an entry, for who wants to read it elsewhere.
+//! Images: the user's state as of one log entry, for readers outside the replica.
 
 use std::{fmt, io};
 
@@ -9,32 +9,32 @@ use crate::{
     rt,
 };
 
-/// Bytes of a part that an image is read in, at least: 8 MiB.
+/// Minimum size of the parts in which an image is read: 8 MiB.
 const MIN_PART: u64 = 8 * 1024 * 1024;
-/// Parts that an image is read in, at most: it is encoded once for each.
+/// Maximum number of parts. The image is encoded once per part.
 const MAX_PARTS: u64 = 8;
 
-/// The user's state as it was, and nothing of what is replicated besides it.
+/// A frozen copy of the user's state, without the other replicated data.
 ///
-/// It is not kept encoded, neither on the disk nor in memory: to read a part is to encode it from its beginning and to
-/// keep that part. So whoever reads slowly takes no room but for the state itself and one part.
+/// The encoded form is not stored on disk or in memory. Each read encodes the state from the start
+/// and keeps only the requested part. A slow reader therefore holds only the state and one part.
 pub(crate) struct Image {
     /// The last entry that the state has applied.
     last: LogId,
     encode: Encode,
 }
 
-/// An image, as it is read.
+/// Reads an image part by part.
 #[derive(Debug)]
 pub(crate) struct Parts {
-    /// Nothing while a part is being read, and after that failed.
+    /// `None` while a part is being read, and after a read has failed.
     image: Option<Image>,
     len: u64,
     next: u64,
 }
 
 impl Image {
-    /// What `encode` writes, the same each time, is the state as it was at `last`.
+    /// `encode` must write the state as of `last`, with identical output on every call.
     pub(crate) fn new(last: LogId, encode: Encode) -> Self {
         Self { last, encode }
     }
@@ -44,10 +44,10 @@ impl Image {
         self.last
     }
 
-    /// Prepares to read it, for which it has to be encoded once.
+    /// Returns a reader. Encodes the state once to measure its length.
     ///
     /// # Errors
-    /// When it cannot be encoded.
+    /// Fails if the state cannot be encoded.
     pub(crate) async fn read(self) -> io::Result<Parts> {
         rt::blocking(move || {
             let mut part = Part::at(0, 0);
@@ -64,7 +64,7 @@ impl Image {
     fn part(&self, from: u64, len: u64) -> io::Result<Bytes> {
         let mut part = Part::at(from, len);
         let encoded = (self.encode)(&mut part);
-        // Who has all that is wanted ends it by an error.
+        // A full `Part` aborts the encoder with an error, so errors only matter for a short part.
         if !part.is_full() {
             encoded?;
             let text = "a state is shorter than when it was encoded before";
@@ -75,7 +75,7 @@ impl Image {
 }
 
 impl Parts {
-    /// Bytes of all parts.
+    /// Total size of all parts, in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -83,7 +83,8 @@ impl Parts {
     /// The next part; `None` at the end.
     ///
     /// # Errors
-    /// When it cannot be encoded. Then, or when this is dropped while it waits, there are no more.
+    /// Fails if the state cannot be encoded. After an error or a cancelled call, all later calls
+    /// fail.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.next == self.len {
             return Ok(None);
@@ -112,7 +113,7 @@ impl fmt::Debug for Image {
     }
 }
 
-/// Keeps a part of what is written.
+/// A writer that keeps only one byte range of its input.
 struct Part {
     from: u64,
     len: u64,
@@ -164,7 +165,8 @@ mod tests {
 
     use super::*;
 
-    /// An image of so many bytes that are written piece by piece, and how many were.
+    /// Returns an image of `len` bytes that is encoded in pieces, its content, and a counter of
+    /// encoded bytes.
     fn image(len: u64, piece: usize) -> (Image, Vec<u8>, Arc<AtomicU64>) {
         let content: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
         let (written, count) = (content.clone(), Arc::<AtomicU64>::default());
@@ -213,7 +215,7 @@ mod tests {
         let encode = |_: &mut dyn io::Write| Err(io::Error::other("no"));
         let error = Image::new(last, Box::new(encode)).read().await.unwrap_err();
         assert_eq!(error.to_string(), "no");
-        // One that is another each time is found out.
+        // An encoder whose output shrinks between calls is detected.
         let lens = AtomicU64::new(10);
         let encode = move |write: &mut dyn io::Write| {
             let len = lens.fetch_sub(5, Ordering::Relaxed);

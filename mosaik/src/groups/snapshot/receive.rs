@@ -12,21 +12,21 @@ use super::{
 };
 use crate::rt;
 
-/// A snapshot that is being received. When it is dropped, it can be gone on with.
+/// A snapshot that is being received. If this is dropped, the transfer can be resumed later.
 #[derive(Debug)]
 pub(crate) struct Receiving {
     store: Arc<Shared>,
-    /// `None` once it is finished.
+    /// `None` once the transfer is finished.
     incoming: Option<Incoming>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// What was received so far.
+/// The part of a snapshot that has been received so far.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     header: Header,
     next: u64,
-    /// Two kilobytes.
+    /// Boxed because the hasher takes two kilobytes.
     checks: Box<blake3::Hasher>,
     place: Partial,
 }
@@ -43,7 +43,7 @@ impl Receiving {
         verified.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let permit = store.receiving.clone().try_acquire_owned();
         let permit = permit.map_err(|_| {
-            let text = "as many snapshots as may be are being received";
+            let text = "too many snapshots are being received at once";
             io::Error::new(io::ErrorKind::ResourceBusy, text)
         })?;
         let partial = store.state().partial.take();
@@ -58,24 +58,25 @@ impl Receiving {
         })
     }
 
-    /// Number of the first chunk that is wanted.
+    /// Number of the next expected chunk.
     pub(crate) fn next(&self) -> u64 {
         self.incoming.as_ref().map_or(0, |incoming| incoming.next)
     }
 
-    /// Takes the next chunk, as [`Snapshot::chunk`] gave it.
+    /// Adds the next chunk, in the form that [`Snapshot::chunk`] returns.
     ///
     /// # Errors
-    /// When it is not that chunk, or the disk fails.
+    /// Fails if the chunk is damaged or out of order, or on a disk error.
     pub(crate) async fn push(&mut self, chunk: Bytes) -> io::Result<()> {
         let incoming = self.incoming.as_mut().ok_or_else(finished)?;
         incoming.push(chunk).await
     }
 
-    /// All that was received, which has to be all. It counts once it is installed.
+    /// Completes the transfer. The snapshot only becomes current once it is installed.
     ///
     /// # Errors
-    /// When chunks are missing, all chunks together are not what the header says, or the disk fails.
+    /// Fails if chunks are missing, if the chunks do not match the header's digest, or on a disk
+    /// error.
     pub(crate) async fn finish(mut self) -> io::Result<Snapshot> {
         if self.next() < self.incoming.as_ref().map_or(0, |i| i.header.chunks) {
             let text = format!("a snapshot ends before chunk {}", self.next());

@@ -1,4 +1,4 @@
-//! Where the snapshots of a group are kept.
+//! The snapshot store of a group.
 
 use std::{
     fmt, io,
@@ -24,13 +24,14 @@ use crate::{
     rt::{self, lock},
 };
 
-/// Snapshots that are received at once; a third is refused.
+/// Maximum number of snapshots that are received concurrently. Further transfers are refused.
 pub(crate) const MAX_RECEIVING: usize = 2;
 
-/// The snapshots of one group in one epoch: the one that counts, and what is on its way. Clones share it.
+/// A shared handle to the current and incoming snapshots of one group and charter.
 ///
-/// In a directory, the log says which snapshot counts, and what is purged from the log is written together
-/// with that. The one that counts is only ever replaced by a newer one.
+/// On disk, a pointer in the log metadata identifies the current snapshot. An install purges the
+/// log and updates the pointer in one write. The current snapshot is only ever replaced by a newer
+/// snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     pub(crate) shared: Arc<Shared>,
@@ -40,10 +41,10 @@ pub(crate) struct SnapshotStore {
 pub(crate) struct Shared {
     pub(crate) group: GroupId,
     pub(crate) charter_id: CharterId,
-    /// `None` for memory.
+    /// `None` for an in-memory store.
     pub(crate) dir: Option<PathBuf>,
     state: Mutex<State>,
-    /// Held by whoever replaces the current one.
+    /// Locked while the current snapshot is being replaced.
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     /// Dropped last.
@@ -53,17 +54,15 @@ pub(crate) struct Shared {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     current: Option<Current>,
-    /// Those that the log on the disk may still point to.
+    /// Earlier snapshots that the on-disk log may still point to.
     replaced: Vec<Current>,
-    /// One that was not received to its end.
+    /// An interrupted transfer, kept so that it can be resumed.
     pub(crate) partial: Option<Incoming>,
 }
 
-/// A snapshot that was not written.
 pub(crate) struct Unwritten {
-    /// What it was to hold.
+    /// The state to be written, returned so that the caller can retry.
     pub(crate) frozen: StateImage,
-    /// Why.
     pub(crate) error: io::Error,
 }
 
@@ -82,7 +81,7 @@ impl fmt::Debug for Unwritten {
 #[derive(Clone, Debug)]
 struct Current {
     snapshot: Snapshot,
-    /// What the log says when it counts.
+    /// The encoded `Pointer` to this snapshot, as stored in the log metadata.
     pointer: Bytes,
 }
 
@@ -92,11 +91,12 @@ impl SnapshotStore {
         Self::new(group, charter_id, None, State::default(), Arc::default())
     }
 
-    /// Keeps snapshots in a directory that is there; several groups may share it. Verifies the one that `log`
-    /// points to, and removes all others of the group.
+    /// Opens a store in an existing directory, which several groups may share. Verifies the
+    /// snapshot that `log` points to, and removes the group's other snapshots.
     ///
     /// # Errors
-    /// When that one is missing, damaged or of another epoch, or a disk fails: never begins without it.
+    /// Fails if that snapshot is missing, damaged or from another charter, or on a disk error. The
+    /// store never opens without the snapshot.
     pub(crate) async fn open(
         dir: &Path,
         charter_id: CharterId,
@@ -122,7 +122,7 @@ impl SnapshotStore {
         .await
     }
 
-    /// A place for the snapshots of a charter that begins, without any; in a directory that is there, or in memory.
+    /// Creates an empty store for a new charter, in an existing directory or in memory.
     pub(crate) fn fresh(dir: Option<&Path>, group: GroupId, charter_id: CharterId) -> Self {
         let dir = dir.map(Path::to_path_buf);
         Self::new(group, charter_id, dir, State::default(), Arc::default())
@@ -149,26 +149,24 @@ impl SnapshotStore {
         }
     }
 
-    /// The group.
     pub(crate) fn group(&self) -> GroupId {
         self.shared.group
     }
 
-    /// The charter's epoch.
     pub(crate) fn charter_id(&self) -> CharterId {
         self.shared.charter_id
     }
 
-    /// The snapshot that counts.
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let current = self.shared.state().current.clone();
         current.map(|current| current.snapshot)
     }
 
-    /// Writes a snapshot. It counts once it is [published](Self::publish).
+    /// Writes a snapshot. The snapshot only becomes current once it is [published](Self::publish).
     ///
     /// # Errors
-    /// When it cannot be encoded, or the disk fails. Nothing is left of it then: what was frozen can be written anew.
+    /// Fails if the state cannot be encoded, or on a disk error. The partial file is removed, and
+    /// the error returns `frozen` for a retry.
     pub(crate) async fn write(&self, frozen: StateImage) -> Result<Snapshot, Unwritten> {
         self.shared.sweep().await;
         let shared = self.shared.clone();
@@ -178,34 +176,37 @@ impl SnapshotStore {
         })
         .await;
         if written.is_err() {
-            // What there is of it would take the room that others need.
+            // Free the disk space of the partial file, which other writes may need.
             self.shared.sweep().await;
         }
         written
     }
 
-    /// Begins to receive the snapshot with this header, or goes on with it: only if the headers are equal.
+    /// Starts receiving a snapshot, or resumes an interrupted transfer that has an identical
+    /// header.
     ///
     /// # Errors
-    /// When it is not of this group and epoch, in another format or too large, when others are being received,
-    /// or when the disk fails.
+    /// Fails if the snapshot is from another group or charter, has another format, or is too large.
+    /// Also fails if too many transfers are in flight, or on a disk error.
     pub(crate) async fn receive(&self, header: Header) -> io::Result<Receiving> {
         Receiving::begin(&self.shared, header).await
     }
 
-    /// Makes a snapshot that was written here the one that counts, unless one does that is as new; returns the
-    /// one that counts.
+    /// Makes a locally written snapshot current, unless the current snapshot is at least as new.
+    /// Returns the current snapshot.
     pub(crate) async fn publish(&self, log: &GroupLog, snapshot: Snapshot) -> io::Result<Snapshot> {
         self.replace(log, snapshot, false, Vec::new()).await
     }
 
-    /// Makes a snapshot that was received the one that counts, unless one does that is as new, in one write
-    /// with removing from the log what it has and what contradicts it; returns the one that counts.
+    /// Makes a received snapshot current, unless the current snapshot is at least as new. Returns
+    /// the current snapshot.
+    ///
+    /// The same write removes the log entries that the snapshot covers or conflicts with.
     pub(crate) async fn install(&self, log: &GroupLog, snapshot: Snapshot) -> io::Result<Snapshot> {
         self.replace(log, snapshot, true, Vec::new()).await
     }
 
-    /// Makes a snapshot the beginning of a log, in one write with `also`.
+    /// Makes a snapshot the start of a log, atomically with the operations in `also`.
     pub(crate) async fn found(
         &self,
         log: &GroupLog,
@@ -238,7 +239,7 @@ impl SnapshotStore {
             }
             current
         };
-        // The log on the disk points to it or to a newer one now.
+        // The on-disk log now points to this snapshot or to a newer snapshot.
         self.shared.forget_replaced(&pointer);
         self.shared.sweep().await;
         Ok(snapshot)
@@ -285,10 +286,11 @@ impl Shared {
         }
     }
 
-    /// Makes `snapshot` the current one unless there is one as new; returns the current one.
+    /// Makes `snapshot` current, unless the current snapshot is at least as new. Returns the
+    /// current snapshot.
     ///
-    /// It is so before the log says it, and the one before is kept until then: whoever waits for the log may
-    /// be dropped, and then the disk may hold either.
+    /// The previous snapshot is kept until the log has stored the new pointer. If the caller is
+    /// cancelled during that write, the disk may hold either pointer.
     fn offer(&self, snapshot: Snapshot) -> io::Result<Current> {
         let mut state = self.state();
         let last = snapshot.header().last;
@@ -303,7 +305,7 @@ impl Shared {
         Ok(current)
     }
 
-    /// Forgets the snapshots before the current one, if that has this pointer.
+    /// Drops the replaced snapshots if `pointer` still identifies the current snapshot.
     fn forget_replaced(&self, pointer: &Bytes) {
         let mut state = self.state();
         if state
@@ -315,7 +317,7 @@ impl Shared {
         }
     }
 
-    /// Removes files that nobody needs any more.
+    /// Removes stale files.
     pub(crate) async fn sweep(&self) {
         if !self.litter.is_empty() {
             let litter = self.litter.clone();
@@ -324,13 +326,13 @@ impl Shared {
     }
 }
 
-/// What has to be done to a log whose entries up to `last` a snapshot has.
+/// Returns the log operations that install a snapshot of the entries up to `last`.
 async fn replaced_by(log: &GroupLog, last: LogId) -> io::Result<Vec<Op>> {
     let mut ops = Vec::new();
     let held = log.read(last.index..last.index + 1, 1).await;
     let held = held.map_err(read_error)?;
     if held.first().is_some_and(|held| held.id != last) {
-        // What follows an entry that is another contradicts the snapshot as well.
+        // If the entry at `last` conflicts with the snapshot, all later entries conflict too.
         let state = log.state();
         ops.push(Op::Truncate(state.committed.max(state.purged)));
     }
