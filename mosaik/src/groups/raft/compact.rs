@@ -1,8 +1,8 @@
-//! Has openraft make snapshots and remove what they have from the log, by what [`Compaction`] decides.
+//! Triggers snapshots and log purges in openraft, as [`Compaction`] decides.
 //!
-//! openraft's own policies are off, since they count entries only, and a log of large ones would outgrow any memory.
-//! openraft ignores the wish for a snapshot while it makes one, and puts the removal of entries off while it sends them
-//! to somebody.
+//! openraft's own policies are disabled because they only count entries, so a log of large entries
+//! would exhaust memory. openraft ignores a snapshot request while it builds a snapshot. It also
+//! defers purging entries that it is still replicating.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
     rt::watch,
 };
 
-/// Sees to it until the member has stopped.
+/// Runs compaction until the member stops.
 pub(super) async fn compact(
     server: Arc<Server>,
     mut compaction: Compaction,
@@ -30,7 +30,7 @@ pub(super) async fn compact(
             let is_due = compaction.snapshot(log, covered, applied);
             (is_due, compaction.purge(log, covered))
         });
-        // An error says that it has stopped, and so does the status.
+        // An error means that openraft has stopped, which the status already reports.
         if is_due && server.core.snapshot().await.is_err() {
             return;
         }

@@ -1,7 +1,8 @@
-//! Answers of a follower that were not told yet: those that tell nothing new wait for one that does.
+//! Delayed acknowledgements: a follower holds back answers that give the leader no new information.
 //!
-//! A leader says how far the log is committed as soon as it is, mostly without an entry. The answer to that says at most
-//! that the follower is there, and costs as much as one to entries. It is told with the next of those, or after a while.
+//! A leader announces each new commit index immediately, usually without entries. The answer only
+//! shows that the follower is alive, but costs as much as an acknowledgement of entries. The answer
+//! is therefore sent with the next such acknowledgement, or after a short delay.
 
 use super::{
     pipeline::MAX_IN_FLIGHT,
@@ -10,23 +11,26 @@ use super::{
 };
 use crate::wire::{EncodeError, encode_frame_onto};
 
-/// Answers that are held back at most: no leader has to wait for them, which waits for [`MAX_IN_FLIGHT`].
+/// Maximum number of delayed answers. Well below [`MAX_IN_FLIGHT`], so that the leader never stalls
+/// on them.
 const MAX_HELD_BACK: usize = MAX_IN_FLIGHT / 4;
 
-/// What one stream was not told yet.
+/// The unsent answers of one stream.
 #[derive(Debug, Default)]
 pub(super) struct DelayedAcks {
     frames: Vec<u8>,
     count: usize,
-    /// Whether one of them tells something new.
+    /// Whether any queued answer carries new information.
     urgent: bool,
-    /// Up to where the leader knows that the logs agree, by what was answered before.
+    /// The last matching entry that earlier answers report to the leader.
     matched: Option<RaftLogId>,
 }
 
 impl DelayedAcks {
-    /// Adds that a request was done, after which the logs agree up to `matched`; it `tells` something new in any case, or
-    /// only if they did not agree so far before.
+    /// Queues the acknowledgement of a request, after which the logs match up to `matched`.
+    ///
+    /// The acknowledgement is urgent if `always_urgent` is set, or if `matched` is `None` or has
+    /// changed.
     pub(super) fn done(
         &mut self,
         tells: bool,
@@ -37,7 +41,7 @@ impl DelayedAcks {
         self.add(Answer::Done)
     }
 
-    /// Adds another answer, which does not wait.
+    /// Queues any other answer. Such answers are always urgent.
     pub(super) fn other(&mut self, answer: Answer) -> Result<(), EncodeError> {
         self.urgent = true;
         self.add(answer)
@@ -48,17 +52,16 @@ impl DelayedAcks {
         encode_frame_onto(&answer, ANSWER_FRAME, &mut self.frames)
     }
 
-    /// How many there are.
     pub(super) fn count(&self) -> usize {
         self.count
     }
 
-    /// Whether they are to be told now.
+    /// Whether the queued answers must be sent now.
     pub(super) fn is_urgent(&self) -> bool {
         self.urgent || self.count >= MAX_HELD_BACK
     }
 
-    /// All of them, as frames to be told now.
+    /// Removes all queued answers and returns them as encoded frames.
     pub(super) fn take(&mut self) -> Vec<u8> {
         self.count = 0;
         self.urgent = false;
@@ -76,7 +79,7 @@ mod tests {
         Some(types::raft_log_id(LogId { term: 1, index }))
     }
 
-    /// Those of `delayed_acks`, which are taken.
+    /// Takes the queued answers and returns their number.
     fn told(delayed_acks: &mut DelayedAcks) -> usize {
         let count = delayed_acks.count();
         assert_eq!(delayed_acks.take().is_empty(), count == 0);

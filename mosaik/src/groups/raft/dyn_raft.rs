@@ -1,4 +1,4 @@
-//! openraft without the type of its state machine.
+//! A handle to openraft with the state machine type erased.
 
 use std::fmt;
 
@@ -27,20 +27,20 @@ use crate::{
     id::MemberId,
 };
 
-/// What became of a proposal, once it is known.
+/// Receives the result of a proposal.
 pub(super) type Proposed = OneshotReceiverOf<Types, ClientWriteResult<Types>>;
-/// What may be read.
+/// The result of a read index request.
 pub(super) type Read = Result<ReadLogId<Types>, RaftError<Types, LinearizableReadError<Types>>>;
-/// A change of the members.
+/// A membership change.
 pub(super) type Members = ChangeMembers<MemberId, EmptyNode>;
 
-/// A state machine whose state others may have an image of.
+/// A state machine that can provide an image of its state.
 pub(crate) trait SnapshotSource {
-    /// The state as it is; `None` if nothing was applied.
+    /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
 }
 
-/// What is asked of openraft.
+/// The openraft operations that this crate uses.
 pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See [`Raft::stream_append`].
     fn append(
@@ -79,7 +79,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See [`Raft::get_read_log_id`].
     fn read(&self, option: LinearizerOption) -> BoxFuture<'_, Read>;
 
-    /// Sends one heartbeat to all others.
+    /// Sends one heartbeat to every other member.
     fn heartbeat(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
     /// See [`Raft::initialize`].
@@ -88,7 +88,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
         members: std::collections::BTreeSet<MemberId>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, InitializeError<Types>>>>;
 
-    /// See [`Raft::change_membership_if`]. Members that are removed are forgotten.
+    /// See [`Raft::change_membership_if`]. Removed voters are not retained as learners.
     fn change(
         &self,
         members: Members,
@@ -98,10 +98,10 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// Hands leadership to a voter.
     fn hand_over(&self, to: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
-    /// Tries a member again at once.
+    /// Resets the replication back-off for `member`.
     fn retry(&self, member: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
-    /// An image of the state, behind all that is being applied.
+    /// Takes an image of the state, after all applies that are in flight.
     fn image(&self) -> BoxFuture<'_, Result<Option<Image>, Fatal<Types>>>;
 
     /// See [`openraft::raft::Trigger::snapshot`].
@@ -110,10 +110,10 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See [`openraft::raft::Trigger::purge_log`].
     fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
-    /// Lets time pass for it, or not.
+    /// Enables or disables openraft's timer ticks.
     fn tick(&self, on: bool);
 
-    /// Lets it stand for election, or not.
+    /// Enables or disables campaigning.
     fn elect(&self, on: bool);
 
     /// See [`Raft::metrics`].
@@ -125,10 +125,11 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// See [`Raft::server_metrics`].
     fn standing(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>>;
 
-    /// Stops it, and waits until it has stopped.
+    /// Stops openraft and waits for the shutdown to complete.
     fn stop(&self) -> BoxFuture<'_, ()>;
 
-    /// Why it has stopped. Only to be asked once its watches have ended.
+    /// Returns the reason why openraft stopped. Call this only after its watch channels have
+    /// closed.
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>>;
 }
 
@@ -252,7 +253,7 @@ where
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(error) = self.shutdown().await {
-                tracing::warn!(?error, "raft did not stop in order");
+                tracing::warn!(?error, "raft did not shut down cleanly");
             }
         })
     }

@@ -1,12 +1,13 @@
-//! Entries that are committed as soon as one follower has them.
+//! Early commit: in a small group, a follower commits an entry as soon as it has stored the entry.
 //!
-//! Of two or three voters, the leader and one other are a majority. Where the leader says that it has stored what it
-//! sends, a follower that has stored it too knows as much as the leader will, once that hears of it: it need not be told
-//! that the entry is committed, and applies it two ways earlier. Only entries of the leader's own term count, which commit
-//! those before them (Ongaro, *Consensus: Bridging Theory and Practice*, 3.6.2).
+//! With two or three voters, the leader and one follower form a majority. If the leader has already
+//! stored an entry that it sends, the entry is committed once the follower stores it. The follower
+//! needs no commit notification, and applies the entry one round trip earlier. This only holds for
+//! entries of the leader's own term, which also commit all earlier entries (Ongaro, *Consensus:
+//! Bridging Theory and Practice*, 3.6.2).
 //!
-//! The leader may then be the last to know. Who asks it how far to read is therefore told of all that its log held when it
-//! was asked, once that is committed.
+//! The leader may then be the last to learn of a commit. A read index therefore covers the leader's
+//! whole log at the time of the request, and waits until these entries are committed.
 
 use std::sync::OnceLock;
 
@@ -18,28 +19,29 @@ use openraft::{
 use super::types::{RaftMembership, Types};
 use crate::id::MemberId;
 
-/// Most voters of which two are a majority.
+/// The largest number of voters for which two are a majority.
 const MAX_VOTERS: usize = 3;
 
-/// Who is a majority together with a leader.
+/// Decides which followers may commit early.
 #[derive(Debug, Default)]
 pub(super) struct EarlyCommit {
-    /// How this member stands; nothing where its log takes longer than it takes to send an entry.
+    /// This member's role and membership. Unset if the log may store an entry only after the entry
+    /// was sent.
     standing: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
 }
 
 impl EarlyCommit {
-    /// From now on followers know by themselves. For a member whose log is in memory: what it sends, it has stored.
+    /// Enables early commit. Requires an in-memory log, which stores every entry before it is sent.
     pub(super) fn begin(&self, standing: WatchReceiverOf<Types, RaftServerMetrics<Types>>) {
         // A member is started once.
         let begun = self.standing.set(standing);
         debug_assert!(begun.is_ok());
     }
 
-    /// Whether followers may know that something is committed before this member does, if it leads.
+    /// Whether followers may learn of a commit before this member does as leader.
     ///
-    /// Where there are more voters for good, all from when there were fewer is committed: the change to them was, in two
-    /// steps.
+    /// Returns false once a change to more than `MAX_VOTERS` voters is complete. The two-step
+    /// change has committed all entries from the time with fewer voters.
     pub(super) fn may_know_first(&self) -> bool {
         self.standing.get().is_some_and(|standing| {
             let standing = standing.borrow_watched();
@@ -48,11 +50,13 @@ impl EarlyCommit {
         })
     }
 
-    /// Whether this member, if it leads in this term, and a follower are a majority for an entry that is in the log by now.
+    /// Whether this member leads in `term` and forms a majority with `follower`, for any entry
+    /// already in the log.
     ///
-    /// What openraft has published may be older than the last membership in the log, but not by two: it takes no request
-    /// before it has published what became of the one before, and voters change in two steps, the first of which leaves
-    /// them joint. Joint voters have no pairs here, so that no pair of those that were is taken for one of those that are.
+    /// The membership in openraft's metrics may lag behind the log by one change, but not by two.
+    /// openraft publishes the result of each request before it takes the next. Voters change in two
+    /// steps, through a joint membership, which never allows early commit. A majority of the old
+    /// voters is therefore never mistaken for a majority of the new voters.
     pub(super) fn are_majority(&self, follower: MemberId, term: u64) -> bool {
         self.standing.get().is_some_and(|standing| {
             let standing = standing.borrow_watched();
@@ -91,7 +95,7 @@ mod tests {
         }
     }
 
-    /// Whether the first and another of five members are a pair where these vote.
+    /// Whether member 1 and `other` may commit early, given these voter sets among five members.
     fn pair(voters: &[&[u8]], other: u8) -> bool {
         let configs = voters.iter().map(|set| set.iter().copied().map(member));
         let configs = configs.map(|set| set.collect()).collect();

@@ -1,12 +1,15 @@
-//! Which of several candidates a member favours, so that an election has one.
+//! Avoids split votes by granting pre-votes to one candidate at a time.
 //!
-//! Before a member stands for election it asks the others whether they would vote for it (a pre-vote). openraft answers each
-//! such question by itself. So two members that miss their leader at the same time are both encouraged, vote for
-//! themselves, and nobody wins: with a leader lost, that is one election in twenty. Here a member encourages one at a time,
-//! and does not stand itself meanwhile. Of two that ask each other, the better one is encouraged.
+//! Before a member campaigns, it asks the other members whether they would vote for it (a
+//! pre-vote). openraft answers each pre-vote independently. If two members time out together, both
+//! pass the pre-vote and vote for themselves, so neither wins. This affects one election in twenty
+//! after a leader is lost.
 //!
-//! This is a matter of speed alone. A favourite is forgotten after about a round trip, so that one that cannot be elected,
-//! because it hears nobody, is in nobody's way.
+//! Here, a member favours one candidate at a time, and does not campaign meanwhile. If two members
+//! ask each other, the better candidate gets the pre-vote.
+//!
+//! This only affects speed. A favourite expires after about one round trip, so a candidate that
+//! cannot receive messages does not block other candidates.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -16,18 +19,18 @@ use crate::{
     rt::{Instant, lock},
 };
 
-/// A member that asks whether to stand for election. The greater, the better.
+/// A member that requests a pre-vote. A greater value is a better candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Candidate {
-    /// The term that it would stand in.
+    /// The term that the candidate would campaign in.
     pub(super) term: u64,
-    /// The last entry of its log.
+    /// The last entry of the candidate's log.
     pub(super) last: Option<LogId>,
-    /// The member: of two that are as good, all favour the same one.
+    /// Breaks ties, so that all members favour the same candidate.
     pub(super) member: MemberId,
 }
 
-/// The candidate that is favoured.
+/// The currently favoured candidate, if any.
 #[derive(Debug, Default)]
 pub(super) struct Favourite(Mutex<Option<Favoured>>);
 
@@ -39,13 +42,14 @@ struct Favoured {
 }
 
 impl Favourite {
-    /// Whether this member may ask the others at `now`: it has encouraged nobody else within `window`.
+    /// Makes this member the favourite. Returns false if another candidate was granted a pre-vote
+    /// within `window`.
     pub(super) fn stand(&self, me: Candidate, now: Instant, window: Duration) -> bool {
         self.change(me, true, now, window, |held| held.is_me)
     }
 
-    /// Whether another member that asks at `now` is encouraged: nobody else was within `window`, and this member is not
-    /// better and asks as well.
+    /// Makes `other` the favourite. Returns false if, within `window`, a third member was granted a
+    /// pre-vote or this member campaigned as the better candidate.
     pub(super) fn encourage(&self, other: Candidate, now: Instant, window: Duration) -> bool {
         self.change(other, false, now, window, |held| match held.is_me {
             true => held.candidate < other,
@@ -53,7 +57,8 @@ impl Favourite {
         })
     }
 
-    /// Makes a candidate the favourite, if there is none or it `yields`.
+    /// Makes `candidate` the favourite if there is no recent favourite, or if `yields` returns true
+    /// for that favourite.
     fn change(
         &self,
         candidate: Candidate,
@@ -103,7 +108,7 @@ mod tests {
         let (first, second, me) = (candidate(2, 5, 1), candidate(3, 6, 2), candidate(2, 5, 3));
         assert!(asks(0, first));
         assert!(!asks(1, second) && !stands(1, me));
-        // Once more, in another term.
+        // The same member asks again, in a later term.
         assert!(asks(10, candidate(3, 5, 1)));
         assert!(!asks(29, second) && !stands(29, me));
         assert!(asks(30, second));
@@ -112,7 +117,7 @@ mod tests {
 
     #[test]
     fn better_one_of_two_that_ask_each_other_is_encouraged() {
-        // By its id, its log, its term.
+        // The better candidate wins by id, by log and by term, respectively.
         for (worse, better) in [
             (candidate(2, 5, 1), candidate(2, 5, 2)),
             (candidate(2, 5, 2), candidate(2, 6, 1)),

@@ -1,12 +1,15 @@
-//! What a member does as time passes: a leader's heartbeats, and the pace of elections.
+//! A member's timers: leader heartbeats and election back-off.
 //!
-//! openraft's own heartbeats are off. Ours are rounds of its read index, which tell at the same time whether a
-//! majority still follows. A leader that hears of no majority falls silent from time to time, so that others may
-//! stand: it may be heard and hear nobody. It replicates nothing more then, since every entry says that it is there, and
-//! refuses what it is asked; the answers to what it has sent still count. While a group rests there are no heartbeats.
+//! openraft's own heartbeats are disabled. Each heartbeat is a read index round instead, which also
+//! shows whether a majority still follows. A quiesced group sends no heartbeats.
 //!
-//! Where elections fail again and again, for want of time on a machine that is too busy perhaps, members stand
-//! less and less often: else a thousand groups that elect at once would only keep each other from it.
+//! A leader may be able to send but not to receive. If no majority answers, the leader therefore
+//! goes silent periodically, so that other members can campaign. A silent leader refuses requests
+//! and stops replicating, because every entry acts as a heartbeat. Answers to earlier requests
+//! still count.
+//!
+//! If elections fail repeatedly, for example on an overloaded machine, members campaign less and
+//! less often. Otherwise a thousand groups that elect at once would starve each other.
 
 use std::{
     sync::{
@@ -31,49 +34,48 @@ use crate::{
     rt::{self, Instant, lock, watch},
 };
 
-/// Elections in a row that may fail before members stand less often.
+/// Number of consecutive failed elections at which the back-off starts.
 const PATIENCE: u32 = 3;
-/// The part of a lease for which a candidate is favoured: 40 ms of 250, so about the longest round trip that the timing of
-/// a group allows for.
+/// A candidate stays the favourite for the lease divided by this value: 40 ms of 250 ms. That is
+/// about the longest round trip that a group's timing allows.
 const FAVOURED: u32 = 6;
-/// Longest time for which a member does not stand for election.
+/// Maximum election back-off.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// Whether a member's time passes, and what follows from it.
+/// The heartbeat, election and quiescence state that a member's tasks share.
 #[derive(Debug)]
 pub(super) struct Heartbeat {
     awake: watch::Sender<bool>,
-    /// Whether the member has led without a break since it was last confirmed: then its lease may hold.
+    /// Whether the member has stayed awake since its leadership was last confirmed. Only then can
+    /// its lease be valid.
     sure: AtomicBool,
-    /// Whether it leads and keeps silent, as nobody answers.
+    /// Whether the member is a leader that has gone silent because no majority answers.
     silent: watch::Sender<bool>,
-    /// Counts what was asked that leaves no entry.
+    /// Counts requests that create no log entry.
     asked: AtomicU64,
-    /// The member stands for election, or asks whether it should.
+    /// Notified when the member campaigns or requests a pre-vote.
     stood: Notify,
-    /// Who is to, of those who ask.
     favourite: Favourite,
-    /// A member can be reached that could not.
+    /// Notified when an unreachable member becomes reachable.
     reachable: Notify,
-    /// How often it beats while it leads, in milliseconds; 0 for as often as its timing says.
+    /// A shorter heartbeat interval in milliseconds, or 0 to use the configured interval.
     interval: AtomicU64,
-    /// When something came from a leader.
     led: Mutex<Led>,
-    /// Whether anything has.
+    /// Whether any message has arrived from a leader.
     has_led: watch::Sender<bool>,
-    /// When the others were heard of last.
+    /// When each other member last answered.
     pub(super) heard: LastContact,
-    /// When what they answered last, as those who follow this member, was sent to them.
+    /// For each follower, the send time of the latest request that it answered without a higher
+    /// vote.
     pub(super) obeyed: LastContact<SentAt>,
-    /// Who is a majority together with it.
     pub(super) pairs: EarlyCommit,
 }
 
-/// When something came from a leader.
+/// Tracks the arrival times of messages from a leader.
 #[derive(Debug, Default)]
 struct Led {
     last: Option<Instant>,
-    /// The longest pause since somebody asked for it.
+    /// The longest gap between messages since this value was last read.
     longest_pause: Duration,
 }
 
@@ -98,48 +100,47 @@ impl Default for Heartbeat {
 }
 
 impl Heartbeat {
-    /// Whether the member is awake.
     pub(super) fn is_awake(&self) -> bool {
         *self.awake.borrow()
     }
 
-    /// Tells when it falls asleep and wakes.
+    /// Watches the member quiesce and wake.
     pub(super) fn awake(&self) -> watch::Receiver<bool> {
         self.awake.subscribe()
     }
 
-    /// Lets it rest.
+    /// Quiesces the member. A leader must be confirmed again afterwards.
     pub(super) fn rest(&self) {
         self.sure.store(false, Ordering::Release);
         self.set_awake(false);
     }
 
-    /// Wakes it.
     pub(super) fn wake(&self) {
         self.set_awake(true);
     }
 
-    /// Whether its lease may hold, if it leads: it did not rest since a majority confirmed it.
+    /// Whether a leader's lease can still be valid: the leader has not quiesced since a majority
+    /// confirmed it.
     pub(super) fn is_sure(&self) -> bool {
         self.sure.load(Ordering::Acquire)
     }
 
-    /// A majority has confirmed that it leads.
+    /// Records that a majority has confirmed this member's leadership.
     pub(super) fn confirmed(&self) {
         if self.is_awake() {
             self.sure.store(true, Ordering::Release);
         }
     }
 
-    /// Whether it keeps silent, as nobody answers.
+    /// Whether the leader has gone silent because no majority answers.
     pub(super) fn is_silent(&self) -> bool {
         *self.silent.borrow()
     }
 
-    /// Waits until it keeps silent no longer.
+    /// Waits until the leader is not silent.
     pub(super) async fn may_speak(&self) {
         let mut silent = self.silent.subscribe();
-        // The sender is this one's own.
+        // Cannot fail, because `self` owns the sender.
         drop(silent.wait_for(|silent| !*silent).await);
     }
 
@@ -151,39 +152,39 @@ impl Heartbeat {
         });
     }
 
-    /// Something is asked that leaves no entry.
+    /// Counts a request that creates no log entry, and wakes the member.
     pub(super) fn ask(&self) {
         self.asked.fetch_add(1, Ordering::AcqRel);
         self.wake();
     }
 
-    /// How often something was.
+    /// The number of requests so far that created no log entry.
     pub(super) fn asked(&self) -> u64 {
         self.asked.load(Ordering::Acquire)
     }
 
-    /// A member can be reached that could not: it is worth standing for election.
+    /// Ends the election back-off, because another member has become reachable.
     pub(super) fn reachable(&self) {
         self.reachable.notify_one();
     }
 
-    /// The member stands for election, or asks whether it should.
+    /// Notifies the back-off task that the member campaigns or requests a pre-vote.
     pub(super) fn stands(&self) {
         self.stood.notify_one();
     }
 
-    /// Whether the member may stand, as it has not just encouraged another.
+    /// Returns false if the member has just granted a pre-vote to another candidate.
     pub(super) fn may_stand(&self, me: Candidate, lease: Duration) -> bool {
         self.favourite.stand(me, rt::now(), lease / FAVOURED)
     }
 
-    /// Whether another member that asks now should stand for election.
+    /// Decides whether `other` may be granted a pre-vote now.
     pub(super) fn encourages(&self, other: Candidate, lease: Duration) -> bool {
         let window = lease / FAVOURED;
         self.favourite.encourage(other, rt::now(), window)
     }
 
-    /// Something came from a leader.
+    /// Records the arrival of a message from a leader.
     pub(super) fn led(&self) {
         let now = rt::now();
         let mut led = lock(&self.led);
@@ -195,14 +196,15 @@ impl Heartbeat {
         }
     }
 
-    /// For how long nothing came from a leader, at most, since this was asked last; `None` if nothing ever did.
+    /// Returns the longest gap between leader messages since the last call, or `None` if no such
+    /// message ever arrived.
     pub(super) fn longest_pause(&self) -> Option<Duration> {
         let mut led = lock(&self.led);
         let pause = rt::now().duration_since(led.last?);
         Some(std::mem::take(&mut led.longest_pause).max(pause))
     }
 
-    /// Beats more often than its timing says.
+    /// Shortens the heartbeat interval below the configured value.
     pub(super) fn beat_every(&self, interval: Duration) {
         let millis = u64::try_from(interval.as_millis()).unwrap_or(0);
         self.interval.store(millis, Ordering::Relaxed);
@@ -215,7 +217,7 @@ impl Heartbeat {
         }
     }
 
-    /// Tells whether anything has come from a leader since the member started.
+    /// Watches whether any message has arrived from a leader since the member started.
     pub(super) fn has_led(&self) -> watch::Receiver<bool> {
         self.has_led.subscribe()
     }
@@ -229,7 +231,7 @@ impl Heartbeat {
     }
 }
 
-/// Shows the others of a leader that it is there, and itself that they are.
+/// Sends heartbeats while the member leads and is awake, and checks that a majority answers.
 pub(super) async fn beat(
     server: Arc<Server>,
     timing: Timing,
@@ -282,10 +284,10 @@ pub(super) async fn beat(
     }
 }
 
-/// Shows the others that the leader is there; returns false once openraft has stopped.
+/// Sends one round of heartbeats. Returns false once openraft has stopped.
 async fn show(server: &Server, timing: &Timing, pulse: &Heartbeat, alone: bool) -> bool {
     if alone {
-        // A majority needs nobody, but those who learn want to hear something.
+        // A single voter is its own majority, but learners still need heartbeats.
         pulse.confirmed();
         return server.core.heartbeat().await.is_ok();
     }
@@ -296,13 +298,15 @@ async fn show(server: &Server, timing: &Timing, pulse: &Heartbeat, alone: bool) 
             pulse.confirmed();
             true
         }
-        // Whether a majority answers is in the status.
+        // The status reports whether a majority answers.
         Err(error) => matches!(error, RaftError::APIError(_)),
     }
 }
 
-/// Whether a leader that last heard of a majority, or began to lead, so long ago keeps silent now: it does for two
-/// leases, then beats for two, and so on.
+/// Whether a leader must be silent, `age` after its election or its last contact with a majority.
+///
+/// Once the lease has expired, the leader alternates between two leases of silence and two leases
+/// of heartbeats.
 fn keeps_silent(age: Duration, lease: Duration) -> bool {
     let Some(alone) = age.checked_sub(lease) else {
         return false;
@@ -311,7 +315,7 @@ fn keeps_silent(age: Duration, lease: Duration) -> bool {
     (alone.as_nanos() / span).is_multiple_of(2)
 }
 
-/// Lets a member stand for election less often, the more often it fails to elect anybody.
+/// Suspends campaigning for increasing periods while elections keep failing.
 pub(super) async fn pace(
     server: Arc<Server>,
     timing: Timing,
@@ -350,7 +354,8 @@ pub(super) async fn pace(
     }
 }
 
-/// Whether somebody leads in a later term within so long; `None` if nobody tells any more.
+/// Whether a leader of a later term appears within `window`. Returns `None` if the status channel
+/// closes.
 async fn led_within(
     status: &mut watch::Receiver<Status>,
     term: u64,

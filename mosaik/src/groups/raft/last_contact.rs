@@ -1,8 +1,9 @@
-//! When a leader last heard of the others, whatever their disks do, and when that was said which they obeyed last.
+//! Tracks when each member last answered the leader, and when its last acknowledged request was
+//! sent.
 //!
-//! What openraft tells of a follower waits for that follower's disk: the answer to a heartbeat stands behind the
-//! entries before it. So that a slow disk is not taken for a member that is gone, each says at once that it was
-//! reached, and what it was asked for follows when it is done.
+//! openraft's view of a follower depends on the follower's disk, because a heartbeat is answered
+//! only after all earlier entries. A slow disk must not look like a failed member. Each follower
+//! therefore confirms receipt immediately, and sends the result when the request is done.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,13 +17,13 @@ use crate::{
     rt::{Instant, lock},
 };
 
-/// When each of the others was last heard of.
+/// The time of the latest contact with each other member.
 #[derive(Debug)]
 pub(super) struct LastContact<T = Instant> {
     last: Mutex<BTreeMap<MemberId, T>>,
 }
 
-/// When a leader sent something, and in which term.
+/// The term and time at which a leader sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SentAt {
     pub(super) term: u64,
@@ -38,22 +39,23 @@ impl<T> Default for LastContact<T> {
 }
 
 impl<T: Copy + Ord> LastContact<T> {
-    /// Something came from a member, in answer to what it was sent.
+    /// Records an answer from a member. The recorded time never decreases.
     pub(super) fn note(&self, from: MemberId, now: T) {
         let mut last = lock(&self.last);
         let at = last.entry(from).or_insert(now);
         *at = now.max(*at);
     }
 
-    /// Forgets who votes no more: members come and go.
+    /// Removes members that no longer vote, so that the map stays bounded.
     pub(super) fn forget_others(&self, membership: &Membership) {
         lock(&self.last).retain(|member, _| membership.votes(member));
     }
 }
 
 impl LastContact {
-    /// For how long a leader, `me`, has not heard of a majority: of each set of voters, while there are two. It leads
-    /// since `began`, and what it heard before counts for nothing.
+    /// Returns the time since the leader `me` last had contact with a majority of every voter set.
+    ///
+    /// Contact before `began`, the start of the leadership, is ignored.
     pub(super) fn age(
         &self,
         membership: &Membership,
@@ -69,7 +71,8 @@ impl LastContact {
             };
             let mut heard: Vec<_> = voters.iter().map(at).collect();
             heard.sort_unstable();
-            // Of five, three have been heard since the third last; of four, three since the second last.
+            // Take the oldest contact within the most recent majority: the third oldest of five, or
+            // the second oldest of four.
             let nth = heard.len().saturating_sub(heard.len() / 2 + 1);
             heard.get(nth).copied().unwrap_or(began)
         });
@@ -78,8 +81,8 @@ impl LastContact {
 }
 
 impl LastContact<SentAt> {
-    /// Whether a majority was noted for what was said at `since` or later in that very term, the leader, `me`, counted
-    /// with them: of each set of voters.
+    /// Whether a majority of every voter set has acknowledged a request sent at or after `since`,
+    /// in the same term. The leader `me` counts towards the majority.
     pub(super) fn is_majority_since(
         &self,
         membership: &Membership,
@@ -113,7 +116,7 @@ mod tests {
         members.iter().copied().map(member).collect()
     }
 
-    /// Member 1 leads since 1,000 ms, and it is 2,000 ms now.
+    /// Member 1 has led since 1,000 ms, and the current time is 2,000 ms.
     fn check(voters: &[u8], leaving: Option<&[u8]>, heard: &[(u8, u64)], age: u64) {
         let start = rt::now();
         let at = |millis| start + Duration::from_millis(millis);
@@ -135,13 +138,13 @@ mod tests {
         }
         let found = told.age(&membership, member(1), at(1000), at(2000));
         assert_eq!(found, Duration::from_millis(age), "{voters:?} {heard:?}");
-        // It is the same majority, to the moment.
+        // `is_majority_since` agrees with `age` to the millisecond.
         if (1..1000).contains(&age) {
             let is_since =
                 |term, millis| obeyed.is_majority_since(&membership, member(1), said(term, millis));
             assert!(is_since(2, 2000 - age), "{voters:?} {heard:?}");
             assert!(!is_since(2, 2001 - age), "{voters:?} {heard:?}");
-            // What was obeyed in another term says nothing.
+            // Acknowledgements from another term do not count.
             assert!(!is_since(1, 1) && !is_since(3, 1), "{voters:?} {heard:?}");
         }
     }
@@ -178,7 +181,7 @@ mod tests {
     fn what_came_before_it_led_or_from_others_counts_for_nothing() {
         check(&[1, 2, 3], None, &[(2, 900), (3, 10)], 1000);
         check(&[1, 2, 3], None, &[(4, 1900), (5, 1950)], 1000);
-        // Told late, of something earlier.
+        // An older contact is recorded after a newer contact.
         check(&[1, 2, 3], None, &[(2, 1900), (2, 1500)], 100);
     }
 }

@@ -1,4 +1,5 @@
-//! Who is served: of several streams for one thing the last, once those before it have ended.
+//! Serves only the latest of several streams with the same key, once the earlier streams have
+//! ended.
 
 use std::{
     collections::BTreeMap,
@@ -10,20 +11,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::rt::lock;
 
-/// The turns of things named by `K`.
+/// A lock per key, where each new request supersedes all earlier requests.
 #[derive(Debug)]
 pub(super) struct LatestWins<K> {
     all: Mutex<BTreeMap<K, Arc<Slot>>>,
 }
 
-/// Those who want one thing: one whose turn it is, and one that waits. Others were told to go.
+/// The lock of one key, with at most one holder and one waiter. Earlier waiters are cancelled.
 #[derive(Debug, Default)]
 struct Slot {
     turn: Arc<tokio::sync::Mutex<()>>,
     last: Mutex<CancellationToken>,
 }
 
-/// A turn. It ends when this is dropped.
+/// Exclusive access to a key, released on drop.
 #[derive(Debug)]
 pub(super) struct Turn {
     superseded: CancellationToken,
@@ -39,11 +40,12 @@ impl<K> Default for LatestWins<K> {
 }
 
 impl<K: Ord> LatestWins<K> {
-    /// Tells whoever has the turn to end it, and waits for that; none if another came meanwhile.
+    /// Asks the current holder to end its turn, and waits for the turn. Returns `None` if a newer
+    /// request arrives first.
     pub(super) async fn take(&self, thing: K) -> Option<Turn> {
         let line = {
             let mut all = lock(&self.all);
-            // Lines that nobody stands in are forgotten.
+            // Remove unused slots.
             all.retain(|_, line| Arc::strong_count(line) > 1);
             all.entry(thing).or_default().clone()
         };
@@ -62,7 +64,7 @@ impl<K: Ord> LatestWins<K> {
 }
 
 impl Turn {
-    /// Completes once another waits for the turn.
+    /// Completes once a newer request waits for the turn.
     pub(super) async fn superseded(&self) {
         self.superseded.cancelled().await;
     }
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
     use crate::rt;
 
-    /// Long after whatever can happen without time passing.
+    /// Long enough for all ready tasks to run.
     const SOON: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! A group's log, as openraft wants it.
+//! Adapts a group's log to openraft's storage traits.
 
 use std::{
     fmt::{self, Debug},
@@ -21,32 +21,33 @@ use crate::groups::{
     storage::{Failure, GroupLog, LogId, Op, ReadError, Record, WriteError},
 };
 
-/// Bytes of entries that are read at once, about: 1 MiB. A frame of the network holds them.
+/// Approximate size limit of one read: 1 MiB, which fits in a network frame.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// The log of one group for openraft: store and reader in one. Clones share it.
+/// A shared handle to a group's log. Serves openraft as both log store and log reader.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
     log: GroupLog,
     led: Option<Arc<OnLed>>,
 }
 
-/// Called before entries of a leader are in the log.
+/// Called before a leader's entries are appended.
 type OnLed = dyn Fn() + Send + Sync;
 
 impl RaftLog {
-    /// Adapts `log`.
     pub(crate) fn new(log: GroupLog) -> Self {
         Self { log, led: None }
     }
 
-    /// Calls `led` before entries of a leader are put into the log. The first entry, which founds it, has none.
+    /// Registers a callback that runs before a leader's entries are appended. The founding entry
+    /// has no leader, and does not trigger the callback.
     pub(crate) fn when_led(mut self, led: impl Fn() + Send + Sync + 'static) -> Self {
         self.led = Some(Arc::new(led));
         self
     }
 
-    /// The first entry of a later term than `last`, if the log ends before that with such entries.
+    /// If the log ends at a lower index but a later term than `last`, returns the first entry with
+    /// such a later term.
     pub(super) async fn first_after_term(&self, last: LogId) -> io::Result<Option<LogId>> {
         let later = |end: &LogId| end.index < last.index && end.term > last.term;
         let Some(end) = self.log.ends().1.filter(later) else {
@@ -63,7 +64,7 @@ impl RaftLog {
             if let Some(first) = first {
                 return Ok(Some(first.id));
             }
-            // The log may have been cut meanwhile.
+            // The log may have been truncated meanwhile.
             let Some(read) = records.last() else {
                 return Ok(None);
             };
@@ -72,17 +73,15 @@ impl RaftLog {
         Ok(None)
     }
 
-    /// The last entry.
     pub(super) fn last(&self) -> Option<LogId> {
         self.log.ends().1
     }
 
-    /// Whether what can be read of it is stored as well as it will be.
+    /// Whether the log is in memory, so that every readable entry is already fully stored.
     pub(super) fn is_volatile(&self) -> bool {
         self.log.is_volatile()
     }
 
-    /// Looks at the sizes of its entries.
     pub(super) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
         self.log.sizes(look)
     }
@@ -91,7 +90,7 @@ impl RaftLog {
         self.log.write(vec![op]).await.map_err(write_error)
     }
 
-    /// The next entries in `range`, none at its end.
+    /// Reads the first batch of entries in `start..end`. An empty batch means the end of the range.
     async fn next_entries(&self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
         let records = self.log.read(start..end, READ_BYTES).await;
         entries(records.map_err(read_error)?)
@@ -186,7 +185,7 @@ impl RaftLogStorage<Types> for RaftLog {
     }
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
-        // It never goes back, so that none says nothing.
+        // The commit index never decreases, so `None` carries no information.
         let Some(committed) = committed else {
             return Ok(());
         };
@@ -236,7 +235,7 @@ impl Debug for RaftLog {
     }
 }
 
-/// The entries of `range`, read a chunk at a time; ends behind the first error.
+/// Streams a range of entries, reading one chunk at a time. Ends after the first error.
 fn chunks<E, F, R>(
     (next, end): (u64, u64),
     read: R,
@@ -279,7 +278,7 @@ where
     }))
 }
 
-/// The first index of a range, and the one behind its last.
+/// Converts `range` to an inclusive start and an exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,

@@ -1,4 +1,4 @@
-//! A group's state, as openraft wants it.
+//! Adapts a group's replica to openraft's state machine traits.
 
 use std::{
     collections::BTreeSet,
@@ -37,17 +37,18 @@ use crate::{
     rt::{self, Instant, lock, watch},
 };
 
-/// Bytes of entries that are read at once, about: 1 MiB.
+/// Approximate size limit of one log read: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
-/// How long until a snapshot that found no room on the disk is written anew, give or take half, at first and at most:
-/// each time takes what room there is, for a moment.
+/// Initial and maximum delay before a snapshot is retried on a full disk, with 50% jitter. Each
+/// attempt briefly uses up all remaining space.
 const ROOM: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
-/// Entries that may be applied before those who watch hear of it.
+/// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
-/// Entries that may be applied before they are shown and answered, which takes some time for itself: to show a collection
-/// is to go on with another copy of it, and that has to be brought up to date first.
+/// Maximum number of entries that are applied before they are made visible and answered.
+///
+/// That step is costly: a collection switches to its other copy, which must catch up first.
 const SHOW_EVERY: usize = 16;
-/// Bytes of entries and answers for which the same holds, about: 256 KiB.
+/// The same limit for the approximate size of entries and answers: 256 KiB.
 const SHOW_BYTES: usize = 256 * 1024;
 
 /// The replica of one group for openraft: its state and its snapshots.
@@ -58,19 +59,19 @@ pub(crate) struct RaftMachine {
     log: GroupLog,
     applied: Applied,
     unshown: UnpublishedResults,
-    /// Whether an entry could not be applied: the state may be any by now.
+    /// Whether an entry failed to apply. If so, the state may be inconsistent.
     halted: bool,
 }
 
-/// What was applied and is not shown yet.
+/// The results of entries that are applied but not yet visible to readers.
 #[derive(Default)]
 struct UnpublishedResults {
     entries: usize,
     /// Bytes of the entries and of the answers.
     bytes: usize,
-    /// Who is to be answered what, once it is shown.
+    /// Replies to this member's proposals, to be sent once the entries are visible.
     answers: Vec<(ApplyResponder<Types>, Reply)>,
-    /// The same, of those who sent something to a leader.
+    /// Results for local callers whose commands were forwarded to a leader.
     outcomes: Vec<LocalResult>,
 }
 
@@ -83,7 +84,7 @@ impl fmt::Debug for UnpublishedResults {
     }
 }
 
-/// How far a replica is, for everybody else. Clones share it.
+/// A shared handle for observing a replica's progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Applied {
     shared: Arc<Shared>,
@@ -93,12 +94,12 @@ pub(crate) struct Applied {
 struct Shared {
     index: Arc<applied_index::AppliedIndex>,
     check: Mutex<Option<Check>>,
-    /// The time that commands saw last, and when it was shown here.
+    /// The group time that commands last saw, and the local time at which it was published.
     time: Mutex<Option<(u64, Instant)>>,
     progress: watch::Sender<Progress>,
 }
 
-/// How far a replica is.
+/// The published status of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// The last entry that was applied.
@@ -107,21 +108,22 @@ pub(crate) struct Progress {
     pub(crate) membership: Option<Arc<Membership>>,
     /// Whether a command was ever applied.
     pub(crate) commands: bool,
-    /// For how long the group had leaders.
+    /// The total time during which the group had a leader.
     pub(crate) uptime: Duration,
     /// Which commands were ever applied.
     pub(crate) used: Arc<UsedCommands>,
-    /// Whether another charter lives on instead.
+    /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
-    /// Why a snapshot is not written yet, and what follows: the disk has no room for it, or the state cannot be encoded.
+    /// The reason why a snapshot is delayed, and the consequence. Either the disk is full or the
+    /// state cannot be encoded.
     pub(crate) full: Option<String>,
-    /// Why nothing more is applied.
+    /// The fatal error that stopped the replica.
     pub(crate) halted: Option<FatalError>,
 }
 
 impl Progress {
-    /// Whether an entry of a leader was applied, which makes the charter an established one: the founders write
-    /// the first entry without one, in term 0.
+    /// Whether a leader's entry has been applied, which establishes the charter. The founders write
+    /// the first entry in term 0, without a leader.
     pub(crate) fn is_established(&self) -> bool {
         self.applied.is_some_and(|applied| applied.term > 0)
     }
@@ -140,27 +142,29 @@ impl Applied {
         self.shared.index.get()
     }
 
-    /// Watches it. Who watches hears of several entries at once; [`index`](Self::index) is never behind.
+    /// Watches the progress. One update may cover several entries, whereas [`index`](Self::index)
+    /// never lags.
     pub(crate) fn watch(&self) -> watch::Receiver<Progress> {
         self.shared.progress.subscribe()
     }
 
-    /// What a leader stamps into an entry, so that replicas that differ find out; each once is enough.
+    /// The latest state digest. A leader adds each digest to an entry once, so that replicas can
+    /// detect divergence.
     pub(crate) fn check(&self) -> Option<Check> {
         *lock(&self.shared.check)
     }
 
-    /// The time that commands saw last, and when this member had applied them.
+    /// The group time that commands last saw, and the local time at which they had been applied.
     pub(crate) fn time(&self) -> Option<(u64, Instant)> {
         *lock(&self.shared.time)
     }
 }
 
 impl RaftMachine {
-    /// A replica that takes its state from `store`, and then from the entries of `log`.
+    /// Creates a replica that restores its state from `store`, and then from the entries of `log`.
     ///
-    /// Until it has applied all that the log knows to be committed, nobody reads the state: a machine that was
-    /// in use before never seems to go back.
+    /// The state is hidden from readers until all entries that the log marks as committed are
+    /// applied. A reused machine therefore never appears to go backwards.
     pub(crate) fn new(
         machine: Box<dyn Machine>,
         store: SnapshotStore,
@@ -211,8 +215,10 @@ impl RaftMachine {
         ended.is_some_and(Superseded::moves_on)
     }
 
-    /// Notes who waits here for what items of an entry got that another member proposed. Where the group moves on to
-    /// another charter, only the answer of that member says so.
+    /// Queues results for local callers that await items of an entry proposed by another member.
+    ///
+    /// Does nothing if the group moves to another charter, because only the proposer's reply
+    /// reports the move.
     fn expect(&mut self, record: &Record, items: Vec<ItemReply>) {
         if self.moves_on() {
             return;
@@ -251,14 +257,16 @@ impl RaftMachine {
         }
     }
 
-    /// An entry cannot be applied. Nothing is shown any more, as a part of that entry may be in the state, or the state be
-    /// one that was gone back to; and nobody is answered.
+    /// Stops the replica after an entry failed to apply. No further state is made visible, and no
+    /// caller is answered.
+    ///
+    /// The state may contain part of the failed entry, or may have been rolled back.
     fn halt(&mut self, halt: FatalError) -> io::Error {
         self.halted = true;
         self.applied.halt(halt)
     }
 
-    /// Lets others read what was applied, then answers.
+    /// Makes the applied entries visible to readers, then sends the replies.
     fn show(&mut self) {
         let unshown = std::mem::take(&mut self.unshown);
         if self.halted {
@@ -279,10 +287,10 @@ impl RaftMachine {
         self.applier.last()
     }
 
-    /// Applies entries that are committed and stand in the log: for who follows others without Raft.
+    /// Applies committed entries from the log, for a member that follows without Raft.
     ///
     /// # Errors
-    /// When one cannot be applied: the replica is done for.
+    /// Fails if an entry cannot be applied. The error is fatal for the replica.
     pub(crate) async fn follow(&mut self, records: &[Record]) -> Result<(), FatalError> {
         for record in records {
             let items = self.follow_one(record).await?;
@@ -301,19 +309,22 @@ impl RaftMachine {
         applied
     }
 
-    /// Takes a snapshot in, for who follows others without Raft.
+    /// Installs a snapshot, for a member that follows without Raft.
     ///
     /// # Errors
-    /// When it cannot be taken, or kept.
+    /// Fails if the snapshot cannot be restored or stored.
     pub(crate) async fn follow_snapshot(&mut self, snapshot: Snapshot) -> io::Result<()> {
         self.install(snapshot).await
     }
 
-    /// Makes all that stands in the log, committed or not, the beginning of another charter, whose snapshots are
-    /// in `store`; in one write with `also`.
+    /// Turns the whole log, including uncommitted entries, into the first snapshot of a new
+    /// charter.
+    ///
+    /// `store` holds the new charter's snapshots. The operations in `also` are part of the same
+    /// write.
     ///
     /// # Errors
-    /// When something cannot be applied, or kept.
+    /// Fails if an entry cannot be applied or the result cannot be stored.
     pub(crate) async fn descend(
         mut self,
         founders: &BTreeSet<MemberId>,
@@ -332,7 +343,7 @@ impl RaftMachine {
                 break;
             }
             for record in &records {
-                // Who waits for it is told nothing: until the end of this, none of it is sure.
+                // Do not notify waiting callers: no result is final until this method completes.
                 self.follow_one(record).await.map_err(io::Error::other)?;
             }
             self.publish();
@@ -344,10 +355,10 @@ impl RaftMachine {
         store.found(&self.log, snapshot, also).await.map(drop)
     }
 
-    /// Makes a snapshot of the state as it is, for who follows others without Raft.
+    /// Takes a snapshot of the current state, for a member that follows without Raft.
     ///
     /// # Errors
-    /// When it cannot be kept.
+    /// Fails if the snapshot cannot be stored.
     pub(crate) async fn checkpoint(&mut self) -> io::Result<Snapshot> {
         let mut builder = self.get_snapshot_builder().await;
         builder.build().await.map_err(io::Error::from)
@@ -363,7 +374,7 @@ impl RaftMachine {
 
     async fn install(&mut self, snapshot: Snapshot) -> io::Result<()> {
         let last = snapshot.header().last;
-        // Before the log loses what the snapshot has: that must not be lost to one that cannot be taken.
+        // Restore before purging the log, so that an unusable snapshot loses no entries.
         if self
             .applier
             .last()
@@ -390,8 +401,8 @@ impl RaftStateMachine<Types> for RaftMachine {
         Ok((last, stored_membership(membership, at)?))
     }
 
-    /// Those who wait for answers get none only where an entry halts the replica: nobody may know then what
-    /// became of it.
+    /// Every waiting caller gets a reply, unless an entry causes a fatal error. The outcome is then
+    /// unknown.
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
@@ -420,7 +431,7 @@ impl RaftStateMachine<Types> for RaftMachine {
         snapshot: Snapshot,
     ) -> io::Result<()> {
         if *meta != snapshot_meta(snapshot.header())? {
-            let text = "a snapshot is not what it was announced to be";
+            let text = "the snapshot does not match its announced metadata";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         self.install(snapshot).await
@@ -437,25 +448,24 @@ impl SnapshotSource for RaftMachine {
     }
 }
 
-/// Makes a snapshot of the state as it was when this was made.
+/// Builds a snapshot of the state as it was when the builder was created.
 pub(crate) struct Builder {
-    /// In a mutex only since it need not be `Sync`.
+    /// The mutex exists only because `StateImage` need not be `Sync`.
     frozen: Mutex<Option<StateImage>>,
     store: SnapshotStore,
     log: GroupLog,
     applied: Applied,
 }
 
-/// Why there is no snapshot.
 #[derive(Debug)]
 enum SnapshotBuildError {
-    /// There was no room for it. What it was to hold is still there.
+    /// The disk is full. The builder keeps the state image for a retry.
     Full(io::Error),
     /// The state holds a value that cannot be encoded.
     Unencodable(io::Error),
-    /// It cannot be made.
+    /// Any other failure to build the snapshot.
     Failed(io::Error),
-    /// It was written, and the log cannot say so: the storage says why.
+    /// The snapshot was written, but updating the log failed. The storage reports the cause.
     Log(io::Error),
 }
 
@@ -504,8 +514,8 @@ impl Builder {
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Snapshot;
 
-    /// Waits while the disk is full, and for ever if the state cannot be encoded. Nothing is in danger meanwhile: the
-    /// log has all that the snapshot is to have, and is not cut before there is one.
+    /// Waits while the disk is full, and forever if the state cannot be encoded. Waiting is safe,
+    /// because the log keeps all entries until a snapshot covers them.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
         let [mut pause, longest] = ROOM;
         loop {
@@ -542,14 +552,14 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 impl Applied {
-    /// Shows how far the replica is, to those who look: as far as they may.
+    /// Advances the applied index, unless the state is still hidden from readers.
     fn advance(&self, applier: &Applier) {
         if let Some(last) = applier.last().filter(|_| !applier.is_hidden()) {
             self.shared.index.advance(last.index);
         }
     }
 
-    /// Tells those who watch.
+    /// Publishes the replica's progress to watchers.
     fn publish(&self, applier: &Applier) {
         *lock(&self.shared.check) = applier.check();
         *lock(&self.shared.time) = Some((applier.now(), rt::now()));
@@ -564,8 +574,8 @@ impl Applied {
                         let membership = types::roster(&decoded, at);
                         progress.membership = Some(Arc::new(membership));
                     }
-                    // It comes from openraft, or was decoded for it.
-                    Err(error) => tracing::error!(%error, "cannot show a membership"),
+                    // Unexpected: the membership came from openraft, or was already decoded for it.
+                    Err(error) => tracing::error!(%error, "cannot decode the applied membership"),
                 }
             }
             if progress.superseded.as_ref() != applier.superseded() {
@@ -581,7 +591,7 @@ impl Applied {
         });
     }
 
-    /// Says why a snapshot is not written yet, or that one is.
+    /// Publishes the reason why a snapshot is delayed, or clears the reason.
     fn set_full(&self, why: Option<String>) {
         self.shared.progress.send_if_modified(|progress| {
             let changed = progress.full != why;
@@ -590,7 +600,7 @@ impl Applied {
         });
     }
 
-    /// Says why nothing more is applied, and makes it an error.
+    /// Publishes a fatal error and converts it to an I/O error.
     fn halt(&self, halt: FatalError) -> io::Error {
         tracing::error!(%halt, "the state of a group stops");
         self.shared.progress.send_modify(|progress| {
@@ -600,7 +610,7 @@ impl Applied {
     }
 }
 
-/// What openraft wants to know of a snapshot.
+/// Converts a snapshot header to openraft's metadata.
 pub(super) fn snapshot_meta(header: &Header) -> io::Result<SnapshotMetaOf<Types>> {
     Ok(SnapshotMetaOf::<Types> {
         last_log_id: Some(types::raft_log_id(header.last)),

@@ -1,11 +1,16 @@
-//! openraft, wrapped: its types are named here and nowhere else.
+//! The wrapper around openraft. No other module names openraft's types.
 //!
-//! [`types`] is its configuration of types, [`runtime`] what it runs on, [`log`] its view of a group's log, and
-//! [`machine`] of the state that the log's entries are applied to. [`network`] and [`serve`] are
-//! its network over the connections of a node, the calling and the answering side, with [`pipeline`] for
-//! entries, [`snapshot`] for snapshots and [`turns`] for who comes when; what goes over the wire, and what of it is believed, is in
-//! [`wire`]. [`favourite`] sees to it that an election has one candidate. [`pair`] spares small groups half of what they would say of commits. [`compact`] has it make snapshots. [`node`] is what others see of it all, and [`core`] is openraft without
-//! the type of its state machine.
+//! - [`node`] is the interface for the rest of the crate. [`dyn_raft`] erases the state machine
+//!   type.
+//! - [`types`] and [`runtime`] supply openraft's type configuration and async runtime.
+//! - [`log`] and [`machine`] adapt a group's log and replica.
+//! - [`network`] sends requests over a node's connections, and [`serve`] answers them.
+//! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
+//!   between competing streams.
+//! - [`wire`] defines and validates the messages.
+//! - [`favourite`] avoids split votes.
+//! - [`early_commit`] halves the messages that small groups need for a commit.
+//! - [`compact`] triggers snapshots.
 
 mod compact;
 mod delayed_acks;

@@ -1,10 +1,12 @@
-//! The network of openraft over the connections of a node: the calling side.
+//! The client side of openraft's network, over the connections of a node.
 //!
-//! Each purpose has streams of its own, so that a heartbeat waits for no entries and entries for no snapshot.
-//! How long an answer may take is decided here and not by the heartbeat interval, but for two deadlines that
-//! openraft puts around our calls itself: a heartbeat is given up after `Config::heartbeat_interval`, which is
-//! therefore set to all the time that it may have (see `node`), and a vote, a pre-vote or a handover after the
-//! shortest election timeout.
+//! Each purpose has its own streams, so heartbeats never wait for entries, and entries never wait
+//! for snapshots. This module sets the timeouts, independently of the heartbeat interval. openraft
+//! adds two deadlines of its own:
+//!
+//! - A heartbeat times out after `Config::heartbeat_interval`, so `node` sets that as high as
+//!   allowed.
+//! - A vote, pre-vote or leadership transfer times out after the minimum election timeout.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -42,58 +44,58 @@ use crate::{
     transport::{CloseCode, Link, LinkError, RecvHalf, SendHalf},
 };
 
-/// Shortest time without a word after which replication is given up.
+/// Lower bound of the replication idle timeout.
 const MIN_PATIENCE: Duration = Duration::from_secs(1);
-/// Longest pause before an unreachable member is tried again.
+/// Maximum back-off before an unreachable member is retried.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a stream of a group is for. Whoever opens it writes that into its header.
+/// The purpose of a Raft stream. The opening side writes it into the stream header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Purpose {
     /// Entries from a leader, pipelined.
     Append,
     /// Heartbeats of a leader.
     Heartbeat,
-    /// One vote, pre-vote or handover.
+    /// One vote, pre-vote or leadership transfer.
     Call,
     /// One snapshot.
     Snapshot,
 }
 
-/// Ways to the other members of a group.
+/// Connections to the other members of a group.
 pub(crate) trait Lines: fmt::Debug + Send + Sync + 'static {
-    /// Opens a stream to exactly that member, boot included, whose header (group, epoch, from, to, purpose)
-    /// is written already.
+    /// Opens a stream to exactly that member incarnation, and writes the stream header (group,
+    /// charter id, from, to, purpose).
     fn open(
         &self,
         to: MemberId,
         purpose: Purpose,
     ) -> BoxFuture<'static, Result<(SendHalf, RecvHalf), LineError>>;
 
-    /// The smoothed round-trip time to it, if known.
+    /// The smoothed round-trip time to the member, if known.
     fn rtt(&self, to: MemberId) -> Option<Duration>;
 
-    /// When its node was last heard from, if there is a way to it.
+    /// When a message last arrived from the member's node, if there is a connection.
     fn heard(&self, from: MemberId) -> Option<Instant>;
 }
 
-/// Why there is no way to a member.
+/// Why a stream to a member could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum LineError {
-    /// It is tried again, for as long as it is a member; nothing is to be done.
-    #[error("there is no connection to the member, or only to another boot of its peer")]
+    /// Needs no action: the member is retried for as long as it is in the group.
+    #[error("there is no connection to this incarnation of the member")]
     Down,
     /// The connection broke while the stream was opened.
     #[error(transparent)]
     Link(#[from] LinkError),
 }
 
-/// Questions whether to stand for election that a node has under way at once. Where more groups than that have lost
-/// their leaders, they elect a few at a time: all at once would keep each other from being in time.
+/// Maximum number of pre-votes in flight per node. If more groups lose their leaders, they elect a
+/// few at a time. Electing all at once would make the elections time out.
 const MAX_QUESTIONS: usize = 64;
 
-/// What the groups of a node share out among themselves. Clones share it.
+/// Concurrency limits that all groups of a node share.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pub(super) snapshots: Arc<Semaphore>,
@@ -109,7 +111,7 @@ impl Default for Slots {
     }
 }
 
-/// What all clients of a member share.
+/// State shared by all network clients of a member.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) me: MemberId,
@@ -120,7 +122,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// How long replication to a member goes on without a word of it.
+    /// How long replication waits for a silent member before it fails.
     pub(super) fn patience(&self, to: MemberId) -> Duration {
         let rtt = self.lines.rtt(to).unwrap_or_default();
         MIN_PATIENCE
@@ -129,14 +131,13 @@ impl Shared {
     }
 }
 
-/// Makes the clients of a member.
+/// Creates the network clients of a member.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
     shared: Arc<Shared>,
 }
 
 impl Network {
-    /// Reaches others as `shared` says.
     pub(super) fn new(shared: Shared) -> Self {
         Self {
             shared: Arc::new(shared),
@@ -169,18 +170,20 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The way to one member for one purpose. Calls open a stream each, whatever the purpose.
+/// A client for one member and one purpose. Each `Call` opens its own stream, regardless of the
+/// purpose.
 #[derive(Debug)]
 pub(super) struct Client {
     shared: Arc<Shared>,
     target: MemberId,
     purpose: Purpose,
-    /// The stream for entries or heartbeats, once opened. It outlives what was sent on it.
+    /// The stream for entries or heartbeats, opened on demand and reused across requests.
     line: Option<Line>,
 }
 
 impl Client {
-    /// The stream for entries or heartbeats, opened anew unless the last one is in order.
+    /// Returns the stream for entries or heartbeats. Opens a new stream if the previous stream is
+    /// not reusable.
     async fn line(&mut self) -> Result<&mut Line, CallError> {
         self.line.take_if(|line| !line.is_reusable());
         match &mut self.line {
@@ -193,7 +196,7 @@ impl Client {
         }
     }
 
-    /// Sends one request and waits for its answer, whatever became of those before it.
+    /// Sends one request and waits for its answer, even if earlier requests were abandoned.
     async fn ask(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -253,7 +256,7 @@ impl Client {
     }
 }
 
-/// Opens a stream, within the time that a member is given.
+/// Opens a stream within the member's idle timeout.
 pub(super) async fn open(
     shared: &Shared,
     to: MemberId,
@@ -299,8 +302,8 @@ impl RaftNetworkV2<Types> for Client {
                 move |error: CallError| error.of(&shared, target, RPCTypes::AppendEntries)
             };
             if self.purpose == Purpose::Heartbeat {
-                // There is one, and openraft drops the stream when it takes too long: the answer that comes
-                // later belongs to no other heartbeat.
+                // `input` holds a single heartbeat, and openraft drops the result stream on
+                // timeout. A late answer must not be attributed to a later heartbeat.
                 let beat = async move {
                     let request = input.next().await?;
                     if self.shared.pulse.is_silent() {
@@ -311,7 +314,7 @@ impl RaftNetworkV2<Types> for Client {
                 let beat = stream::once(beat).filter_map(std::future::ready);
                 return Ok(beat.map(move |answer| answer.map_err(&named)).boxed());
             }
-            // Nothing more is sent while the leader keeps silent; what was sent may still be answered.
+            // A silent leader sends nothing, but may still receive answers to earlier requests.
             let pulse = shared.pulse.clone();
             let mut input = input
                 .then(move |request| {
@@ -322,7 +325,8 @@ impl RaftNetworkV2<Types> for Client {
                     }
                 })
                 .boxed();
-            // openraft pauses after an error by holding the next request back: no stream is opened before.
+            // openraft backs off by delaying the next request, so wait for that request before
+            // opening a stream.
             let answers = async move {
                 let Some(first) = input.next().await else {
                     return stream::empty().boxed();
@@ -376,7 +380,7 @@ impl RaftNetworkV2<Types> for Client {
         };
         let call = Call::PreVote { vote, last };
         let answer = self.ask_vote(call, option).await?;
-        // It may have encouraged a better one meanwhile.
+        // This member may have granted a pre-vote to a better candidate meanwhile.
         if answer.vote_granted && !pulse.may_stand(me, lease) {
             return Err(outrun());
         }
@@ -439,13 +443,13 @@ pub(super) enum CallError {
     Line(#[from] LineError),
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("this member has just encouraged another to stand for election")]
+    #[error("this member has just granted a pre-vote to another candidate")]
     Outrun,
     #[error("too many groups of this node elect at once")]
     Busy,
     #[error("no majority answers this leader, which keeps silent for a while")]
     Silent,
-    #[error("nothing was heard for {0:?}")]
+    #[error("no answer for {0:?}")]
     Late(Duration),
     #[error(transparent)]
     Offence(#[from] ProtocolViolation),
@@ -454,7 +458,8 @@ pub(super) enum CallError {
 }
 
 impl CallError {
-    /// As openraft has it. What it tries again at once is only what says nothing against doing so.
+    /// Converts to openraft's error. Errors that an immediate retry would not fix become
+    /// `Unreachable`, which makes openraft back off.
     pub(super) fn of(self, shared: &Shared, target: MemberId, action: RPCTypes) -> RPCError<Types> {
         match self {
             Self::Late(timeout) => RPCError::Timeout(Timeout {

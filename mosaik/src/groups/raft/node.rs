@@ -1,4 +1,4 @@
-//! A member of a group: all that others see of openraft.
+//! A running Raft member: the interface to openraft for the rest of the crate.
 
 use std::{
     collections::BTreeSet,
@@ -49,32 +49,28 @@ use crate::{
     rt::{self, Tasks, watch},
 };
 
-/// Entries in one request of replication.
+/// Maximum number of entries per replication request.
 const MAX_PAYLOAD_ENTRIES: u64 = 1024;
-/// Messages that wait for openraft, from others and from its own parts each.
+/// Capacity of each of openraft's API and notification channels.
 const CHANNEL: u64 = 1024;
-/// Commands that wait for the state machine.
+/// Capacity of the state machine's command channel.
 const MACHINE_CHANNEL: u64 = 64;
-/// KiB of proposals that are handed over and not resolved; more wait. At least one is always let through.
+/// Maximum total size of unresolved proposals, in KiB. Further proposals wait, but at least one is
+/// always admitted.
 const MAX_PENDING: u32 = 64 * 1024;
 
-/// What a member is started with.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// The member.
     pub(crate) me: MemberId,
-    /// The group.
     pub(crate) group: GroupId,
-    /// Its incarnation.
     pub(crate) charter_id: CharterId,
-    /// The timing of the group.
     pub(crate) timing: Timing,
-    /// When snapshots are made, and what is kept behind them.
+    /// When to take snapshots, and how much log to keep before a snapshot.
     pub(crate) limits: Limits,
 }
 
 impl Config {
-    /// The configuration of a member, with defaults.
+    /// Creates a configuration with the default timing and limits.
     pub(crate) fn new(me: MemberId, group: GroupId, charter_id: CharterId) -> Self {
         Self {
             me,
@@ -94,17 +90,18 @@ impl Config {
             cluster_name: self.group.short(),
             election_timeout_min: min,
             election_timeout_max: max,
-            // openraft gives a heartbeat up after its interval, so that a longer way or a slower disk would
-            // cost a leader its lease. It gets all the time it may have; `pulse` sees to the interval.
+            // openraft uses this interval as the heartbeat timeout, so a slow link or disk could
+            // cost a leader its lease. Use the largest allowed value. The `heartbeat` module
+            // controls the real interval.
             heartbeat_interval: min.saturating_sub(1),
             enable_pre_vote: Some(true),
             // A restored leader could use a log id of its own term again.
             enable_leader_restore: Some(false),
-            // `pulse` beats, and falls silent.
+            // The `heartbeat` module sends heartbeats and decides when to go silent.
             enable_heartbeat: false,
             broadcast_submitted_on_append: Some(true),
             max_payload_entries: MAX_PAYLOAD_ENTRIES,
-            // `compact` sees to both, as openraft does not count bytes.
+            // `compact` triggers snapshots and purges, because openraft does not count bytes.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: self.limits.every.entries.saturating_mul(2),
@@ -118,7 +115,8 @@ impl Config {
     }
 }
 
-/// A running member. Clones share it. It runs until it is stopped, or its tasks are.
+/// A shared handle to a running member. The member runs until it is stopped or its tasks are
+/// cancelled.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     inner: Arc<Inner>,
@@ -135,7 +133,8 @@ struct Inner {
 }
 
 impl Node {
-    /// Starts a member on its log and state. It stands for election once it is in a membership.
+    /// Starts a member from its log and state. The member only campaigns once it is in a
+    /// membership.
     pub(crate) async fn start<SM>(
         config: Config,
         log: RaftLog,
@@ -203,8 +202,10 @@ impl Node {
         })
     }
 
-    /// Founds the log of a group with these voters, this member among them. Where there is something in the
-    /// log, or this member knows of a term, nothing happens: the group is founded.
+    /// Initializes the group's log with these voters, which must include this member.
+    ///
+    /// Does nothing if the log has entries or the member has seen a term, because the group is then
+    /// already founded.
     pub(crate) async fn initialize(
         &self,
         founders: BTreeSet<MemberId>,
@@ -218,8 +219,10 @@ impl Node {
         }
     }
 
-    /// Proposes an entry. Returns once it is handed over: what is handed over earlier stands earlier in the
-    /// log. Waits while too much is unresolved.
+    /// Proposes an entry, and returns once it is submitted to openraft. Entries are logged in
+    /// submission order.
+    ///
+    /// Waits while unresolved proposals exceed `MAX_PENDING`.
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<Proposed, ProposeError> {
         let len = proposal.bytes.len();
         if len > MAX_PAYLOAD {
@@ -237,10 +240,12 @@ impl Node {
         })
     }
 
-    /// An entry such that whoever has applied it sees everything that was acknowledged before this was called.
-    /// Asks a majority whether this member still leads; the caller asks once for many.
+    /// Returns a read index. A replica that has applied this entry sees every write acknowledged
+    /// before the call.
+    ///
+    /// Each call confirms leadership with a majority, so the caller should batch reads.
     pub(crate) async fn read_index(&self) -> Result<LogId, ReadError> {
-        // What others know to be committed was in the log before.
+        // Any entry that a follower has committed early is already in this log.
         let is_last = self.inner.pulse.pairs.may_know_first();
         let held = is_last.then(|| self.server().log.last()).flatten();
         let upto = self.confirmed_index().await?;
@@ -250,15 +255,16 @@ impl Node {
         }
     }
 
-    /// Waits until everything up to `held` is known to be committed as well as `upto`, for as long as this member leads in
-    /// the term of that, as a majority confirms. Returns the last entry that is.
+    /// Waits until both `held` and `upto` are committed, and returns the last committed entry.
+    ///
+    /// Fails once a majority no longer confirms this member as leader in the term of `upto`.
     async fn committed(&self, held: LogId, mut upto: LogId) -> Result<LogId, ReadError> {
         let term = upto.term;
         loop {
             let committed = self.committed_in(term, held);
             match rt::timeout(self.confirmation_limit(), committed).await {
                 Ok(committed) => return Ok(upto.max(committed?)),
-                // There is much to commit, or nobody left to commit it with.
+                // Either the backlog is large or the majority is lost. Confirm leadership again.
                 Err(_) => upto = self.confirmed_index().await?,
             }
         }
@@ -269,7 +275,7 @@ impl Node {
         self.inner.timing.election_max.saturating_mul(2)
     }
 
-    /// How far this member knows the log to be committed, while it leads: a majority has confirmed that since.
+    /// Returns the leader's commit index, after a majority has confirmed its leadership.
     async fn confirmed_index(&self) -> Result<LogId, ReadError> {
         self.inner.pulse.ask();
         if self.inner.pulse.is_silent() {
@@ -280,7 +286,8 @@ impl Node {
         loop {
             match self.core().read(option.clone()).await {
                 Ok(read) => {
-                    // Of the term in which this member led when it was read, whoever leads now.
+                    // The id has the term in which this member led at the time of the read, even if
+                    // leadership has changed since.
                     let upto = types::log_id(read.log_id());
                     let (term, at) = (upto.term, since);
                     if self.is_obeyed_since(SentAt { term, at }) {
@@ -303,8 +310,8 @@ impl Node {
         }
     }
 
-    /// Waits until everything up to this entry is known to be committed, or up to another in its place, as long as this
-    /// member leads in that term. Returns the last that is.
+    /// Waits until the commit index reaches the index of `upto`, and returns the last committed
+    /// entry. Fails if this member stops leading in `term`.
     async fn committed_in(&self, term: u64, upto: LogId) -> Result<LogId, ReadError> {
         let (mut positions, mut standing) = (self.core().positions(), self.core().standing());
         loop {
@@ -320,7 +327,7 @@ impl Node {
                 standing.state.is_leader() && standing.vote.leader_id.term == term
             };
             if !leads {
-                // The log of who leads now may end before.
+                // The new leader's log may end before `upto`.
                 return Err(ReadError::NotConfirmed);
             }
             let changed = tokio::select! {
@@ -332,9 +339,12 @@ impl Node {
         }
     }
 
-    /// Whether a majority has answered, as followers, what was sent at `since` or later in that term. openraft goes by
-    /// the entries that an answer is about, and takes what only says how far the log is committed as answered with the
-    /// entries before it: by an answer that came long after it was given, it would confirm a leader that is none any more.
+    /// Whether a majority has acknowledged, as followers, a request sent at or after `since` in the
+    /// same term.
+    ///
+    /// openraft's own check is not enough, because it matches answers to requests by log id. It
+    /// treats a commit notification as acknowledged together with the preceding entries. A
+    /// long-delayed answer could then confirm a deposed leader.
     fn is_obeyed_since(&self, since: SentAt) -> bool {
         let (me, obeyed) = (self.inner.server.me, &self.inner.pulse.obeyed);
         let status = self.inner.status.borrow();
@@ -342,9 +352,11 @@ impl Node {
         membership.is_some_and(|among| obeyed.is_majority_since(among, me, since))
     }
 
-    /// Makes a change of the roster, if the membership is still the one that it is based on and this member
-    /// leads. A change of voters takes two entries: dropped in between, it leaves them joint, and is finished
-    /// by [`Step::FinishJoint`].
+    /// Applies a membership change, if this member leads and the change is based on the current
+    /// membership.
+    ///
+    /// A voter change takes two entries. If the future is dropped between them, the membership
+    /// stays joint until [`Step::FinishJoint`] completes the change.
     pub(crate) async fn change(&self, change: &Change) -> Result<(), ChangeError> {
         let (term, at) = {
             let status = self.inner.status.borrow();
@@ -377,88 +389,90 @@ impl Node {
         changed.map_err(ChangeError::of)
     }
 
-    /// An image of all that is applied by now; `None` if nothing is. Nothing is written for it, and nothing that fails
-    /// stops the member.
+    /// Returns an image of the applied state, or `None` if no entry has been applied. Writes
+    /// nothing to disk, and a failure does not stop the member.
     pub(crate) async fn image(&self) -> Result<Option<Image>, ReadError> {
         let image = self.core().image().await;
         image.map_err(|_| ReadError::Stopped)
     }
 
-    /// Hands leadership to a voter; whether it took over, the status tells.
+    /// Starts a leadership transfer to a voter. The status shows whether the transfer succeeded.
     pub(crate) async fn hand_over(&self, to: MemberId) -> Result<(), ChangeError> {
         let handed = self.core().hand_over(to).await;
         handed.map_err(|_| ChangeError::Stopped)
     }
 
-    /// Completes when this member, if it leads, does not any more, or leads in another term.
+    /// Completes once this member is not the leader of the term that is current at the call.
     pub(crate) fn leads_no_longer(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
         let mut status = self.inner.status.clone();
         let term = status.borrow().term;
         async move {
-            // If nobody says so any more, it has stopped.
+            // A closed channel means that the member has stopped.
             drop(status.wait_for(|status| !status.leads_in(term)).await);
         }
     }
 
-    /// The term.
     pub(crate) fn term(&self) -> u64 {
         self.inner.status.borrow().term
     }
 
-    /// How the member stands.
     pub(crate) fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
     }
 
-    /// Lets the member rest: it neither beats nor stands for election, but answers. A leader that is asked
-    /// for something wakes by itself, and a member that others want to elect instead of its leader.
+    /// Quiesces the member: it sends no heartbeats and does not campaign, but still answers
+    /// requests.
+    ///
+    /// A leader wakes automatically on a request. Any member wakes when it receives a pre-vote
+    /// request.
     pub(crate) fn rest(&self) {
         self.core().tick(false);
         self.inner.pulse.rest();
     }
 
-    /// Wakes it: a leader beats. Its clock stands still until [`Node::run`], so that a follower does not stand
-    /// for election before its leader had the time to beat.
+    /// Wakes the member, so that a leader resumes heartbeats. Timers stay paused until
+    /// [`Node::run`], so that a follower does not campaign before a heartbeat can arrive.
     pub(crate) fn wake(&self) {
         self.inner.pulse.wake();
     }
 
-    /// Lets its clock run.
+    /// Resumes openraft's timers.
     pub(crate) fn run(&self) {
         self.core().tick(true);
     }
 
-    /// Tells when it rests and wakes.
+    /// Watches the member quiesce and wake.
     pub(crate) fn awake(&self) -> watch::Receiver<bool> {
         self.inner.pulse.awake()
     }
 
-    /// Whether it is awake.
     pub(crate) fn is_awake(&self) -> bool {
         self.inner.pulse.is_awake()
     }
 
-    /// The timing that it was started with.
+    /// The timing that the member was started with.
     pub(crate) fn timing(&self) -> Timing {
         self.inner.timing
     }
 
-    /// Lets it beat more often than that says, while it leads.
+    /// Shortens the heartbeat interval below the configured value.
     pub(crate) fn beat_every(&self, interval: Duration) {
         self.inner.pulse.beat_every(interval);
     }
 
-    /// For how long nothing came from a leader, at most, since this was asked last; `None` if nothing ever did.
+    /// Returns the longest gap between leader messages since the last call, or `None` if no such
+    /// message ever arrived.
     pub(crate) fn longest_pause(&self) -> Option<Duration> {
         self.inner.pulse.longest_pause()
     }
 
-    /// Counts what was asked of it that leaves no entry.
+    /// The number of requests so far that created no log entry.
     pub(crate) fn asked(&self) -> u64 {
         self.inner.pulse.asked()
     }
 
-    /// Lets a majority confirm that a leader that rested still leads: only then it may propose.
+    /// If the leader has quiesced, confirms its leadership with a majority. This must precede any
+    /// proposal.
     async fn confirm(&self) -> Result<(), ReadError> {
         if self.inner.pulse.is_sure() {
             return Ok(());
@@ -466,11 +480,11 @@ impl Node {
         self.confirmed_index().await.map(drop)
     }
 
-    /// Tries a member again at once that could not be reached, since now it can.
+    /// Resets the back-off for a member that has become reachable again.
     pub(crate) async fn reachable(&self, member: MemberId) {
         self.inner.pulse.reachable();
         if self.core().retry(member).await.is_err() {
-            tracing::debug!(%member, "not tried again, since this member has stopped");
+            tracing::debug!(%member, "not retrying, because this member has stopped");
         }
     }
 
@@ -479,7 +493,7 @@ impl Node {
         self.inner.pending.close();
         self.core().stop().await;
         let mut status = self.inner.status.clone();
-        // The task that says so may have been cancelled already.
+        // The status task may have been cancelled already.
         drop(status.wait_for(|status| status.stopped.is_some()).await);
         self.inner.tasks.cancel();
     }
@@ -495,7 +509,7 @@ impl Node {
 
 fn members(step: &Step) -> Members {
     match step {
-        // Handed over elsewhere; to add nobody is to finish what is joint.
+        // The caller handles `HandOver`. Adding no voters completes a joint membership.
         Step::FinishJoint | Step::HandOver(_) => ChangeMembers::AddVoterIds(BTreeSet::new()),
         Step::Voters {
             promote, remove, ..
@@ -511,7 +525,7 @@ fn members(step: &Step) -> Members {
     }
 }
 
-/// What becomes of a proposal. Dropping it changes nothing about that.
+/// Resolves to the result of a proposal. Dropping the future does not cancel the proposal.
 pub(crate) struct Proposed {
     outcome: dyn_raft::Proposed,
     _permit: OwnedSemaphorePermit,
@@ -521,7 +535,7 @@ impl Future for Proposed {
     type Output = Result<(LogId, Reply), ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // A leader that stops in the middle says nothing, and may have replicated the entry.
+        // A leader that stops midway sends no result, but may have replicated the entry.
         let Ok(outcome) = ready!(self.outcome.poll_unpin(cx)) else {
             return Poll::Ready(Err(ProposeError::Unknown));
         };
@@ -541,7 +555,7 @@ impl fmt::Debug for Proposed {
     }
 }
 
-/// Who leads instead; whom leadership is on its way to does not yet.
+/// Returns the leader to redirect to. The target of a pending transfer is not a leader yet.
 fn leader(forward: &ForwardToLeader<Types>) -> Option<MemberId> {
     match forward.reason {
         ForwardReason::NotLeader => forward.leader_id,
@@ -556,7 +570,7 @@ pub(crate) enum StartError {
     /// Correct the timing of the group.
     #[error("the timing cannot be used: {0}")]
     Timing(String),
-    /// What the log or the state holds cannot be used; the text says what.
+    /// The stored log or state is unusable.
     #[error("the log or the state cannot be read: {0}")]
     Storage(String),
 }
@@ -565,76 +579,75 @@ pub(crate) enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum InitializeFailed {
-    /// Only founders found.
+    /// Only a founder may initialize the log.
     #[error("this member is not among the founders")]
     NotAFounder,
-    /// The status says why.
+    /// The status holds the reason.
     #[error("this member has stopped")]
     Stopped,
 }
 
-/// Why a proposal was not applied, as far as that is known.
+/// Why a proposal failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ProposeError {
-    /// It was not applied and never will be; propose it to the leader, once there is one.
+    /// The proposal will never be applied. Retry on the leader, once there is one.
     #[error("this member does not lead")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if known.
         leader: Option<MemberId>,
     },
-    /// It may have been applied, or may yet be; only a session tells.
+    /// The proposal may have been applied, or may be applied later. Only a client session can
+    /// determine the outcome.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
-    /// It was not applied; propose less at once.
+    /// The proposal was not applied. Propose less data per entry.
     #[error("{len} bytes are more than an entry holds, {MAX_PAYLOAD}")]
     TooLarge {
-        /// Its size.
         len: usize,
     },
-    /// It was not applied; the status says why the member has stopped.
+    /// The proposal was not applied. The status holds the reason for the stop.
     #[error("this member has stopped")]
     Stopped,
 }
 
-/// Why there is nothing that could be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ReadError {
     /// Ask the leader, once there is one.
     #[error("this member does not lead")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if known.
         leader: Option<MemberId>,
     },
     /// No majority answered in time; ask again.
     #[error("no majority confirmed in time that this member leads")]
     NotConfirmed,
-    /// The status says why.
+    /// The status holds the reason.
     #[error("this member has stopped")]
     Stopped,
 }
 
-/// Why a change of the roster was not made, as far as that is known.
+/// Why a membership change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ChangeError {
-    /// Nothing was changed; the leader plans anew.
+    /// Nothing was changed. The leader plans the change again.
     #[error("this member does not lead")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if known.
         leader: Option<MemberId>,
     },
-    /// The membership is another by now, perhaps by the first half of this change: plan anew.
+    /// The membership has changed, possibly through the first step of this change. Plan again.
     #[error("the membership is another than the one that the change is based on")]
     Outdated,
-    /// Nothing was changed, since it cannot be; the text says why.
+    /// The change is invalid, and nothing was changed.
     #[error("the change cannot be made: {0}")]
     Refused(String),
-    /// It may have been made, or may yet be: the membership tells.
+    /// The change may have taken effect, or may do so later. Check the membership.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
-    /// The status says why.
+    /// The status holds the reason.
     #[error("this member has stopped")]
     Stopped,
 }

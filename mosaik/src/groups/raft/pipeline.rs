@@ -1,4 +1,4 @@
-//! Entries on their way to one follower: many requests in flight on one stream, answered in order.
+//! Pipelined replication to one follower: many requests in flight on one stream, answered in order.
 
 use std::{
     collections::VecDeque,
@@ -30,31 +30,32 @@ use crate::{
     wire::EncodeError,
 };
 
-/// Requests in flight to one follower.
+/// Maximum number of requests in flight to one follower.
 pub(super) const MAX_IN_FLIGHT: usize = 64;
-/// Bytes in flight to one follower at which no more requests are made; the last may exceed it.
+/// Limit on the bytes in flight to one follower. The last request may exceed the limit.
 pub(super) const MAX_IN_FLIGHT_BYTES: usize = 16 * 1024 * 1024;
-/// Bytes up to which requests that are ready go out in one write.
+/// Ready requests are combined into one write until they reach this size in bytes.
 const BATCH: usize = 64 * 1024;
-/// Heartbeats that may be unanswered before their stream is opened anew.
+/// Number of unanswered heartbeats at which their stream is reopened.
 const MAX_UNANSWERED: u64 = MAX_IN_FLIGHT as u64;
-/// Bytes a second that a way carries at least: what is in flight gets that much more time.
+/// The assumed minimum bandwidth, in bytes per second. The timeout grows by the transfer time of
+/// the bytes in flight.
 const MIN_RATE: usize = 1024 * 1024;
 
-/// A stream to a follower. It outlives the requests on it, as long as it is known what is unanswered.
+/// A stream to a follower. It can be reused as long as the number of unanswered frames is known.
 #[derive(Debug)]
 pub(super) struct Line {
     tx: SendHalf,
     rx: Answers,
-    /// Frames that were sent one at a time, and answers to them.
+    /// The number of frames that `ask` has sent. `answered` counts their answers.
     asked: u64,
     answered: u64,
-    /// Whether something was begun and not ended.
+    /// Whether an operation is in progress or was left unfinished.
     busy: bool,
 }
 
 impl Line {
-    /// A stream to `follower` on which nothing was said yet.
+    /// Wraps a new stream to `follower`.
     pub(super) fn new(
         halves: (SendHalf, RecvHalf),
         follower: MemberId,
@@ -74,12 +75,12 @@ impl Line {
         }
     }
 
-    /// Whether more can be said on it.
     pub(super) fn is_reusable(&self) -> bool {
         !self.busy && self.asked - self.answered < MAX_UNANSWERED
     }
 
-    /// Sends one request and waits for its answer, past those to earlier ones that nobody waited for.
+    /// Sends one request and waits for its answer. Skips the answers to earlier, abandoned
+    /// requests.
     pub(super) async fn ask(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -124,14 +125,14 @@ impl Line {
                     self.busy = true;
                     return Ok(higher(vote)?);
                 }
-                // It was about another entry than this request's.
+                // The conflict concerns an earlier request, not this request.
                 Answer::Conflict | Answer::Working => return Err(LinkError::Truncated.into()),
             }
         }
     }
 }
 
-/// What a follower says. All of it shows that the follower is there.
+/// Reads a follower's answers, and records each answer as contact with the follower.
 #[derive(Debug)]
 struct Answers {
     rx: LinkReceiver<Answer>,
@@ -146,7 +147,8 @@ impl Answers {
         Ok(answer)
     }
 
-    /// Notes an answer to what was sent then, or later.
+    /// Records the acknowledgement of a request sent at or after `sent_at`, unless the answer is a
+    /// higher vote.
     fn note(&self, answer: &Answer, said: SentAt) {
         if !matches!(answer, Answer::Higher(_)) {
             self.pulse.obeyed.note(self.follower, said);
@@ -155,14 +157,16 @@ impl Answers {
 }
 
 impl Drop for Line {
-    /// Tells the follower that this is no accident.
+    /// Signals to the follower that the stream was closed on purpose.
     fn drop(&mut self) {
         self.tx.reset(CloseCode::Done);
     }
 }
 
-/// Sends requests from `input` while there are any, and yields their answers. Ends with the first that is an
-/// error, or once `input` has ended and all is answered; then the line can be used again.
+/// Sends the requests from `input` and yields their answers.
+///
+/// Ends after the first error, or once `input` has ended and all requests are answered. Only in the
+/// second case is the stream reusable.
 pub(super) fn session<'s, S>(
     line: &'s mut Line,
     input: S,
@@ -206,7 +210,7 @@ where
             writer = None;
             broken = written.err();
         }
-        // What the follower answered before the way to it broke says more than that it did.
+        // Report a write error last: the follower's earlier answers are more informative.
         if writer.is_none() && flight.is_empty() {
             ended = true;
             *busy = broken.is_some();
@@ -221,7 +225,7 @@ where
     session.boxed()
 }
 
-/// Where answers come from, and what came behind the last one that was yielded.
+/// Matches answers to requests in flight. `next` holds a result that was read ahead.
 struct InFlight<'s> {
     rx: &'s mut Answers,
     flight: Arc<Flight>,
@@ -248,7 +252,8 @@ impl InFlight<'_> {
     }
 }
 
-/// The next answer to a whole request, or to the last of several that are done already: it speaks for all of them.
+/// Returns the next answer to a whole request. If several successes are ready, returns only the
+/// last, which implies the earlier successes.
 async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>)> {
     let mut last = match answers.next.take() {
         Some(next) => next,
@@ -266,7 +271,8 @@ async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>
     Some((last, answers))
 }
 
-/// What a follower [knows by itself](super::early_commit) to be committed, once it has what it was sent.
+/// Tracks the entries that a follower [commits by itself](super::early_commit) once it has stored
+/// them.
 struct Known {
     follower: MemberId,
     pulse: Arc<Heartbeat>,
@@ -274,7 +280,7 @@ struct Known {
 }
 
 impl Known {
-    /// What is to be sent for a request; nothing for one that only says what the follower knows.
+    /// Encodes a request. Returns `None` for a commit notification that the follower does not need.
     fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
@@ -291,7 +297,8 @@ impl Known {
     }
 }
 
-/// Writes requests as they come, several small ones at once and none later than it could be.
+/// Writes requests as they arrive. Batches small requests that are ready, but never delays a
+/// request.
 async fn write<S>(
     tx: &mut SendHalf,
     mut input: S,
@@ -333,7 +340,7 @@ async fn ready<S: Stream + Unpin>(input: &mut S) -> Poll<Option<S::Item>> {
     std::future::poll_fn(|cx| Poll::Ready(next.as_mut().poll(cx))).await
 }
 
-/// What was sent and is not answered.
+/// The frames that were sent and are not yet answered.
 struct Flight {
     parts: Mutex<Parts>,
     patience: Duration,
@@ -342,10 +349,11 @@ struct Flight {
 }
 
 struct Parts {
-    /// What was sent, not before when.
+    /// Each frame, with a lower bound on its send time.
     queue: VecDeque<(Sent, SentAt)>,
     bytes: usize,
-    /// When the follower last said anything or the way took something, or the first of the queue was sent.
+    /// The time of the last progress: an answer, a completed write, or a frame added to the empty
+    /// queue.
     moved: Instant,
 }
 
@@ -364,7 +372,7 @@ impl Flight {
         }
     }
 
-    /// Notes what is to be sent as sent, if anything, and adds it to what goes out.
+    /// Encodes `append` into `out`, and records its frames as in flight.
     fn send(&self, append: Option<Append>, out: &mut Outgoing) -> Result<(), EncodeError> {
         let Some(mut append) = append else {
             return Ok(());
@@ -413,7 +421,7 @@ impl Flight {
         }
     }
 
-    /// Completes once something is unanswered and nothing was heard for too long.
+    /// Completes once a frame is unanswered and there has been no progress for too long.
     async fn overdue(&self) {
         loop {
             match self.deadline() {
@@ -429,7 +437,7 @@ impl Flight {
         if parts.queue.is_empty() {
             return None;
         }
-        // What waits to be written does not count: each step of it that is taken is progress.
+        // Unwritten bytes need no extra time, because each completed write counts as progress.
         let bytes = parts.bytes.min(STREAM_WINDOW as usize);
         let millis = bytes * 1000 / MIN_RATE;
         let transfer = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
@@ -437,7 +445,7 @@ impl Flight {
     }
 }
 
-/// A request that is said now.
+/// Timestamps a request that is about to be sent.
 fn said(append: &Append) -> SentAt {
     SentAt {
         term: append.vote.term,
@@ -456,7 +464,8 @@ fn encode(request: AppendEntriesRequest<Types>) -> Result<Append, EncodeError> {
     })
 }
 
-/// What an answer to a part means for its request; nothing yet unless it is the last or an error.
+/// Converts the answer to one frame into the request's result. Returns `None` unless the frame is
+/// the request's last or the answer is an error.
 fn outcome(
     answer: Answer,
     part: Sent,
@@ -464,7 +473,7 @@ fn outcome(
     match answer {
         Answer::Done => Ok(part.whole.then(|| Ok(part.last.map(types::raft_log_id)))),
         Answer::Conflict => {
-            // What follows nothing conflicts with nothing.
+            // A request without a previous entry cannot conflict.
             let prev = types::raft_log_id(part.prev.ok_or(ProtocolViolation::Answer)?);
             Ok(Some(Err(StreamAppendError::Conflict(prev))))
         }

@@ -1,13 +1,14 @@
-//! What openraft runs on: the tasks, the chance and the watch channels of `rt`, the timers and queues of tokio.
+//! openraft's async runtime: tasks, randomness and watch channels from `rt`, timers and queues from
+//! Tokio.
 //!
-//! Whatever a Raft spawns belongs to the [`Tasks`] of the task that spawns it, and what that spawns as well.
-//! A Raft that is made inside [`Tasks::scope`] is therefore gone, with everything of it, once that set is
-//! cancelled and awaited. `Raft::stream_append` spawns for its caller, and so into the set of that one.
-//! openraft's own tests, which know of no sets, get one that nobody cancels.
+//! A spawned task joins the [`Tasks`] set of its parent. If a Raft is created inside
+//! [`Tasks::scope`], cancelling and awaiting that set therefore ends all of the Raft's tasks.
+//! `Raft::stream_append` spawns into its caller's set. openraft's own tests have no set, and get a
+//! set that is never cancelled.
 //!
-//! A panic in a task goes to whoever holds its handle; openraft stops with `Fatal::Panicked` then, which is for
-//! the supervision of groups to mend, and no failure of a simulated world. A panic that nobody would hear of
-//! goes on through the task, which in a simulated world fails the run.
+//! A task's panic is delivered to its join handle, and openraft then stops with `Fatal::Panicked`.
+//! Group supervision recovers from that, so a simulation does not fail. If the handle was dropped,
+//! the panic continues to unwind the task, which fails a simulation.
 
 use std::{
     any::Any,
@@ -32,7 +33,7 @@ use crate::rt::{self, Tasks, watch};
 
 /// The runtime of all Rafts.
 ///
-/// Only openraft's own tests need a value of it.
+/// Only openraft's own tests create a value of this type.
 #[derive(Debug)]
 pub(crate) struct Runtime {
     tokio: tokio::runtime::Runtime,
@@ -93,11 +94,11 @@ impl AsyncRuntime for Runtime {
     }
 
     /// # Panics
-    /// When the operating system has no threads left.
+    /// Panics if the operating system cannot create more threads.
     fn new(threads: usize) -> Self {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let builder = builder.worker_threads(threads).enable_all();
-        let tokio = builder.build().expect("threads for a runtime");
+        let tokio = builder.build().expect("failed to start the runtime's threads");
         Self { tokio }
     }
 
@@ -117,12 +118,12 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// Runs a task, and tells its outcome to who holds its handle.
+/// Runs a task and sends its result to the join handle.
 async fn run<F: Future>(future: F, tell: oneshot::Sender<Result<F::Output, JoinError>>) {
-    // Whatever a panic left half done is seen by nobody: openraft gives up the Raft.
+    // Unwind safety: openraft abandons the Raft after a panic, so no broken state is observed.
     let outcome = AssertUnwindSafe(future).catch_unwind().await;
     match outcome {
-        // Nobody waits for many a task.
+        // Many tasks are detached.
         Ok(output) => drop(tell.send(Ok(output))),
         Err(panic) => {
             let text = text(&*panic);
@@ -137,7 +138,7 @@ async fn run<F: Future>(future: F, tell: oneshot::Sender<Result<F::Output, JoinE
 fn text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "a panic without words".into())
+        .unwrap_or_else(|| "no panic message".into())
 }
 
 /// Waits for the end of a task. Dropping it does not end the task.
@@ -161,10 +162,10 @@ impl<T> fmt::Debug for JoinHandle<T> {
 /// Why a task has no output.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum JoinError {
-    /// Its set was cancelled, or its simulated process killed.
+    /// The task's set was cancelled, or its simulated process was killed.
     #[error("the task was cancelled")]
     Cancelled,
-    /// It panicked: a bug, most likely in openraft. Build the Raft anew from storage.
+    /// A bug, most likely in openraft. Rebuild the Raft from storage.
     #[error("the task panicked: {0}")]
     Panicked(String),
 }

@@ -1,7 +1,7 @@
-//! The network of openraft over the connections of a node: the answering side.
+//! The server side of openraft's network, over the connections of a node.
 //!
-//! What a peer sends is checked before openraft sees it, since that takes the word of its network for granted.
-//! Nothing here ends a node: a stream that offends is given up, and the node goes on.
+//! openraft trusts its network, so every message from a peer is validated first. A protocol
+//! violation closes only the stream, and never stops the node.
 
 use std::{collections::VecDeque, io, pin::pin, sync::Arc, time::Duration};
 
@@ -49,19 +49,21 @@ use crate::{
     wire::{END, MAX_FRAME, encode_frame},
 };
 
-/// How often in a lease a follower that works on entries says that it does, while its disk takes its time.
+/// How many times per lease a follower sends `Answer::Working` while it waits for its disk.
 const WORKING: u32 = 4;
-/// How long an answer that tells nothing new waits for one that does.
+/// Maximum delay of an acknowledgement that carries no new information.
 const HELD_BACK: Duration = Duration::from_millis(5);
-/// How long a call may take, and how long the end of a stream.
+/// Timeout for serving a call, and for finishing a stream.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// The halves of a stream whose header was read, and what was read behind it.
+/// The halves of a stream whose header was read, and the bytes already read after the header.
 pub(crate) type Opened = (SendHalf, (RecvHalf, BytesMut));
 
-/// Answers what `from` sends on a stream, until that ends. Its header (group, epoch, from, to, purpose) was
-/// read and checked. Not to be dropped before it returns, however the stream ends: it waits until openraft has
-/// dealt with what was handed over, so that not more and more waits there while a disk stands still.
+/// Serves a stream from `from` until the stream ends. The caller must have read and checked the
+/// header (group, charter id, from, to, purpose).
+///
+/// Do not drop this future early, even if the stream fails. It waits until openraft has handled all
+/// submitted requests, so that requests cannot pile up behind a stalled disk.
 pub(crate) async fn serve(
     node: &Node,
     purpose: Purpose,
@@ -88,16 +90,17 @@ pub(super) struct Server {
     pub(super) core: Box<dyn DynRaft>,
     pub(super) log: RaftLog,
     pub(super) store: SnapshotStore,
-    /// Streams of entries and heartbeats by sender, and of snapshots.
+    /// Admits one entry stream and one heartbeat stream per sender, and one snapshot stream in
+    /// total.
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
     pub(super) pulse: Arc<Heartbeat>,
     pub(super) lines: Arc<dyn Lines>,
-    /// How long a leader's word holds.
+    /// The duration of a leader's lease.
     pub(super) lease: Duration,
 }
 
 impl Server {
-    /// What is known here now.
+    /// Returns this member's current term and commit index.
     pub(super) fn held(&self) -> Held {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
@@ -107,13 +110,16 @@ impl Server {
         }
     }
 
-    /// Whom this member votes for, on its disk.
+    /// This member's persisted vote.
     pub(super) fn vote(&self) -> Vote {
         types::vote(&self.core.metrics().borrow_watched().vote)
     }
 
-    /// What a member that rests answers to a pre-vote: its leader is there, though its lease is over. Whoever
-    /// asks does not hear from that leader, which is a reason to wake.
+    /// Rejects a pre-vote if this member is quiesced and its leader is alive, even though the lease
+    /// has expired.
+    ///
+    /// A pre-vote means that the candidate has lost contact with the leader, so this also wakes the
+    /// member.
     fn answer_resting(&self) -> Option<CallAnswer> {
         if self.pulse.is_awake() {
             return None;
@@ -133,7 +139,7 @@ impl Server {
         })
     }
 
-    /// The offer, if a sound leader of this group made it.
+    /// Returns the offer if a correct leader of this group could have sent it.
     pub(super) fn checked(&self, from: MemberId, offer: Offer) -> Result<Offer, ProtocolViolation> {
         let header = &offer.header;
         if (header.group, header.charter_id) != (self.group, self.charter_id) {
@@ -143,7 +149,7 @@ impl Server {
         Ok(offer)
     }
 
-    /// Installs a snapshot under a leader's vote; says whom this member votes for then.
+    /// Installs a snapshot under a leader's vote. Returns this member's vote afterwards.
     pub(super) async fn install(
         &self,
         vote: Vote,
@@ -154,9 +160,11 @@ impl Server {
         Ok(types::vote(&installed.map_err(stopped)?.vote))
     }
 
-    /// Removes what no leader since `last` was written can have: entries before it of later terms than its own,
-    /// which were never committed. openraft would take the log for one that goes back otherwise, and stop where
-    /// debug assertions are on. They go as any leader makes them go: by saying what stands in their place.
+    /// Removes entries that have a lower index but a later term than the snapshot's `last` entry.
+    ///
+    /// Such entries were never committed, and no leader that holds `last` can have them. If they
+    /// remained, openraft would see the log go backwards and fail a debug assertion. They are
+    /// removed as a leader would remove them: by a request with a conflicting previous log id.
     async fn make_way(&self, vote: Vote, last: LogId) -> Result<(), ServeError> {
         let Some(first) = self.log.first_after_term(last).await? else {
             return Ok(());
@@ -172,7 +180,7 @@ impl Server {
             entries: Vec::new(),
         };
         let mut answers = self.core.append(stream::iter([request]).boxed());
-        // It says that the two differ, or that there is a later leader, which installing will say again.
+        // The answer is a conflict or a higher vote. The install reports a higher vote again.
         match answers.next().await {
             Some(answer) => answer.map(drop).map_err(stopped),
             None => Err(ServeError::Stopped),
@@ -180,7 +188,7 @@ impl Server {
     }
 }
 
-/// Entries of a leader, or its heartbeats.
+/// Serves a leader's stream of entries or heartbeats.
 async fn serve_entries(
     server: &Server,
     purpose: Purpose,
@@ -203,16 +211,16 @@ async fn serve_entries(
     ended
 }
 
-/// Entries that were handed to openraft, and what becomes of them.
+/// Passes the requests of one stream to openraft, and tracks their results.
 struct Entries<'s> {
     server: &'s Server,
     from: MemberId,
     purpose: Purpose,
-    /// Whether the sender of what came last may still be followed.
+    /// Whether the latest request came from the current term or a later term.
     follows: bool,
-    /// openraft reads the other end in a task of its own, which ends with this.
+    /// openraft reads the receiver in its own task, which ends when this sender is dropped.
     feed: Option<mpsc::Sender<AppendEntriesRequest<Types>>>,
-    /// Fused: openraft's own stream panics when it is asked once more than it has to say.
+    /// Fused, because openraft's stream panics if it is polled after its end.
     answers: Fuse<BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>>,
     /// The requests that await their answers, and the sum of their sizes.
     waiting: VecDeque<Waiting>,
@@ -224,7 +232,8 @@ struct Entries<'s> {
 struct Waiting {
     size: usize,
     reply_to: Asker,
-    /// What is committed once it is done, as this member then says to itself.
+    /// The commit notification that this member submits to itself once the request is done (early
+    /// commit).
     commits: Option<AppendEntriesRequest<Types>>,
 }
 
@@ -234,10 +243,10 @@ impl Waiting {
     }
 }
 
-/// Who asked for something.
+/// The origin of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Asker {
-    /// The leader. Whether the answer tells it something new in any case.
+    /// If `always_urgent` is set, the answer is never delayed.
     Leader { tells: bool },
     /// This member.
     Me,
@@ -262,7 +271,7 @@ impl<'s> Entries<'s> {
         }
     }
 
-    /// Hands over what arrives, and tells what is answered, until the peer says that it is done.
+    /// Submits incoming requests and sends their answers, until the peer finishes the stream.
     async fn answer(
         &mut self,
         tx: &mut SendHalf,
@@ -320,7 +329,7 @@ impl<'s> Entries<'s> {
         self.server.pulse.led();
         let waiting = Waiting {
             size: frame.len(),
-            // A heartbeat is waited for.
+            // The leader waits for the answer to a heartbeat.
             reply_to: Asker::Leader {
                 tells: self.purpose == Purpose::Heartbeat || !append.entries.is_empty(),
             },
@@ -337,12 +346,12 @@ impl<'s> Entries<'s> {
         self.bytes += waiting.size;
         self.waiting.push_back(waiting);
         let feed = self.feed.as_ref().ok_or(ServeError::Stopped)?;
-        // There is room in it for all that wait.
+        // The channel has capacity for all pending requests.
         feed.try_send(request).map_err(|_| ServeError::Stopped)
     }
 
-    /// Notes an answer and those that are there already as untold, and what is committed by them; says whether any can
-    /// follow.
+    /// Queues `answer` and all other ready answers, and submits any early commit that they allow.
+    /// Returns whether more answers can follow.
     fn note(
         &mut self,
         answer: Option<Result<StreamAppendResult<Types>, Fatal<Types>>>,
@@ -355,8 +364,8 @@ impl<'s> Entries<'s> {
             let added = match (&answer, waiting.reply_to) {
                 (Ok(matched), Asker::Leader { tells }) => self.delayed_acks.done(tells, *matched),
                 (Ok(_), Asker::Me) => Ok(()),
-                // openraft answers nothing that follows an error: this is the answer to what the leader asked next, if it
-                // did.
+                // openraft answers no requests after an error. The error therefore serves as the
+                // answer to the leader's next request, if there is one.
                 (Err(_), Asker::Me) if self.waiting.iter().all(Waiting::is_mine) => Ok(()),
                 (Err(error), _) => self.delayed_acks.other(say(error)),
             };
@@ -380,20 +389,20 @@ impl<'s> Entries<'s> {
         Ok(true)
     }
 
-    /// Waits until openraft has answered what was handed over.
+    /// Waits until openraft has answered all submitted requests.
     async fn drain(mut self) {
         self.feed = None;
         while !self.waiting.is_empty() {
             match self.answers.next().await {
                 Some(Ok(Ok(_))) => drop(self.waiting.pop_front()),
-                // Nothing follows.
+                // No more answers follow.
                 _ => return,
             }
         }
     }
 }
 
-/// Ends a stream, and tells the peer how it ended.
+/// Finishes a stream, or resets it with the close code for the error.
 pub(super) async fn end(
     mut tx: SendHalf,
     served: Result<(), ServeError>,
@@ -420,7 +429,7 @@ pub(super) async fn end(
     }
 }
 
-/// A leader that gives its stream up has ended it.
+/// Treats a deliberate reset by the leader as a normal end of the stream.
 fn given_up(error: LinkError) -> Result<(), ServeError> {
     match error {
         LinkError::Stream(CloseCode::Done) => Ok(()),
@@ -428,7 +437,7 @@ fn given_up(error: LinkError) -> Result<(), ServeError> {
     }
 }
 
-/// What a follower says at once, or while its disk takes its time.
+/// Encodes the keep-alive that a follower sends on a heartbeat, or while it waits for its disk.
 fn still_working() -> Result<Vec<u8>, LinkError> {
     Ok(encode_frame(&Answer::Working, ANSWER_FRAME)?)
 }
@@ -440,7 +449,7 @@ fn say(error: &StreamAppendError<Types>) -> Answer {
     }
 }
 
-/// Says that everything up to an entry is committed, which was stored under this vote.
+/// Builds a commit notification for the entry `upto`, which was stored under `vote`.
 fn committed(vote: Vote, upto: LogId) -> AppendEntriesRequest<Types> {
     let upto = Some(types::raft_log_id(upto));
     AppendEntriesRequest {
@@ -462,7 +471,6 @@ fn request(append: Append) -> Result<AppendEntriesRequest<Types>, ProtocolViolat
     })
 }
 
-/// One call.
 async fn serve_call(
     server: &Server,
     from: MemberId,
@@ -473,7 +481,7 @@ async fn serve_call(
         let answer = answer_call(server, from, &mut rx).await?;
         Ok(tx.send(&answer).await?)
     };
-    // A caller waits no longer, and a member that does not get to it must not gather calls.
+    // The caller has given up by this limit, and calls must not pile up on a busy member.
     let answered = rt::timeout(CALL_LIMIT, answered).await;
     let answered = answered.unwrap_or(Err(ServeError::Late));
     end(tx.into_half(), answered).await
@@ -540,31 +548,31 @@ fn voted(answer: Result<VoteResponse<Types>, RaftError<Types>>) -> Result<CallAn
     })
 }
 
-/// What ended openraft is in the status of the node.
+/// Discards the cause, which the member's status reports.
 fn stopped(_: Fatal<Types>) -> ServeError {
     ServeError::Stopped
 }
 
-/// Why a stream of a group is served no further.
+/// Why serving a Raft stream failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum ServeError {
-    /// The peer opens another stream when it wants one.
+    /// The stream broke. The peer opens a new stream when needed.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// The peer is faulty or of another version: it is worth a warning.
+    /// The peer is faulty or runs another version. This deserves a warning.
     #[error("the peer is at fault: {0}")]
     Offence(#[from] ProtocolViolation),
     /// The peer claims to be this member: it is faulty.
     #[error("the peer claims to be this member")]
     Myself,
-    /// The peer stood still for too long; it tries again.
-    #[error("the peer stood still for too long")]
+    /// The peer stalled for too long, and will retry.
+    #[error("the peer stalled for too long")]
     Late,
-    /// The same was begun anew on another stream, a snapshot perhaps by a later leader.
-    #[error("another stream took the place of this one")]
+    /// A newer stream with the same purpose arrived. A newer snapshot stream may come from a later
+    /// leader.
+    #[error("a newer stream superseded this stream")]
     Superseded,
-    /// A snapshot could not be stored.
     #[error("a snapshot cannot be stored: {0}")]
     Store(#[from] io::Error),
     /// The member has stopped; its status says why.

@@ -1,7 +1,9 @@
-//! Snapshots on their way: offered, sent from the chunk on that the receiver lacks, installed, answered.
+//! Snapshot transfer between members.
 //!
-//! A transfer that breaks is begun anew, and goes on where it was if it is the same snapshot. Flow is that of
-//! the stream. Nothing is waited for longer than [`PROGRESS`].
+//! The leader offers a snapshot, and sends it from the first chunk that the receiver lacks. The
+//! receiver installs the snapshot and answers. A retry of the same snapshot resumes where the
+//! transfer broke. The stream provides flow control. Every wait for the peer is limited to
+//! [`PROGRESS`].
 
 use std::{pin::pin, time::Duration};
 
@@ -30,16 +32,16 @@ use crate::{
     wire::{EncodeError, HEADER_LEN, MAX_FRAME},
 };
 
-/// Snapshots that a process sends at once.
+/// Maximum number of snapshots that a process sends concurrently.
 pub(super) const MAX_SNAPSHOTS: usize = 2;
-/// How long a transfer may stand still.
+/// How long a transfer may stall.
 const PROGRESS: Duration = Duration::from_secs(10);
-/// How often a receiver says that it is still at work.
+/// Interval between the receiver's `Working` messages.
 const WORKING: Duration = Duration::from_secs(2);
 /// How long checking and installing a snapshot may take.
 const MAX_INSTALL: Duration = Duration::from_secs(600);
 
-/// Sends a snapshot to a member, and returns what that answers once it is installed there.
+/// Sends a snapshot to a member, and returns the member's answer after the install.
 pub(super) async fn send(
     shared: &Shared,
     to: MemberId,
@@ -57,7 +59,7 @@ pub(super) async fn send(
     match sent {
         Ok(vote) => Ok(SnapshotResponse::new(types::raft_vote(vote))),
         Err(SendError::Read(error)) => {
-            // What cannot be read here must not be missing there.
+            // Report a storage error, so that the receiver is not silently left without the data.
             let error = ErrorSourceOf::<Types>::from_error(&error);
             let error = StorageError::read_snapshot(Some(signature), error);
             Err(StreamingError::StorageError(error))
@@ -92,7 +94,7 @@ async fn transfer(
         let chunk = snapshot.chunk(n).await.map_err(SendError::Read)?;
         let chunk = chunk.ok_or_else(|| SendError::Read(missing(n)))?;
         if send_chunk(&mut half, chunk).await.is_err() {
-            // A receiver that wants no more says why.
+            // If the receiver stopped reading, its answer gives the reason.
             break;
         }
     }
@@ -132,9 +134,9 @@ fn missing(n: u64) -> std::io::Error {
 /// Why a snapshot was not sent.
 #[derive(Debug)]
 enum SendError {
-    /// It cannot be read here.
+    /// Reading the local snapshot failed.
     Read(std::io::Error),
-    /// The other did not take it.
+    /// The transfer to the receiver failed.
     Call(CallError),
 }
 
@@ -144,7 +146,7 @@ impl<E: Into<CallError>> From<E> for SendError {
     }
 }
 
-/// Takes in a snapshot from a leader.
+/// Serves a leader's snapshot stream.
 pub(super) async fn serve(
     server: &Server,
     from: MemberId,
@@ -159,7 +161,7 @@ pub(super) async fn serve(
     serve::end(tx.into_half(), taken).await
 }
 
-/// Takes in what is offered, and says whom this member votes for then.
+/// Receives and installs the offered snapshot. Returns this member's vote afterwards.
 async fn take(
     server: &Server,
     from: MemberId,
@@ -171,17 +173,18 @@ async fn take(
     let offer = offer.ok_or(LinkError::Truncated)?;
     let Offer { vote, header } = server.checked(from, offer)?;
     let meta = meta(&header)?;
-    // A vote that is not higher would say that the snapshot is here.
+    // Only a higher vote can refuse the offer: any other vote means that the snapshot is installed.
     let mine = server.vote();
     if mine.term > vote.term {
         return Ok(mine);
     }
     let held = server.held();
     if held.committed >= Some(header.last) {
-        // It is all here already.
+        // This member has already committed all entries of the snapshot.
         return Ok(vote);
     }
-    // One at a time, whoever sends it; the last that is offered is from the latest leader.
+    // Receive one snapshot at a time, across all senders. The latest offer comes from the latest
+    // leader.
     let turn = server.turns.take((Purpose::Snapshot, server.me)).await;
     let turn = turn.ok_or(ServeError::Superseded)?;
     let install = async {
@@ -213,7 +216,7 @@ async fn receive(
     working(tx, async { Ok(receiving.finish().await?) }).await
 }
 
-/// Does `work`, telling the sender now and then that it goes on.
+/// Runs `work`, and periodically sends `Working` so that the sender does not time out.
 async fn working<T>(
     tx: &mut LinkSender<OfferAnswer>,
     work: impl Future<Output = Result<T, ServeError>>,
@@ -228,7 +231,7 @@ async fn working<T>(
     }
 }
 
-/// What openraft is told of a snapshot.
+/// Converts a received header to openraft's metadata.
 fn meta(header: &Header) -> Result<SnapshotMetaOf<Types>, ProtocolViolation> {
     let membership = types::decode_membership(&header.membership);
     let membership =

@@ -1,4 +1,4 @@
-//! How a member of a group stands, as others see it.
+//! The published Raft status of a member.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,60 +19,54 @@ use crate::{
     rt::{self, Instant, watch},
 };
 
-/// How long positions may be stale, so that a busy log does not keep those busy who watch it.
+/// Minimum interval between updates of log positions, so that a busy log does not flood watchers.
 const STALE: Duration = Duration::from_millis(10);
 
-/// How a member stands. Positions may be 10 ms old, the rest is as it is.
+/// A member's Raft status. Log positions may be 10 ms old. The other fields are current.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
-    /// The term.
     pub(crate) term: u64,
-    /// What the member is in it.
     pub(crate) role: Role,
-    /// Who leads, if that is known.
+    /// The current leader, if known.
     pub(crate) leader: Option<MemberId>,
     /// The last entry of the log.
     pub(crate) last: Option<LogId>,
-    /// Everything up to it is committed.
+    /// The last committed entry.
     pub(crate) committed: Option<LogId>,
-    /// Everything up to it is applied.
+    /// The last applied entry.
     pub(crate) applied: Option<LogId>,
-    /// The last entry that a snapshot has.
+    /// The last entry that the snapshot covers.
     pub(crate) snapshot: Option<LogId>,
-    /// The members, once there are any in the log.
+    /// The latest membership in the log, if any.
     pub(crate) membership: Option<Membership>,
-    /// For a leader: up to which entry each member is known to have the log.
+    /// On a leader: the match index of each member.
     pub(crate) replication: BTreeMap<MemberId, Option<u64>>,
-    /// For a leader: when what a member last acknowledged was sent to it.
+    /// On a leader: the send time of the last request that each member acknowledged.
     pub(crate) heard: BTreeMap<MemberId, Instant>,
-    /// For a leader with other voters: when what a majority last acknowledged was sent to it.
+    /// On a leader with other voters: the send time of the last request that a majority
+    /// acknowledged.
     pub(crate) confirmed: Option<Instant>,
     /// Why the member has stopped.
     pub(crate) stopped: Option<String>,
 }
 
 impl Status {
-    /// Whether the member leads in this term.
     pub(super) fn leads_in(&self, term: u64) -> bool {
         self.term == term && self.role == Role::Leader
     }
 }
 
-/// What a member is in a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Role {
-    /// It leads.
     Leader,
-    /// It votes, and follows.
     Follower,
-    /// It stands for election.
     Candidate,
-    /// It gets the log and does not vote.
+    /// Receives the log but does not vote.
     #[default]
     Learner,
 }
 
-/// Publishes how a member stands until it has stopped.
+/// Publishes the member's status until the member stops.
 pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) {
     let mut standing = server.core.standing();
     let mut positions = server.core.positions();
@@ -87,14 +81,15 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
                 rt::sleep_until(fresh_until).await;
                 positions.changed().await
             } => changed.is_ok(),
-            // The sender is in the server.
+            // Cannot fail, because `server` owns the sender.
             Ok(()) = has_led.changed() => true,
         };
         if !changed {
             break;
         }
         let now = {
-            // In this order: a membership that is known may lie behind the last entry that is, not before it.
+            // Read in this order: the membership may be newer than the log positions, but must not
+            // be older.
             let positions = positions.borrow_and_update();
             let standing = standing.borrow_and_update();
             look(&standing, &positions, &clock, *has_led.borrow_and_update())
@@ -118,7 +113,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     });
 }
 
-/// Tells moments of openraft in our time.
+/// Converts openraft's instants to `rt` instants.
 struct Clock {
     theirs: InstantOf<Types>,
     ours: Instant,
@@ -160,7 +155,8 @@ fn look(
             ServerState::Candidate => Role::Candidate,
             ServerState::Learner | ServerState::Shutdown => Role::Learner,
         },
-        // What the vote on the disk says is of another life, until the leader is heard.
+        // The stored vote may predate a restart, so report a remote leader only after a leader's
+        // message has arrived.
         leader: standing
             .current_leader
             .filter(|leader| match *leader == standing.id {
@@ -181,7 +177,7 @@ fn look(
         heard: heard
             .filter_map(|(member, at)| Some((*member, clock.moment(**at.as_ref()?))))
             .collect(),
-        // What openraft says of who votes alone is as old as its election.
+        // For a single voter, openraft does not update this time after the election.
         confirmed: positions
             .last_quorum_acked
             .filter(|_| !votes_alone(standing))
@@ -195,7 +191,7 @@ fn votes_alone(standing: &RaftServerMetrics<Types>) -> bool {
     membership.voter_ids().eq([standing.id])
 }
 
-/// A membership as the roster has it.
+/// Converts openraft's membership to the type that `proto::membership` uses.
 fn membership(log_id: LogId, committed: bool, held: &RaftMembership) -> Option<Membership> {
     let (voters, leaving) = held.get_joint_config().split_last()?;
     Some(Membership {

@@ -1,4 +1,4 @@
-//! openraft's own tests of a log, on every engine.
+//! Runs openraft's log test suite on every engine.
 
 mod machine;
 
@@ -76,7 +76,7 @@ fn the_suite_passes_on_a_simulated_disk() {
     });
 }
 
-/// Long reads come in chunks that a frame holds, whole and in order.
+/// A long read returns all entries in order, in chunks that fit in a frame.
 #[tokio::test]
 async fn long_reads_are_chunked() {
     let storage = Storage::volatile(&tasks());
@@ -108,7 +108,7 @@ async fn long_reads_are_chunked() {
     );
 }
 
-/// Makes each test of the suite a group of its own.
+/// Gives each test of the suite its own group.
 #[derive(Debug)]
 struct Builder {
     storage: Storage,
@@ -123,7 +123,7 @@ impl StoreBuilder<Types, RaftLog, Applied> for Builder {
     }
 }
 
-/// A state machine that remembers what was applied last. Clones share it.
+/// A state machine that remembers the last applied entry. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Applied(Arc<Mutex<State>>);
 

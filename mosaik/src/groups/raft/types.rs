@@ -1,7 +1,7 @@
-//! The types that openraft works with, and what becomes of them in a log.
+//! openraft's type configuration, and conversions to and from the stored types.
 //!
-//! Entries carry opaque bytes with the number of their format. The ids of openraft that a log stores are
-//! those of the standard mode: a log id is a term and an index.
+//! An entry carries opaque bytes and their format version. Log ids use openraft's standard mode: a
+//! term and an index.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ use crate::{
 };
 
 openraft::declare_raft_types!(
-    /// What openraft is instantiated with.
+    /// The type configuration for openraft.
     pub(crate) Types:
         D = Proposal,
         R = Reply,
@@ -35,21 +35,16 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The log id of openraft.
 pub(super) type RaftLogId = openraft::type_config::alias::LogIdOf<Types>;
-/// The vote of openraft.
 pub(super) type RaftVote = openraft::type_config::alias::VoteOf<Types>;
-/// The entry of openraft.
 pub(super) type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
-/// The membership of openraft.
 pub(crate) type RaftMembership = Membership<MemberId, EmptyNode>;
 
-/// What is proposed to a group: commands, encoded.
+/// The encoded commands of one proposed entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
-    /// The format of the bytes.
+    /// The format version of `bytes`.
     pub(crate) format: u8,
-    /// The commands.
     pub(crate) bytes: Bytes,
 }
 
@@ -59,32 +54,32 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// What applying an entry answers.
+/// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reply {
-    /// What its items get, in their order; none for an entry that nobody proposed.
+    /// One reply per item, in order. Empty for an entry that is not a proposal.
     pub(crate) items: Vec<ItemReply>,
-    /// Whether the charter has ended without a command, so that its members go over to another one.
+    /// Whether the charter has ended without a command, so that its members move to another
+    /// charter.
     pub(crate) moves_on: bool,
 }
 
-/// Who votes and who learns, as it stands in a log.
+/// The stored form of a membership.
 #[derive(Serialize, Deserialize)]
 struct Members {
-    /// The sets of voters: two of them while the group changes from one to the other.
+    /// One voter set, or two during joint consensus.
     voters: Vec<BTreeSet<MemberId>>,
-    /// All members, voters among them.
+    /// All members, including the voters.
     members: BTreeSet<MemberId>,
 }
 
 /// The format of [`Members`].
 const MEMBERS_FORMAT: u8 = 1;
-/// Most sets of voters of a membership: two, while the group changes from one to the other.
+/// Maximum number of voter sets, reached during joint consensus.
 const MAX_CONFIGS: usize = 2;
-/// Most members of a membership: far more than a group ever seats, and what bounds a malformed one.
+/// Bounds the size of a malformed membership. Far above the size of any real group.
 const MAX_MEMBERS: usize = 256;
 
-/// A log id as it stands in a log.
 pub(super) fn log_id(id: &RaftLogId) -> LogId {
     LogId {
         term: id.leader_id.term,
@@ -92,13 +87,11 @@ pub(super) fn log_id(id: &RaftLogId) -> LogId {
     }
 }
 
-/// A log id as openraft has it.
 pub(super) fn raft_log_id(id: LogId) -> RaftLogId {
     let leader = openraft::vote::leader_id_std::CommittedLeaderId::new(id.term);
     RaftLogId::new(leader, id.index)
 }
 
-/// A vote as it stands in a log.
 pub(super) fn vote(vote: &RaftVote) -> Vote {
     Vote {
         term: vote.leader_id.term,
@@ -107,7 +100,6 @@ pub(super) fn vote(vote: &RaftVote) -> Vote {
     }
 }
 
-/// A vote as openraft has it.
 pub(super) fn raft_vote(vote: Vote) -> RaftVote {
     if vote.committed {
         RaftVote::new_committed(vote.term, vote.candidate)
@@ -116,7 +108,6 @@ pub(super) fn raft_vote(vote: Vote) -> RaftVote {
     }
 }
 
-/// An entry as it stands in a log.
 pub(super) fn record(entry: RaftEntry) -> Result<Record, wire::EncodeError> {
     let (kind, payload) = match entry.payload {
         EntryPayload::Blank => (Kind::Blank, Bytes::new()),
@@ -130,7 +121,6 @@ pub(super) fn record(entry: RaftEntry) -> Result<Record, wire::EncodeError> {
     })
 }
 
-/// An entry as openraft has it.
 pub(super) fn raft_entry(record: Record) -> Result<RaftEntry, EntryError> {
     let payload = match record.kind {
         Kind::Blank => EntryPayload::Blank,
@@ -146,7 +136,7 @@ pub(super) fn raft_entry(record: Record) -> Result<RaftEntry, EntryError> {
     })
 }
 
-/// A membership as it stands in a log or a snapshot.
+/// Encodes a membership for a log or a snapshot.
 pub(crate) fn encode_membership(membership: &RaftMembership) -> Result<Bytes, wire::EncodeError> {
     let members = Members {
         voters: membership.get_joint_config().clone(),
@@ -157,7 +147,7 @@ pub(crate) fn encode_membership(membership: &RaftMembership) -> Result<Bytes, wi
     Ok(payload.into())
 }
 
-/// What [`encode_membership`] made of a membership. There are voters in it, and no more than two sets.
+/// Decodes the output of [`encode_membership`]. Requires one or two voter sets.
 pub(crate) fn decode_membership(payload: &[u8]) -> Result<RaftMembership, EntryError> {
     let (format, members) = payload.split_first().ok_or(EntryError::Short)?;
     if *format != MEMBERS_FORMAT {
@@ -175,7 +165,7 @@ pub(crate) fn decode_membership(payload: &[u8]) -> Result<RaftMembership, EntryE
     Membership::new(voters, nodes).map_err(|error| EntryError::Members(error.to_string()))
 }
 
-/// The membership of founders, as it stands in a snapshot.
+/// Encodes a snapshot's membership in which exactly the founders vote.
 pub(super) fn founders(founders: &BTreeSet<MemberId>) -> Result<Bytes, wire::EncodeError> {
     let members = Members {
         voters: vec![founders.clone()],
@@ -186,7 +176,7 @@ pub(super) fn founders(founders: &BTreeSet<MemberId>) -> Result<Bytes, wire::Enc
     Ok(payload.into())
 }
 
-/// A membership that is committed in the entry `at`, as the rest of groups has it.
+/// Converts openraft's membership, committed in the entry `at`, to this crate's type.
 pub(super) fn roster(membership: &RaftMembership, at: LogId) -> membership::Membership {
     let mut configs = membership.get_joint_config().iter().cloned();
     let first = configs.next().unwrap_or_default();
@@ -203,7 +193,7 @@ pub(super) fn roster(membership: &RaftMembership, at: LogId) -> membership::Memb
     }
 }
 
-/// Why an entry of a log is none to openraft.
+/// Why a stored entry cannot be converted for openraft.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum EntryError {
     #[error("a membership is empty")]
@@ -216,6 +206,6 @@ pub(crate) enum EntryError {
     Configs(usize),
     #[error("a membership has {0} members, more than {MAX_MEMBERS}")]
     TooMany(usize),
-    #[error("a membership is none: {0}")]
+    #[error("a membership is invalid: {0}")]
     Members(String),
 }

@@ -1,7 +1,7 @@
-//! What the members of a group say to each other about their log, and what of it is refused unread.
+//! The Raft messages between the members of a group, and their validation.
 //!
-//! Payloads of entries follow the head of their frame as they are, so that neither end copies the large
-//! ones. Whatever arrives is checked here against what openraft takes for granted.
+//! Entry payloads follow the head of their frame unencoded, so that neither side copies large
+//! payloads. Every incoming message is checked against openraft's assumptions.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -15,38 +15,38 @@ use crate::{
     wire::{self, DecodeError, EncodeError, HEADER_LEN, MAX_FRAME},
 };
 
-/// Entries in one frame.
+/// Maximum number of entries per frame.
 pub(super) const MAX_ENTRIES: usize = 4096;
-/// Bytes of payloads at which a frame is full; one entry may be larger.
+/// Maximum payload bytes per frame. A single entry may exceed this limit.
 pub(super) const FULL_FRAME: usize = 1024 * 1024;
-/// Payloads that are smaller are copied next to what precedes them, in bytes.
+/// Payloads below this size in bytes are copied into the write buffer.
 const COPY_BELOW: usize = 8 * 1024;
-/// Largest step in which bytes are handed to a stream.
+/// Maximum number of bytes per stream write.
 const STEP: usize = 256 * 1024;
 /// Largest frame that answers a request, in bytes.
 pub(super) const ANSWER_FRAME: usize = 1024;
 /// Largest frame of a call, in bytes.
 pub(super) const CALL_FRAME: usize = 1024;
-/// Largest frame that offers a snapshot, in bytes: there is a membership in it.
+/// Largest frame that offers a snapshot, in bytes. An offer includes a membership.
 pub(super) const OFFER_FRAME: usize = 64 * 1024;
 /// Largest frame that carries a chunk of a snapshot, in bytes.
 pub(super) const CHUNK_FRAME: usize = 512 * 1024;
-/// Terms and indices stay below it, so that nothing a peer sends makes ours overflow.
+/// Exclusive limit for received terms and indices, so that a peer cannot cause an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
 
-/// Entries to append, and how far the log is committed.
+/// An append request: entries and the leader's commit index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Append {
     /// The vote of the leader.
     pub(super) vote: Vote,
-    /// The entry that they follow; none at the beginning of the log.
+    /// The entry that precedes `entries`, or `None` at the start of the log.
     pub(super) prev: Option<LogId>,
-    /// Everything up to it is committed.
+    /// The leader's last committed entry.
     pub(super) committed: Option<LogId>,
-    /// Whether the leader has stored the entries, and is a majority with the follower: those of the leader's own term are
-    /// committed once the follower has stored them.
+    /// Allows early commit: the leader has stored the entries, and forms a majority with the
+    /// follower. Entries of the leader's term are then committed once the follower stores them.
     pub(super) suffices: bool,
-    /// The entries, without a hole.
+    /// Consecutive entries.
     pub(super) entries: Vec<Record>,
 }
 
@@ -67,16 +67,16 @@ struct EntryHead {
     len: usize,
 }
 
-/// What becomes of entries at a follower. Answers come in the order of the requests.
+/// A follower's answer to an append request. Answers arrive in request order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
-    /// They are on its disk.
+    /// The entries are stored.
     Done,
-    /// The entry that they follow is another there. The last answer of its stream.
+    /// The follower's log does not match `prev`. Ends the stream.
     Conflict,
-    /// It follows another leader, or voted for one. The last answer of its stream.
+    /// The follower follows or has voted for another leader. Ends the stream.
     Higher(Vote),
-    /// They have arrived, and are on their way to its disk. Answers nothing.
+    /// A keep-alive: the entries have arrived and are being written. Does not complete a request.
     Working,
 }
 
@@ -85,48 +85,47 @@ pub(super) enum Answer {
 pub(super) enum Call {
     /// Asks for a vote.
     Vote {
-        /// The candidate's.
+        /// The candidate's vote.
         vote: Vote,
-        /// The last entry of its log.
+        /// The last entry of the candidate's log.
         last: Option<LogId>,
-        /// Whether the leader wants it.
+        /// Whether the election is part of a leadership transfer.
         transfer: bool,
     },
     /// Asks whether a vote would be given.
     PreVote {
-        /// The candidate's.
+        /// The candidate's vote.
         vote: Vote,
-        /// The last entry of its log.
+        /// The last entry of the candidate's log.
         last: Option<LogId>,
     },
-    /// The leader hands over.
+    /// Announces a leadership transfer.
     Transfer {
-        /// The leader's.
+        /// The current leader's vote.
         vote: Vote,
-        /// To whom.
+        /// The next leader.
         to: MemberId,
-        /// What that must have.
+        /// The entry that the next leader must have.
         last: Option<LogId>,
     },
 }
 
-/// What a call answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum CallAnswer {
-    /// To both kinds of votes.
+    /// Answers a vote or a pre-vote.
     Vote {
-        /// Whom the answerer votes for.
+        /// The responder's current vote.
         vote: Vote,
         /// Whether the candidate has the vote, or would have it.
         granted: bool,
-        /// The last entry of its log.
+        /// The last entry of the responder's log.
         last: Option<LogId>,
     },
-    /// It makes way, or stands.
+    /// The transfer is accepted: the responder campaigns, or allows the next leader to campaign.
     Accepted,
-    /// It follows another already.
+    /// The transfer is refused: the responder already follows another leader.
     VoteChanged(Vote),
-    /// Its log is not there yet.
+    /// The transfer is refused: the responder's log has not caught up.
     Behind(Option<LogId>),
 }
 
@@ -135,22 +134,22 @@ pub(super) enum CallAnswer {
 pub(super) struct Offer {
     /// The vote of the leader.
     pub(super) vote: Vote,
-    /// What it is of.
     pub(super) header: Header,
 }
 
-/// What the receiver of a snapshot says.
+/// A message from the receiver of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum OfferAnswer {
-    /// Send it from this chunk on.
+    /// Requests the chunks from this number on.
     From(u64),
-    /// It is being checked and installed.
+    /// The snapshot is being verified and installed.
     Working,
-    /// It is installed, or not needed, or refused for a higher vote: the receiver's.
+    /// The snapshot was installed, was not needed, or was refused because of a higher vote. Carries
+    /// the receiver's vote.
     Done(Vote),
 }
 
-/// Bytes on their way to a stream.
+/// A buffer of frames to be written to a stream.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     chunks: Vec<Bytes>,
@@ -159,12 +158,12 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// How many bytes there are.
+    /// The number of buffered bytes.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Adds a frame. Of the entries, those that one has room for; the rest is left.
+    /// Adds one frame with as many entries as fit. The remaining entries stay in `append`.
     pub(super) fn append(&mut self, append: &mut Append) -> Result<Sent, EncodeError> {
         let count = fits(&append.entries);
         let rest = append.entries.split_off(count);
@@ -198,7 +197,7 @@ impl Outgoing {
         })
     }
 
-    /// The next bytes to hand over at once; none when all were.
+    /// Takes up to `STEP` bytes for the next write. Returns `None` if the buffer is empty.
     pub(super) fn step(&mut self) -> Option<Vec<Bytes>> {
         if !self.tail.is_empty() {
             self.chunks.push(self.tail.split().freeze());
@@ -235,17 +234,16 @@ impl Outgoing {
 /// A frame that awaits its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sent {
-    /// The entry that it follows.
+    /// The entry that precedes the frame's entries.
     pub(super) prev: Option<LogId>,
-    /// Its last entry, or the one that it follows.
+    /// The frame's last entry, or `prev` if the frame has no entries.
     pub(super) last: Option<LogId>,
-    /// Whether nothing of the request is left.
+    /// Whether this is the last frame of its request.
     pub(super) whole: bool,
-    /// Its size.
     pub(super) bytes: usize,
 }
 
-/// How many of the entries go into one frame: at least one if there is one.
+/// The number of entries that fit in one frame. At least one, unless `entries` is empty.
 fn fits(entries: &[Record]) -> usize {
     let mut bytes = 0;
     let full = |entry: &Record| {
@@ -268,7 +266,7 @@ impl EntryHead {
 }
 
 impl Append {
-    /// What a frame says. Payloads share its memory.
+    /// Decodes a frame. The payloads share the frame's memory.
     pub(super) fn decode(frame: &Bytes) -> Result<Self, ProtocolViolation> {
         let (head, payloads) = wire::decode_first::<Head>(frame)?;
         if head.entries.len() > MAX_ENTRIES {
@@ -304,13 +302,13 @@ impl Append {
         })
     }
 
-    /// The last of the entries, if it is committed once they are stored.
+    /// Returns the last entry, if storing the entries commits it (early commit).
     pub(super) fn commits(&self) -> Option<LogId> {
         let last = self.entries.last()?.id;
         (self.suffices && last.term == self.vote.term).then_some(last)
     }
 
-    /// Checks what `from` sent to a member that holds `held`.
+    /// Validates a request from `from` against the receiver's term and commit index.
     pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let committed = held.committed_before(self.vote);
@@ -340,7 +338,7 @@ impl Append {
 }
 
 impl Call {
-    /// Checks what `from` sent.
+    /// Validates a call from `from`.
     pub(super) fn check(&self, from: MemberId) -> Result<(), ProtocolViolation> {
         match self {
             Self::Vote { vote, last, .. } | Self::PreVote { vote, last } => {
@@ -360,7 +358,7 @@ impl Call {
 }
 
 impl Offer {
-    /// Checks what `from` sent to a member that holds `held`.
+    /// Validates an offer from `from` against the receiver's term and commit index.
     pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let last = self.header.last;
@@ -377,18 +375,16 @@ impl Offer {
     }
 }
 
-/// What a member knew at one moment.
+/// A member's term and last committed entry, read at the same moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Held {
-    /// The term it was in.
     pub(super) term: u64,
-    /// Everything up to it was committed.
     pub(super) committed: Option<LogId>,
 }
 
 impl Held {
-    /// What the log of a leader must agree with. That of an earlier term need not, and is refused for its
-    /// vote.
+    /// Returns the committed entry that the leader's log must agree with. A leader of an earlier
+    /// term is exempt, because its vote is rejected anyway.
     fn committed_before(&self, leader: Vote) -> Option<LogId> {
         self.committed.filter(|_| leader.term >= self.term)
     }
@@ -420,7 +416,7 @@ pub(super) fn check_id(id: Option<LogId>) -> Result<(), ProtocolViolation> {
     }
 }
 
-/// That an entry and a committed one can be in one log: ids grow along it.
+/// Checks that `id` and `committed` can be in the same log, where terms never decrease.
 fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), ProtocolViolation> {
     let Some(committed) = committed else {
         return Ok(());
@@ -437,10 +433,9 @@ fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), ProtocolViolat
     }
 }
 
-/// What a peer sent and no sound member would.
+/// A message that no correct member would send.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProtocolViolation {
-    /// It cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] DecodeError),
     /// There are more entries than a frame may have.
@@ -449,31 +444,26 @@ pub(crate) enum ProtocolViolation {
     /// Payloads are longer than their frame.
     #[error("the payloads of a frame are cut off")]
     Short,
-    /// A term or an index that cannot be.
-    #[error("{0} is no term or index")]
+    /// A term or index is out of range.
+    #[error("term or index {0} is out of range")]
     Number(u64),
     /// A vote that the sender cannot have.
-    #[error("the vote of {} in term {} is not the sender's to use so", .0.candidate, .0.term)]
+    #[error("the sender may not use the vote of {} in term {}", .0.candidate, .0.term)]
     Vote(Vote),
-    /// An entry of a term that it cannot be of.
-    #[error("entry {0} is of a term that it cannot be of")]
+    /// An entry's term is out of order, or exceeds the leader's term.
+    #[error("entry {0} has an impossible term")]
     Term(LogId),
     /// Two entries that cannot be in one log.
     #[error("entry {id} contradicts the committed entry {committed}")]
     Contradicts {
-        /// The entry.
         id: LogId,
-        /// The committed one.
         committed: LogId,
     },
-    /// A membership that cannot be.
-    #[error("a membership: {0}")]
+    #[error("invalid membership: {0}")]
     Membership(String),
-    /// Something of another group, or another incarnation of it.
-    #[error("it is of another group or epoch")]
+    #[error("the message belongs to another group or charter")]
     Foreign,
-    /// An answer that answers nothing.
-    #[error("an answer of the wrong kind, or to nothing")]
+    #[error("an answer has the wrong kind or matches no request")]
     Answer,
 }
 
@@ -517,7 +507,7 @@ mod tests {
         }
     }
 
-    /// The frames of what goes out, in the steps in which it does.
+    /// Drains `out` step by step, and splits the bytes into frames.
     fn frames(out: &mut Outgoing) -> Vec<Bytes> {
         let mut bytes = BytesMut::new();
         while let Some(step) = out.step() {
@@ -589,13 +579,13 @@ mod tests {
             (append(0, None, &[0], None), nothing),
             (append(3, None, &[], None), nothing),
             (append(3, id(1, 4), &[1, 2, 3], id(2, 6)), nothing),
-            // It is far ahead, or far behind.
+            // The commit index is far ahead of the entries, or far behind.
             (append(3, id(1, 4), &[2], id(3, 90)), nothing),
             (append(3, id(1, 4), &[2], id(1, 0)), nothing),
             (append(3, id(1, 4), &[2], None), held(3, id(1, 4))),
             (append(3, id(1, 4), &[2], None), held(3, id(2, 9))),
             (append(3, id(2, 4), &[2], None), held(3, id(1, 2))),
-            // A leader of an earlier term knows no better; its vote is refused.
+            // A leader of an earlier term may disagree. Its vote is rejected later.
             (append(2, id(2, 4), &[2], None), held(3, id(1, 5))),
         ];
         for (append, held) in fine {
@@ -615,10 +605,10 @@ mod tests {
             (append(3, id(2, 4), &[1], None), nothing),
             (append(3, id(1, 4), &[4], None), nothing),
             (append(3, None, &[], id(4, 9)), nothing),
-            // The committed entry is another than the one that is sent.
+            // The entries contradict the leader's committed entry.
             (append(3, id(1, 4), &[2], id(1, 5)), nothing),
             (append(3, id(2, 4), &[2], id(3, 2)), nothing),
-            // So is the one that is committed here.
+            // The entries contradict the receiver's committed entry.
             (append(3, id(1, 4), &[2], None), held(3, id(1, 5))),
             (append(3, id(2, 4), &[2], None), held(3, id(1, 4))),
             (append(3, id(1, 4), &[1], None), held(3, id(2, 3))),

@@ -1,4 +1,4 @@
-//! A group of members in memory, and what can go wrong between them.
+//! A test harness that runs a group of members on an in-memory network with faults.
 
 mod cluster;
 mod compaction;
@@ -40,9 +40,9 @@ use crate::{
     wire,
 };
 
-/// Far above what anything here takes, in virtual time.
+/// A generous timeout, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// How long everything takes one way, unless a test says otherwise.
+/// The default one-way latency.
 const LATENCY: Duration = Duration::from_micros(300);
 /// Largest header of a stream, in bytes.
 const HEADER: usize = 1024;
@@ -50,7 +50,6 @@ const HEADER: usize = 1024;
 const GROUP: &str = "g";
 const CHARTER_ID: CharterId = CharterId::from_bytes([7; 16]);
 
-/// What a stream begins with.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct StreamHeader {
     from: MemberId,
@@ -65,7 +64,7 @@ struct World {
     fabric: Fabric,
     book: Book,
     options: Options,
-    /// Whether the nodes of all members show themselves.
+    /// Whether every member's node appears alive to the other members.
     shown: Arc<AtomicBool>,
     /// How often serving a stream panicked.
     panics: Arc<AtomicUsize>,
@@ -75,12 +74,11 @@ impl Drop for World {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             let panics = self.panics.load(Ordering::Relaxed);
-            assert_eq!(panics, 0, "streams were served with a panic");
+            assert_eq!(panics, 0, "serving a stream panicked");
         }
     }
 }
 
-/// What members are started with.
 #[derive(Clone, Default)]
 struct Options {
     timing: Timing,
@@ -97,7 +95,7 @@ impl Options {
     }
 }
 
-/// A member, and what carries it.
+/// A member with its state machine, log, connections and tasks.
 struct Host {
     me: MemberId,
     node: Node,
@@ -120,7 +118,7 @@ impl World {
         }
     }
 
-    /// A member that knows nothing yet.
+    /// Starts a member with an empty log.
     async fn join(&self) -> Host {
         let key = SecretKey::generate();
         let me = MemberId {
@@ -188,7 +186,7 @@ impl World {
         }
     }
 
-    /// So many members that have founded their group and elected a leader.
+    /// Starts `count` members, founds their group and waits for a leader.
     async fn founded(options: Options, count: usize) -> (Self, Vec<Host>) {
         let world = Self::new(options);
         let mut hosts = Vec::new();
@@ -198,14 +196,14 @@ impl World {
         let founders: BTreeSet<_> = hosts.iter().map(|host| host.me).collect();
         for host in &hosts {
             host.node.initialize(founders.clone()).await.unwrap();
-            // A second time does nothing.
+            // Initializing again has no effect.
             host.node.initialize(founders.clone()).await.unwrap();
         }
         leader(&hosts).await;
         (world, hosts)
     }
 
-    /// Cuts one off from all others, or lets it back.
+    /// Partitions `host` from all other hosts, or heals the partition.
     fn isolate(&self, host: &Host, hosts: &[Host], cut: bool) {
         for other in hosts.iter().filter(|other| other.me != host.me) {
             if cut {
@@ -218,7 +216,7 @@ impl World {
 }
 
 impl Host {
-    /// How it stands, once that is as wanted.
+    /// Waits until the status satisfies `wanted`, and returns that status.
     async fn until(&self, wanted: impl Fn(&Status) -> bool) -> Status {
         let mut status = self.node.status();
         let reached = rt::timeout(DEADLINE, status.wait_for(wanted)).await;
@@ -238,7 +236,7 @@ impl Host {
         Ok(proposed.await?.0)
     }
 
-    /// What it applied, once that is so many payloads.
+    /// Waits until `count` payloads are applied, and returns all applied payloads.
     async fn applied(&self, count: usize) -> Vec<Bytes> {
         let mut applied = self.machine.watch.subscribe();
         let reached = rt::timeout(DEADLINE, applied.wait_for(|applied| *applied >= count));
@@ -249,7 +247,7 @@ impl Host {
         self.machine.payloads()
     }
 
-    /// Opens a stream to another as this one would.
+    /// Opens a raw stream from this member to `to`.
     async fn open(&self, to: MemberId, purpose: Purpose) -> (SendHalf, RecvHalf) {
         self.lines.open(to, purpose).await.unwrap()
     }
@@ -262,7 +260,7 @@ fn proposal(payload: impl Into<Bytes>) -> Proposal {
     }
 }
 
-/// The one that leads, once a majority of `hosts` follows it and it takes proposals.
+/// Waits for a leader among `hosts` that can commit a proposal.
 async fn leader(hosts: &[Host]) -> &Host {
     let led = async {
         loop {
@@ -310,7 +308,7 @@ async fn answer(
     }
 }
 
-/// Ways over the connections of a pool.
+/// Opens streams over the connections of a pool.
 #[derive(Debug)]
 struct PoolLines {
     me: MemberId,
@@ -321,7 +319,7 @@ struct PoolLines {
 }
 
 impl PoolLines {
-    /// How many streams it opened.
+    /// The number of streams opened so far.
     fn opened(&self) -> usize {
         self.opened.load(Ordering::Relaxed)
     }
@@ -356,7 +354,7 @@ impl Lines for PoolLines {
     }
 }
 
-/// A state machine that keeps what it applied. Clones share it.
+/// A state machine that records the applied payloads. Clones share the state.
 #[derive(Clone, Debug, Default)]
 struct Recorder {
     state: Arc<Mutex<Recorded>>,
@@ -370,7 +368,7 @@ struct Recorded {
     payloads: Vec<Bytes>,
     snapshot: Option<(SnapshotMetaOf<Types>, Snapshot)>,
     installed: usize,
-    /// Whether nothing can be applied any more.
+    /// Makes every apply fail.
     broken: bool,
 }
 

@@ -1,4 +1,4 @@
-//! One stream to a follower, whose answers are made up.
+//! Tests of one replication stream against a scripted follower.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -31,7 +31,7 @@ const FOLLOWER: MemberId = MemberId {
     boot: 1,
 };
 
-/// A line, the follower's end of it, and what must live as long.
+/// Both ends of a replication stream, and the resources that keep it open.
 struct Pair {
     line: Line,
     far: Link<Answer, ()>,
@@ -64,7 +64,7 @@ impl Pair {
         let addr = addr.borrow().clone();
         let out = pool.connect(&addr).await.unwrap();
         let back = fresh.recv().await.unwrap();
-        // The follower hears of a stream with the first bytes on it.
+        // The follower only sees a stream once the first bytes arrive.
         let mut hello = Link::<u8, ()>::open(&out, 8).await.unwrap();
         hello.tx.send(&7).await.unwrap();
         let far = back.accept_bi().await.unwrap();
@@ -83,7 +83,7 @@ fn id(index: u64) -> LogId {
     LogId { term: 1, index }
 }
 
-/// Both vote.
+/// A membership in which the leader and the follower both vote.
 fn both() -> Membership {
     Membership {
         log_id: id(1),
@@ -94,7 +94,7 @@ fn both() -> Membership {
     }
 }
 
-/// How the leader stands where these vote.
+/// The leader's metrics for the given voters.
 fn leads(voters: &[MemberId]) -> RaftServerMetrics<Types> {
     let nodes = voters.iter().map(|voter| (*voter, EmptyNode::new()));
     let voters = voters.iter().copied().collect();
@@ -111,7 +111,7 @@ fn leads(voters: &[MemberId]) -> RaftServerMetrics<Types> {
     }
 }
 
-/// Says that everything up to `index` is committed.
+/// A commit notification for all entries up to `index`.
 fn note(index: u64) -> AppendEntriesRequest<Types> {
     let upto = Some(types::raft_log_id(id(index)));
     AppendEntriesRequest {
@@ -122,7 +122,7 @@ fn note(index: u64) -> AppendEntriesRequest<Types> {
     }
 }
 
-/// A request with one entry of so many bytes behind `index`.
+/// A request that appends one entry of size `bytes` after `index`.
 fn request(index: u64, bytes: usize) -> AppendEntriesRequest<Types> {
     let vote = Vote {
         term: 1,
@@ -152,7 +152,7 @@ fn matched(index: u64) -> StreamAppendResult<Types> {
     Ok(Some(types::raft_log_id(id(index))))
 }
 
-/// Frames that arrive, until there are no more for a while.
+/// Collects frames until the stream is idle.
 async fn frames(far: &mut Link<Answer, ()>) -> Vec<Append> {
     let mut frames = Vec::new();
     while let Ok(frame) = rt::timeout(PATIENCE / 2, far.rx.recv_frame()).await {
@@ -191,7 +191,7 @@ async fn a_line_is_used_again_once_all_is_answered() {
             }
         };
         let (answered, ()) = tokio::join!(answered, answers);
-        // Some speak for those before them.
+        // Some answers are merged into later answers.
         let told = |index| answered.contains(&Ok(matched(index)));
         let expected = (1..=200).filter(|index| told(*index));
         let expected: Vec<_> = expected.map(|index| Ok(matched(index))).collect();
@@ -199,7 +199,7 @@ async fn a_line_is_used_again_once_all_is_answered() {
         assert_eq!(answered.last(), Some(&Ok(matched(200))));
         assert!(pair.line.is_reusable());
     }
-    // Not when somebody went away in the middle.
+    // The stream is not reusable after a session is dropped midway.
     let mut begun = session(&mut pair.line, requests(2, 10), PATIENCE);
     assert!(rt::timeout(LATENCY * 5, begun.next()).await.is_err());
     drop(begun);
@@ -229,7 +229,7 @@ async fn the_last_of_those_that_are_done_speaks_for_all() {
         (first, session.next().await, session.next().await)
     };
     let (answers, ()) = tokio::join!(answers, far);
-    // The last of all is answered by itself, and what follows it answers nothing.
+    // The last request is answered separately, and the next answer matches no request.
     let offence = Some(Err(CallError::Offence(ProtocolViolation::Answer)));
     assert_eq!(
         answers,
@@ -260,7 +260,7 @@ async fn an_error_is_the_last_answer() {
         for answer in [Answer::Done, answer] {
             pair.far.tx.send(&answer).await.unwrap();
         }
-        // The answers are there before the way breaks.
+        // The answers arrive before the stream breaks.
         drop(pair.far);
         let answers = session(&mut pair.line, requests(1000, 10), PATIENCE);
         let answers: Vec<_> = answers.collect().await;
@@ -313,7 +313,7 @@ async fn who_works_on_it_is_there_however_long_it_takes() {
         let (answers, ()) = tokio::join!(session.by_ref().collect::<Vec<_>>(), work);
         assert_eq!(answers, [Ok(matched(1))]);
         drop(session);
-        // Who says nothing more is given up.
+        // A follower that stops answering times out.
         let mut session = super::session(&mut pair.line, requests(1, 10), PATIENCE);
         pair.far.tx.send(&Answer::Working).await.unwrap();
         session.next().await
@@ -322,7 +322,8 @@ async fn who_works_on_it_is_there_however_long_it_takes() {
     assert!(age() >= PATIENCE);
 }
 
-/// What only says how far the log is committed follows the same entry as what is before it, and is answered by itself.
+/// A commit notification ends at the same log id as the preceding request, but needs its own
+/// answer.
 #[tokio::test(start_paused = true)]
 async fn an_answer_says_nothing_of_what_was_sent_behind_it() {
     let mut pair = Pair::new().await;
@@ -358,7 +359,7 @@ async fn an_answer_says_nothing_of_what_was_sent_behind_it() {
     assert_eq!(session.next().await, None);
     drop(session);
 
-    // Who follows somebody else obeys no more, whatever it was sent.
+    // An answer with a higher vote is never an acknowledgement.
     let asked = rt::now() + Duration::from_millis(1);
     let higher = Vote {
         term: 2,
@@ -390,7 +391,7 @@ async fn a_follower_is_not_told_what_it_knows_by_itself() {
         let mut pair = Pair::new().await;
         let (_standing, leads) = watch::channel(leads(voters));
         pair.line.rx.pulse.pairs.begin(leads);
-        // The last says more than the entries did.
+        // The last notification commits beyond the entries that were sent.
         let input = [request(1, 10), note(2), request(2, 10), note(3), note(4)];
         let mut session = session(&mut pair.line, stream::iter(input), PATIENCE);
         let (_, frames) = tokio::join!(session.next(), frames(&mut pair.far));

@@ -1,4 +1,4 @@
-//! openraft's own tests of a runtime; where tasks end, and that a seed decides all that a group does.
+//! openraft's runtime test suite, and tests of task lifetimes and determinism.
 #![expect(
     clippy::async_yields_async,
     reason = "handles of tasks are handed out of the scope that spawned them"
@@ -45,10 +45,10 @@ use crate::{
     },
 };
 
-/// How long a message takes, about.
+/// Approximate one-way latency.
 const LATENCY: Duration = Duration::from_millis(4);
 
-/// In virtual time, because the suite takes for done what takes longer on a loaded machine.
+/// Uses virtual time, because the suite's timing assumptions fail on a loaded machine.
 #[test]
 fn the_suite_of_openraft_passes() {
     let mut tokio = tokio::runtime::Builder::new_current_thread();
@@ -103,7 +103,7 @@ where
 {
     let (tell, told) = oneshot::channel();
     process.spawn(async move { drop(tell.send(future.await)) });
-    told.await.expect("a process that is not killed")
+    told.await.expect("the process should not be killed")
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ fn tasks_are_gone_when_their_process_is_killed() {
     });
 }
 
-/// Members by their id, and all that passed between them.
+/// The members by id, and a trace of their messages.
 #[derive(Clone, Default)]
 struct Cluster {
     members: Arc<Mutex<BTreeMap<MemberId, Member>>>,
@@ -191,7 +191,7 @@ impl Cluster {
         lock(&self.members)[&id].clone()
     }
 
-    /// Who leads, once the others have acknowledged that.
+    /// Waits for a leader that has applied an entry of its own term.
     async fn leader(&self) -> MemberId {
         let members = lock(&self.members).clone();
         let leads = members.iter().map(|(id, member)| {
@@ -226,8 +226,8 @@ impl Cluster {
     }
 }
 
-/// Three members elect a leader and write; the leader's tasks are taken away, and the others go on. Returns
-/// all that passed between them.
+/// Runs three members that elect a leader and write. Then cancels the leader's tasks, and the other
+/// members continue. Returns the message trace.
 fn lives(seed: u64) -> Vec<String> {
     let program = async {
         let tasks = tasks();
@@ -269,7 +269,7 @@ fn a_seed_decides_all_that_a_group_does() {
     assert_eq!(traces.len(), 5);
 }
 
-/// What a member reaches the others through: calls, after a moment.
+/// A network that calls the other members directly, after a short delay.
 struct Ways {
     from: MemberId,
     cluster: Cluster,
@@ -282,7 +282,7 @@ struct Way {
 }
 
 impl Way {
-    /// The other end, when the message gets there.
+    /// Traces a message, waits for the latency, and returns the receiver.
     async fn carry(&self, what: String) -> Result<Raft<Types, Applied>, Unreachable<Types>> {
         let (from, to) = (self.from.boot, self.to.boot);
         self.cluster.note(format!("{from} to {to}: {what}"));

@@ -1,4 +1,4 @@
-//! A state under openraft: written, cut short, and found again.
+//! Tests of a replica under openraft: writes, compaction and restarts.
 
 use std::{
     any::type_name,
@@ -40,7 +40,7 @@ use crate::{
 };
 
 const CHARTER_ID: CharterId = CharterId::from_bytes([3; 16]);
-/// How long anything here may take.
+/// Timeout for every wait in these tests.
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ impl StateMachine for Sums {
     }
 }
 
-/// Reaches nobody.
+/// A network on which every member is unreachable.
 struct Alone;
 
 impl RaftNetworkFactory<Types> for Alone {
@@ -96,7 +96,7 @@ impl RaftNetworkFactory<Types> for Alone {
 }
 
 fn unreachable() -> Unreachable<Types> {
-    Unreachable::new(&AnyError::error("nobody is there"))
+    Unreachable::new(&AnyError::error("there are no other members"))
 }
 
 impl RaftNetworkV2<Types> for Alone {
@@ -160,10 +160,10 @@ impl Member {
         let config = Arc::new(config.validate().unwrap());
         let raft = Raft::new(me(), config, Alone, raft_log, machine);
         let raft = raft.await.unwrap();
-        // Who has initialized it before is told so.
+        // After a restart this fails, because the log is already initialized.
         drop(raft.initialize(BTreeSet::from([me()])).await);
         let leads = raft.wait(Some(LIMIT));
-        leads.current_leader(me(), "it is alone").await.unwrap();
+        leads.current_leader(me(), "the single voter becomes leader").await.unwrap();
         Self {
             raft,
             applied,
@@ -177,7 +177,7 @@ impl Member {
         let index = written.log_id.index;
         assert!(
             self.applied.index() >= Some(index),
-            "what is answered can be seen"
+            "an answered write must be visible"
         );
         (index, written.data.items)
     }
@@ -189,10 +189,10 @@ impl Member {
         let made = move |metrics: &openraft::RaftMetrics<Types>| {
             metrics.snapshot.as_ref().map(|id| id.index) >= at
         };
-        wait.metrics(made, "it makes a snapshot").await.unwrap();
+        wait.metrics(made, "a snapshot is built").await.unwrap();
         let purged = |metrics: &openraft::RaftMetrics<Types>| metrics.purged.is_some();
         let wait = self.raft.wait(Some(LIMIT));
-        wait.metrics(purged, "it purges the log").await.unwrap();
+        wait.metrics(purged, "the log is purged").await.unwrap();
     }
 
     fn sums(&self) -> Sums {
@@ -248,7 +248,8 @@ async fn seen<T: Clone>(mut watch: watch::Receiver<T>, wanted: impl Fn(&T) -> bo
     rt::timeout(LIMIT, wait).await.unwrap()
 }
 
-/// Writes, panics, snapshots, purges; returns the session, with answers up to 29.
+/// Writes commands, one of which panics, and compacts the log. Returns the session, which has
+/// answers up to sequence number 29.
 async fn first_life(member: &Member) -> SessionId {
     let opened = Item::Open { peer: me().peer };
     let (index, replies) = member.write(vec![opened]).await;
@@ -276,7 +277,7 @@ async fn first_life(member: &Member) -> SessionId {
     session
 }
 
-/// After a restart: the same state, and the same answers.
+/// Checks that the state and the session's answers survived a restart.
 async fn second_life(member: &Member, session: SessionId) {
     let watch = member.applied.watch();
     let progress = seen(watch, |progress| progress.commands).await;
@@ -306,7 +307,7 @@ async fn a_restart_in_memory_finds_the_state() {
     let member = Member::start(&storage, &store, &hosted).await;
     let session = first_life(&member).await;
     member.raft.shutdown().await.unwrap();
-    // What others see never goes back to what it was before.
+    // Readers never see the state go backwards.
     let log = storage.open_group(store.group()).await.unwrap();
     let machine = Box::new(hosted.clone());
     drop(RaftMachine::new(machine, store.clone(), log, Arc::default()).unwrap());
@@ -362,7 +363,8 @@ async fn what_is_not_known_stops_raft_and_says_why() {
     assert!(rt::timeout(LIMIT, again).await.unwrap().is_err());
 }
 
-/// A disk that is full for a while costs no snapshot and no replica, and what was begun takes no room.
+/// A temporarily full disk neither loses the snapshot nor stops the replica. No partial file
+/// remains.
 #[test]
 fn a_full_disk_delays_a_snapshot() {
     simulated(1, async |disk| {
@@ -379,7 +381,7 @@ fn a_full_disk_delays_a_snapshot() {
         let drafts = rt::fs::list(dir).unwrap();
         let is_draft = |path: &&std::path::PathBuf| path.to_string_lossy().ends_with(".new");
         assert_eq!(drafts.iter().filter(is_draft).count(), 0);
-        // What fits into the log goes on.
+        // Writes that fit into the log still succeed.
         member.write(vec![batch(session, 201, &[])]).await;
         rt::sleep(Duration::from_secs(60)).await;
         assert_eq!(store.current().unwrap().header().last, before);
@@ -404,14 +406,14 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
     let full = seen(member.applied.watch(), |progress| progress.full.is_some()).await;
     assert!(full.full.unwrap().contains("a field is left out"));
     assert_eq!(full.halted, None);
-    // Commands go on, and the log has all of them.
+    // Commands still succeed, and the log keeps all of them.
     let opened = Item::Open { peer: me().peer };
     member.write(vec![opened]).await;
     assert!(store.current().is_none());
     assert_eq!(member.log.ends().0, None);
 }
 
-/// What else is wrong with a disk stops it.
+/// Any disk error other than a full disk stops the replica.
 #[test]
 fn a_broken_disk_stops_who_makes_a_snapshot() {
     simulated(1, async |disk| {
@@ -432,7 +434,7 @@ fn entry(item: Item, index: u64) -> RaftEntry {
     }
 }
 
-/// A machine without Raft, and its log, which lacks the entries that are applied.
+/// A replica without Raft. Entries are applied directly, and are not added to the log.
 struct Alike {
     machine: RaftMachine,
     applied: Watched,
@@ -464,7 +466,7 @@ impl Alike {
         }
     }
 
-    /// Applies an entry for each of these items, the first at `next`, all at once.
+    /// Applies one entry per item in a single batch, starting at index `next`.
     async fn apply_items(
         &mut self,
         next: u64,
@@ -475,7 +477,7 @@ impl Alike {
         self.machine.apply(futures::stream::iter(entries)).await
     }
 
-    /// Applies the entries up to this one that it has not applied.
+    /// Applies new entries up to and including index `last`.
     async fn apply_to(&mut self, last: u64) {
         let next = self.applied.index().map_or(0, |index| index + 1);
         let open = (next..=last).map(|_| Item::Open { peer: me().peer });
@@ -497,7 +499,8 @@ impl Alike {
     }
 }
 
-/// Entries that are applied together are shown together, and none is once one of them has halted the replica.
+/// The entries of a batch become visible together. If one entry causes a fatal error, none becomes
+/// visible.
 #[tokio::test]
 async fn what_is_gone_back_to_is_never_shown() {
     let add = |n| batch(SessionId(0), n, &[Command::Add(1, n)]);
@@ -508,7 +511,7 @@ async fn what_is_gone_back_to_is_never_shown() {
     assert_eq!(whole.applied.index(), Some(39));
     let sums = whole.local.read(Clone::clone).unwrap();
     assert_eq!(sums.0, BTreeMap::from([(1, 780)]));
-    // What panics is undone by going back, and the log lacks what is to be applied from there on.
+    // A panic triggers a rollback, but the log lacks the entries that must be replayed.
     let mut halted = Alike::new().await;
     let panics = batch(SessionId(0), 3, &[Command::Panic]);
     let items = vec![open, add(1), add(2), panics];
@@ -519,7 +522,8 @@ async fn what_is_gone_back_to_is_never_shown() {
     assert!(progress.halted.is_some());
 }
 
-/// Who sent something to a leader hears from the replica here what became of it, but not of what may yet be lost.
+/// The local replica delivers the result of a forwarded command, but only if the command can no
+/// longer be lost.
 #[tokio::test]
 async fn who_waits_is_told_of_what_is_committed() {
     let items = || {
@@ -568,7 +572,7 @@ async fn a_snapshot_that_is_made_never_replaces_one_that_was_installed() {
     let mut ahead = Alike::new().await;
     ahead.apply_to(10).await;
     build(ahead.machine.get_snapshot_builder().await).await;
-    // Before, at the same time, and after.
+    // Build before, during and after the install.
     for order in 0..3 {
         let mut behind = Alike::new().await;
         behind.apply_to(5).await;
@@ -593,7 +597,7 @@ async fn a_snapshot_that_is_made_never_replaces_one_that_was_installed() {
         let (last, _) = behind.machine.applied_state().await.unwrap();
         assert_eq!(last.map(|id| id.index), Some(10));
         behind.apply_to(11).await;
-        // One that is older changes nothing.
+        // Installing an older snapshot changes nothing.
         let mut old = Alike::new().await;
         old.apply_to(3).await;
         build(old.machine.get_snapshot_builder().await).await;
@@ -624,7 +628,7 @@ async fn what_a_leader_stamps_is_the_latest_digest() {
     one.apply_to(3 * DIGEST_EVERY - 1).await;
     let check = one.applied.check().unwrap();
     assert_eq!(check.at, 2 * DIGEST_EVERY);
-    // Also behind a snapshot.
+    // The digest also survives a snapshot transfer.
     build(one.machine.get_snapshot_builder().await).await;
     other.install(&one).await.unwrap();
     assert_eq!(other.applied.check(), Some(check));
@@ -646,7 +650,7 @@ async fn nothing_is_no_snapshot() {
     );
 }
 
-/// Of another group, or with another announcement.
+/// Covers wrong metadata, and a snapshot from another charter.
 #[tokio::test]
 async fn a_snapshot_of_something_else_is_not_installed() {
     let mut from = Alike::new().await;
@@ -666,7 +670,7 @@ async fn a_snapshot_of_something_else_is_not_installed() {
     assert!(foreign.current().is_none());
 }
 
-/// A publication that nobody waited for is made good by the next start.
+/// If publishing a snapshot was cancelled, the next start completes it.
 #[tokio::test]
 async fn a_start_says_in_the_log_which_snapshot_counts() {
     let mut member = Alike::new().await;
@@ -701,7 +705,7 @@ async fn a_start_says_in_the_log_which_snapshot_counts() {
     assert_eq!(member.log.state().notes[&note], said);
 }
 
-/// openraft's own tests of a state, but for one that leaves out entries.
+/// Runs openraft's state machine tests, except for one test that skips entries.
 #[tokio::test]
 async fn the_suite_passes() {
     struct States;

@@ -1,4 +1,4 @@
-//! What a group does when all goes well, and when members go away and come back.
+//! Tests of normal operation, and of members that leave and return.
 
 use futures::stream::{FuturesOrdered, TryStreamExt as _};
 
@@ -29,8 +29,10 @@ async fn three_elect_one_and_agree() {
     }
 }
 
-/// Both followers took an entry before they elected another leader, and their answers come long after that: the first
-/// commits the entry, which the second is told at once, and the second is about the same entry as that.
+/// Both followers store an entry and then elect a new leader. Their answers reach the old leader
+/// much later. The first answer commits the entry, which triggers a commit notification to the
+/// second follower. The second answer has the same log id as that notification, but must not
+/// acknowledge it.
 #[tokio::test(start_paused = true)]
 async fn answers_from_before_an_election_confirm_nothing() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
@@ -53,7 +55,7 @@ async fn answers_from_before_an_election_confirm_nothing() {
     let new = new.await.leader;
     let new = others.iter().find(|host| Some(host.me) == new).unwrap();
     new.until(|s| s.role == Role::Leader).await;
-    // It is not obeyed yet.
+    // Retry until a majority has acknowledged the new leader.
     let written = loop {
         match new.write("new").await {
             Ok(written) => break written,
@@ -62,17 +64,18 @@ async fn answers_from_before_an_election_confirm_nothing() {
         rt::sleep(LATENCY).await;
     };
 
-    // The old leader has fallen silent, and speaks again.
+    // By this time, the old leader's first silent period is over.
     let asked = began + Duration::from_millis(800);
     assert!(rt::now() < asked);
     rt::sleep_until(asked).await;
     assert_eq!(old.node.status().borrow().role, Role::Leader);
     let read = old.node.read_index().await;
     assert!(!matches!(read, Ok(read) if read < written), "{read:?}");
-    assert!(late.await.is_ok(), "the first of the answers did not come");
+    assert!(late.await.is_ok(), "the first answer did not arrive");
 }
 
-/// From now on, what the others say takes long to come to the leader. Returns it, and how much all have applied.
+/// Delays all further messages to the leader. Returns the leader and the number of payloads that
+/// all members have applied.
 async fn answer_late<'h>(world: &World, hosts: &'h [Host]) -> (&'h Host, usize) {
     let leads = leader(hosts).await;
     let count = leads.machine.payloads().len();
@@ -86,7 +89,7 @@ async fn answer_late<'h>(world: &World, hosts: &'h [Host]) -> (&'h Host, usize) 
     (leads, count)
 }
 
-/// The leader is the last to know that an entry is committed, and must not have others read what was before.
+/// The leader learns of the commit last, but must not return a read index before the entry.
 #[tokio::test(start_paused = true)]
 async fn of_three_a_follower_commits_what_it_has_and_reads_miss_nothing_of_it() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
@@ -182,14 +185,14 @@ async fn a_follower_that_was_cut_off_catches_up() {
     let before = follows.machine.payloads().len();
     let all = leads.machine.payloads();
     assert!(before < all.len());
-    // It does not stand for election over and over meanwhile: nobody would vote for it.
+    // The isolated follower does not increase its term, because its pre-votes fail.
     let term = follows.node.status().borrow().term;
     rt::sleep(Duration::from_secs(20)).await;
     assert_eq!(follows.node.status().borrow().term, term);
     world.isolate(follows, &hosts, false);
     let connects = leads.lines.open(follows.me, Purpose::Call);
     rt::timeout(DEADLINE, connects).await.unwrap().unwrap();
-    // It is tried at once, not after the pause that it has come to.
+    // The follower is retried immediately, without waiting for the back-off.
     leads.node.reachable(follows.me).await;
     let healed = rt::now();
     assert_eq!(follows.applied(all.len()).await, all);
@@ -223,7 +226,7 @@ async fn a_change_of_leaders_loses_nothing_that_was_acknowledged() {
         }
         world.isolate(leads, &hosts, false);
         for (payload, outcome) in proposed {
-            match rt::timeout(DEADLINE, outcome).await.expect("an outcome") {
+            match rt::timeout(DEADLINE, outcome).await.expect("the proposal should resolve") {
                 Ok(_) => acknowledged.push(payload),
                 Err(ProposeError::Unknown | ProposeError::NotLeader { .. }) => {}
                 Err(error) => panic!("{error}"),
@@ -298,7 +301,7 @@ async fn members_come_and_go() {
         let based_on = leads.until(settled).await.membership.unwrap().log_id;
         let change = Change { based_on, step };
         leads.node.change(&change).await.unwrap();
-        // What it was based on is no more.
+        // The membership that the change was based on is now outdated.
         let later = |s: &Status| s.membership.as_ref().unwrap().log_id > based_on;
         leads.until(later).await;
         let again = leads.node.change(&change).await;
@@ -347,7 +350,7 @@ async fn a_large_entry_replicates_and_a_larger_one_is_refused() {
     let refused = leads.write(vec![7; MAX_PAYLOAD + 1]).await;
     let len = MAX_PAYLOAD + 1;
     assert_eq!(refused, Err(ProposeError::TooLarge { len }));
-    // With what stands before it, it is more than a frame holds.
+    // Together with the preceding entries, the large entry exceeds one frame.
     let follows = hosts.iter().find(|host| host.me != leads.me).unwrap();
     world.isolate(follows, &hosts, true);
     for _ in 0..15 {
@@ -374,7 +377,7 @@ async fn a_leader_that_rests_wakes_when_asked() {
         let status = host.node.status();
         assert_eq!(status.borrow().term, term, "{}", host.standing());
     }
-    // Once a majority has confirmed that it leads, it takes what it is asked.
+    // The leader accepts the write once a majority has confirmed its leadership.
     let asked = rt::now();
     leads.write("awake").await.unwrap();
     assert!(asked.elapsed() < Duration::from_millis(50));
@@ -397,7 +400,8 @@ async fn who_rests_lets_nobody_stand_against_a_leader_that_shows_itself() {
     for host in hosts.iter().filter(|host| host.me != follower.me) {
         host.node.rest();
     }
-    // This one misses the heartbeats, and asks the others. That wakes them.
+    // The awake follower misses the heartbeats and requests pre-votes, which wakes the other
+    // members.
     let others = || hosts.iter().filter(|host| host.me != follower.me);
     for host in others() {
         host.node.awake().wait_for(|awake| *awake).await.unwrap();
@@ -405,7 +409,7 @@ async fn who_rests_lets_nobody_stand_against_a_leader_that_shows_itself() {
     }
     leads.write("still").await.unwrap();
     assert_eq!(leads.node.status().borrow().term, term);
-    // Where the leader does not show itself, another is elected.
+    // If the leader's node does not appear alive, an election succeeds.
     world.shown.store(false, Ordering::Relaxed);
     for host in others() {
         host.node.rest();
@@ -467,7 +471,7 @@ async fn a_state_that_fails_stops_its_member_and_says_why() {
     leads.write("y").await.unwrap();
 }
 
-/// What is in flight to a member that stops is given up in order.
+/// Requests in flight to a stopping member are abandoned cleanly.
 #[tokio::test(start_paused = true)]
 async fn a_member_stops_in_the_middle_of_it() {
     for pause in 0..8 {
@@ -486,7 +490,7 @@ async fn a_member_stops_in_the_middle_of_it() {
     }
 }
 
-/// Nobody needs to confirm it, but it still tells who learns from it that it is there.
+/// A single voter needs no confirmation, but still sends heartbeats to its learners.
 #[tokio::test(start_paused = true)]
 async fn who_votes_alone_is_confirmed_by_nobody_and_heard_by_learners() {
     let (world, mut hosts) = World::founded(Options::default(), 1).await;

@@ -1,11 +1,11 @@
-//! Members whose log grows.
+//! Tests of log compaction.
 
 use super::*;
 use crate::groups::proto::compaction::Length;
 
 const KIB: u64 = 1024;
 
-/// Limits of bytes that a test reaches; the entries are never so many.
+/// Byte limits that a test reaches, with entry limits that it never reaches.
 fn by_bytes() -> Options {
     let length = |bytes| Length {
         entries: 1_000_000,
@@ -33,19 +33,19 @@ async fn few_large_entries_lead_to_a_snapshot_and_a_purged_log() {
         leads.write(vec![7; 64 * 1024]).await.unwrap();
         most = hosts.iter().map(held).fold(most, u64::max);
     }
-    // 8 MiB were written. Beyond the limits, the log holds what is written while a snapshot is made.
+    // 8 MiB were written. The log exceeds the limits only by the entries written during a snapshot.
     assert!((1024 * KIB..3 * 1024 * KIB).contains(&most), "{most}");
     let last = leads.write("last").await.unwrap();
     for host in &hosts {
         let status = host.until(|s| s.applied >= Some(last)).await;
         let snapshot = status.snapshot.unwrap();
-        // A snapshot ends no further back than the limits let the log become behind it.
+        // The log after the snapshot stays within the limits.
         assert!(last.index - snapshot.index < 48, "{status:?}");
         let purged = host.log.ends().0.unwrap();
         assert!(purged <= snapshot, "{purged} and {snapshot}");
         assert!(snapshot.index - purged.index <= 4, "{purged}, {snapshot}");
     }
-    // Whoever comes now cannot be sent the beginning of the log, and has it all the same.
+    // The snapshot holds the purged start of the log, for members that join later.
     let (all, (_, state)) = (leads.machine.payloads(), {
         let snapshot = lock(&leads.machine.state).snapshot.clone();
         snapshot.unwrap()
@@ -54,7 +54,7 @@ async fn few_large_entries_lead_to_a_snapshot_and_a_purged_log() {
     assert_eq!(all[..kept.len()], kept);
 }
 
-/// Where nothing is written, nothing is made anew.
+/// Without new writes, no new snapshot is taken.
 #[tokio::test(start_paused = true)]
 async fn an_idle_member_makes_no_snapshot() {
     let (_world, hosts) = World::founded(by_bytes(), 1).await;

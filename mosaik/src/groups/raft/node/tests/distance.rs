@@ -1,15 +1,16 @@
-//! Long ways, and narrow ones.
+//! Tests on links with high latency or low bandwidth.
 
 use super::*;
 use crate::transport::memory::Conditions;
 
-/// How often leaders changed is in the terms.
+/// Returns each host's term, which reveals leader changes.
 fn terms(hosts: &[Host]) -> Vec<u64> {
     let terms = hosts.iter().map(|host| host.node.status().borrow().term);
     terms.collect()
 }
 
-/// Writes now and then for a while, with pauses in which only heartbeats keep the leader.
+/// Writes in bursts and checks that no term changes. Between bursts, only heartbeats maintain
+/// leadership.
 async fn stays_stable(hosts: &[Host], pause: Duration) {
     let leads = leader(hosts).await;
     let before = terms(hosts);
@@ -55,7 +56,7 @@ async fn a_long_way_does_not_cost_a_leader_its_lease() {
     stays_stable(&hosts, Duration::from_secs(3)).await;
 }
 
-/// An entry takes longer here than a follower may say nothing.
+/// The entry's transfer takes longer than the follower's idle timeout.
 #[tokio::test(start_paused = true)]
 async fn a_large_entry_passes_a_narrow_way() {
     let timing = Timing {

@@ -1,4 +1,4 @@
-//! Peers that are faulty, or not whom they are taken for.
+//! Tests with peers that are faulty or have an unexpected identity.
 
 use openraft::{
     RaftNetworkFactory as _, RaftNetworkV2 as _, errors::RPCError, network::RPCOption,
@@ -122,7 +122,7 @@ fn append(random: &mut StdRng, from: MemberId) -> Append {
     }
 }
 
-/// A frame as a member might send it, sound or nearly so.
+/// Generates a frame that is valid or nearly valid.
 fn frame(random: &mut StdRng, purpose: Purpose, from: MemberId) -> Vec<u8> {
     let mut frame = if purpose == Purpose::Call {
         wire::encode_frame(&call(random, from), HEADER).unwrap()
@@ -138,7 +138,7 @@ fn frame(random: &mut StdRng, purpose: Purpose, from: MemberId) -> Vec<u8> {
     frame
 }
 
-/// Sends nonsense on every kind of stream, as `from`.
+/// Sends random frames and noise from `from` on every kind of stream.
 async fn disturb(from: &Host, hosts: &[Host], seed: u64) {
     let purposes = [
         Purpose::Append,
@@ -160,7 +160,7 @@ async fn disturb(from: &Host, hosts: &[Host], seed: u64) {
                 bytes.extend(frame(&mut random, purpose, from.me));
             }
         }
-        // It may be refused in the middle.
+        // The receiver may reset the stream midway.
         drop(send.write_all(&bytes).await);
         rt::sleep(Duration::from_millis(5)).await;
         drop(recv);
@@ -172,7 +172,7 @@ async fn disturb(from: &Host, hosts: &[Host], seed: u64) {
 async fn no_bytes_on_any_stream_harm_a_member() {
     for seed in 0..4 {
         let (world, hosts) = World::founded(Options::default(), 3).await;
-        // No member of the group, so that it disturbs nothing but what takes it for one.
+        // The sender is outside the group, so it only affects code that mistakes it for a member.
         let stranger = world.join().await;
         disturb(&stranger, &hosts, seed).await;
         for host in &hosts {
@@ -180,8 +180,8 @@ async fn no_bytes_on_any_stream_harm_a_member() {
             assert_eq!(stopped, None, "seed {seed}: {}", host.standing());
         }
         world.isolate(&stranger, &hosts, true);
-        // What it sent was sound at times, so that some may follow it in the term of a member that leads: the
-        // next term settles that.
+        // Some frames were valid, so some members may follow the stranger in the real leader's
+        // term. A new term resolves that.
         let deposed = leader(&hosts).await;
         world.isolate(deposed, &hosts, true);
         for host in hosts.iter().filter(|host| host.me != deposed.me) {

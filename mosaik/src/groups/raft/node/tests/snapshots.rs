@@ -1,4 +1,4 @@
-//! Members that lack more than the log holds.
+//! Tests of snapshot transfer to members that need purged entries.
 
 use super::*;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 
 type Sender = Link<Offer, OfferAnswer>;
 
-/// A leader whose log begins behind a snapshot of several chunks, and one that has nothing.
+/// Creates a group whose log starts after a snapshot of several chunks, and a fourth, empty member.
 async fn behind() -> (World, Vec<Host>) {
     let options = Options {
         limits: Limits {
@@ -68,7 +68,7 @@ async fn a_learner_far_behind_gets_a_snapshot_although_the_way_breaks() {
     assert_eq!(lock(&learner.machine.state).installed, 1);
 }
 
-/// An offer of the leader's snapshot, as the leader makes it.
+/// Builds the offer that the leader would send for its snapshot.
 fn offer(leads: &Host) -> (Offer, Snapshot) {
     let (_, snapshot) = lock(&leads.machine.state).snapshot.clone().unwrap();
     let offer = Offer {
@@ -102,7 +102,7 @@ async fn a_receiver_asks_for_what_it_lacks_only() {
         let mut link = offered(leads, learner, &offer).await;
         let from = link.rx.recv().await.unwrap();
         assert_eq!(from, Some(OfferAnswer::From(first)));
-        // Two of them, then the way breaks; or the last ones.
+        // Send up to two chunks, then drop the stream.
         let mut half = link.tx.into_half();
         let upto = chunks.min(first + 2);
         for n in first..upto {
@@ -118,7 +118,7 @@ async fn a_receiver_asks_for_what_it_lacks_only() {
         }
     }
     assert_eq!(lock(&learner.machine.state).installed, 1);
-    // What is there already is not sent again.
+    // An installed snapshot is not transferred again.
     learner
         .until(|s| s.committed >= Some(offer.header.last))
         .await;
@@ -167,7 +167,8 @@ async fn offers_that_no_leader_of_the_group_makes_are_refused() {
     }
 }
 
-/// Entries of a term, behind `prev`, that a leader of that term sends and does not commit.
+/// Encodes a request that appends `ids` after `prev` without committing them. The sender leads the
+/// last entry's term.
 fn uncommitted(from: MemberId, prev: Option<LogId>, ids: &[LogId]) -> Vec<u8> {
     let record = |id: &LogId| Record {
         id: *id,
@@ -190,7 +191,8 @@ fn uncommitted(from: MemberId, prev: Option<LogId>, ids: &[LogId]) -> Vec<u8> {
     out.step().unwrap_or_default().concat()
 }
 
-/// Such entries are left where a leader wrote some that nobody else has, and the next ones committed others.
+/// Such entries remain if a leader failed to replicate them and later leaders committed different
+/// entries.
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_takes_the_place_of_entries_of_later_terms() {
     let (world, hosts) = behind().await;
@@ -205,7 +207,7 @@ async fn a_snapshot_takes_the_place_of_entries_of_later_terms() {
     send.write_all(&frame).await.unwrap();
     learner.until(|s| s.last == Some(ids[2])).await;
     drop((send, recv));
-    // Elected since, in a term that is later still.
+    // The sender has since been elected in an even later term.
     offer.vote.term = later + 1;
     let mut link = offered(leads, learner, &offer).await;
     assert_eq!(link.rx.recv().await.unwrap(), Some(OfferAnswer::From(0)));
