@@ -234,7 +234,7 @@ impl GroupLog {
             return Err(failure.clone().into());
         }
         let shared = self.shared.clone();
-        let tell = {
+        let notify = {
             // Apply and queue under one lock, so that readers see changes in write order.
             let mut view = self.view();
             view.apply(&ops)?;
@@ -252,7 +252,7 @@ impl GroupLog {
                 }),
             })
         };
-        tell();
+        notify();
         Ok(())
     }
 

@@ -323,19 +323,19 @@ fn closing_writes_what_was_handed_over() {
     simulated(1, async |_| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
-        let told = Arc::new(Notify::new());
+        let acked = Arc::new(Notify::new());
         for index in 0..10 {
-            let told = told.clone();
+            let acked = acked.clone();
             let done = move |result: Result<(), WriteError>| {
                 result.unwrap();
-                told.notify_one();
+                acked.notify_one();
             };
             log.append(vec![record(1, index, vec![2; 10])], done)
                 .await
                 .unwrap();
         }
         run.storage.close().await;
-        told.notified().await;
+        acked.notified().await;
         assert_eq!(
             append(&log, 10).await,
             Err(WriteError::Failed(Failure::Closed))
