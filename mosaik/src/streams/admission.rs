@@ -1,4 +1,4 @@
-//! Who may produce or consume a topic that asks for tickets.
+//! Ticket checks for the producers and consumers of a topic.
 
 use std::future::pending;
 
@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Inner {
-    /// The right of a peer to take part in a topic, if that asks for any.
+    /// Checks the peer's tickets. Returns `Ok(None)` if the topic requires no tickets.
     pub(super) async fn right(
         &self,
         peer: &PeerId,
@@ -24,7 +24,7 @@ impl Inner {
             .map(Some)
     }
 
-    /// Waits until a right is lost; where none is needed, for ever.
+    /// Waits until the authorization becomes invalid. Never completes for `None`.
     pub(super) async fn lost(&self, right: Option<Authorization>) -> Denial {
         match right {
             Some(right) => right.lost(self.discovery().clone()).await,
@@ -32,7 +32,7 @@ impl Inner {
         }
     }
 
-    /// Waits until this node says something else of itself, or a peer does: a ticket may be among it.
+    /// Waits until the local entry or the peer's entry changes, which may add a ticket.
     pub(super) async fn reentered(&self, peer: &PeerId) {
         let mut edits = self.discovery().edits();
         let mut catalogs = self.discovery().snapshots();
@@ -43,12 +43,12 @@ impl Inner {
                     return;
                 }
             }
-            // The node stops.
+            // The node is shutting down.
             pending().await
         };
         tokio::select! {
             biased;
-            // The sender is the network's own.
+            // The network owns the sender, so the result can be ignored.
             _ = edits.changed() => {}
             () = theirs => {}
         }

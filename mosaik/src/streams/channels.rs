@@ -1,4 +1,4 @@
-//! The consumers at a hub, and the ring that they read.
+//! A topic's ring and the producer-side state of each consumer's channel.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,71 +25,70 @@ use crate::{
     transport::{CloseCode, SHORT_BREAK},
 };
 
-/// Ended channels whose [`Place`] is remembered; the oldest goes first.
+/// Maximum number of ended channels whose `ReceivedRange` is kept. The oldest is evicted first.
 const MAX_ENDED: usize = 64;
-/// Part of `stall` for which a writer that was refused counts as one that waits: an eighth. So one that
-/// tries again and again is one that waits, and one that gave up is none.
+/// A rejected writer counts as waiting for `stall / RETRY_DIVISOR`. A writer that keeps retrying
+/// therefore keeps the stall timer running, while a writer that gave up does not.
 const RETRY_PART: u32 = 8;
 
 /// The part of the sequence that one consumer has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
-    /// Sequence number of the first datum in it.
+    /// Sequence number of the first datum.
     pub(crate) first: u64,
-    /// Sequence number behind the last that is known to have arrived.
+    /// Sequence number after the last acknowledged datum.
     pub(crate) received: u64,
-    /// Whether more may follow.
+    /// Whether the consumer may still receive more datums.
     pub(crate) open: bool,
 }
 
-/// Names a consumer.
+/// Identifies a consumer across reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// Its peer.
     pub(crate) peer: PeerId,
-    /// Which of its peer's.
+    /// Distinguishes the consumers of one peer.
     pub(crate) consumer: u64,
 }
 
-/// A hub's ring and channels.
+/// The mutable state of a `TopicProducer`.
 #[derive(Debug)]
 pub(super) struct Channels {
     pub(super) ring: Ring,
     channels: BTreeMap<CursorId, Channel>,
-    /// How many of them are connected.
+    /// The number of connected channels.
     pub(super) connected: usize,
     losses: Losses,
-    /// Those that have read everything and wait for a wake-up.
+    /// Channels that have caught up and wait for a wake-up.
     idle: Vec<CursorId>,
-    /// What channels that ended had received.
+    /// The ranges received by channels that have ended.
     ended: VecDeque<Place>,
-    /// Writers that wait for room.
+    /// The number of writers waiting for room.
     pub(super) waiting: usize,
-    /// The wait for room that goes on, or the last one.
+    /// The current or most recent period in which the ring was full.
     full: Option<Full>,
     pub(super) closing: Option<(CloseCode, &'static str)>,
 }
 
-/// How long a full ring has held writers up.
+/// A period in which a full ring blocked writers.
 #[derive(Clone, Copy, Debug)]
 struct Full {
     since: Instant,
-    /// When a writer was last seen to wait.
+    /// When a writer was last seen waiting.
     last: Instant,
 }
 
 #[derive(Debug)]
 pub(super) struct Channel {
     consumer: Identity,
-    /// Sequence number of the first datum that is its, earlier connections of the consumer included.
+    /// Sequence number of the consumer's first datum, including earlier connections.
     first: u64,
     pub(super) wake: Arc<Notify>,
-    /// It has read everything, and is among those to wake.
+    /// Whether the channel is listed in `Channels::idle`.
     idle: bool,
     last_progress: Instant,
-    /// Bytes that its program is known to have taken.
+    /// Bytes that the application is known to have consumed.
     taken: u64,
-    /// Counts them, when the consumer is on this node.
+    /// The live count of consumed bytes. Only set for a local consumer.
     meter: Option<Arc<ConsumedBytes>>,
     pub(super) state: SubscriberState,
     pub(super) counters: Arc<Counters>,
@@ -98,21 +97,23 @@ pub(super) struct Channel {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriberState {
     Connected,
-    /// Lost without a goodbye; until then its place is kept.
+    /// Disconnected without unsubscribing. The slot is reserved until `until`.
     Lost {
         until: Instant,
         /// Sequence number of the first datum that was sent after the loss was noticed.
         next: u64,
-        /// Whether writers wait for it to come back. If not, its datums stay as long as there is room.
+        /// Whether writers wait for the consumer to reconnect. If not, its datums are kept only
+        /// while there is room.
         awaited: bool,
     },
-    /// Took nothing for too long; until then it may come back to what is still there.
+    /// Disconnected for stalling. Until `until`, the consumer may resume from the datums still
+    /// buffered.
     Cut {
         until: Instant,
     },
 }
 
-/// A channel that was made.
+/// The handles of a newly attached channel.
 #[derive(Debug)]
 pub(super) struct Attached {
     pub(super) cursor: CursorId,
@@ -140,7 +141,6 @@ impl Channels {
         self.channels.get_mut(&cursor)
     }
 
-    /// How many wait for a wake-up.
     #[cfg(test)]
     pub(super) fn idle(&self) -> usize {
         self.idle.len()
@@ -162,7 +162,7 @@ impl Channels {
         connected.map(|c| c.consumer.peer).collect()
     }
 
-    /// Makes a channel, in the place of an earlier one of the same consumer.
+    /// Creates a channel, replacing any earlier channel of the same consumer.
     pub(super) fn attach(
         &mut self,
         consumer: Identity,
@@ -170,11 +170,12 @@ impl Channels {
         meter: Option<Arc<ConsumedBytes>>,
     ) -> Attached {
         let attached = self.ring.attach(resume.map(|resume| resume.next));
-        // Only now: the place that was kept is what the new one may still need.
+        // Remove the old cursor only after attaching, because it retains datums that the new cursor
+        // may need.
         let earlier = self.remove_all_of(consumer, resume);
         let missed = resume.map_or(0, |resume| attached.first.saturating_sub(resume.next));
         if missed > 0 {
-            info!(peer = %consumer.peer.short(), missed, "consumer is back and has missed datums");
+            info!(peer = %consumer.peer.short(), missed, "consumer reconnected and missed datums");
         }
         let seamless = resume.is_some_and(|resume| resume.next == attached.first);
         let channel = Channel {
@@ -199,7 +200,7 @@ impl Channels {
         made
     }
 
-    /// One line a channel, without those that nobody waits for.
+    /// Statistics for each channel, except lapsed channels.
     pub(super) fn infos(&self) -> Vec<ChannelInfo> {
         let info = |(cursor, channel): (&CursorId, &Channel)| ChannelInfo {
             peer: channel.consumer.peer,
@@ -226,7 +227,7 @@ impl Channels {
         open.chain(self.ended.iter().copied()).collect()
     }
 
-    /// Why a cursor's channel must stop although it has not read everything.
+    /// The reason, if any, why the channel must close before it has read everything.
     pub(super) fn forced_end(&self, cursor: CursorId) -> Option<(CloseCode, &'static str)> {
         match self.channels.get(&cursor).map(|channel| channel.state) {
             None => Some((CloseCode::Duplicate, "the consumer connected anew")),
@@ -246,7 +247,7 @@ impl Channels {
         }
     }
 
-    /// Notes that a channel has read everything.
+    /// Marks a channel as caught up, so that the next write wakes it.
     pub(super) fn rest(&mut self, cursor: CursorId) {
         if let Some(channel) = self.channels.get_mut(&cursor)
             && !channel.idle
@@ -256,7 +257,7 @@ impl Channels {
         }
     }
 
-    /// Notes what has arrived at a consumer, and what its program has taken. Returns whether the ring may
+    /// Records the consumer's received position and consumed bytes. Returns whether the ring may
     /// have more room.
     pub(super) fn ack(&mut self, cursor: CursorId, received: u64, taken: u64) -> bool {
         let arrived = self.ring.ack(cursor, received);
@@ -268,13 +269,15 @@ impl Channels {
         arrived
     }
 
-    /// What grows as long as a consumer takes anything; `None` once its place is given up.
+    /// The acknowledged position and consumed bytes, for detecting a stall. `None` once the slot is
+    /// released.
     pub(super) fn progress(&self, cursor: CursorId) -> Option<(u64, u64)> {
         let channel = self.channels.get(&cursor)?;
         Some((self.ring.acked(cursor)?, channel.taken))
     }
 
-    /// Notes that a consumer is lost, and keeps its place until then. Returns its peer if it was connected.
+    /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
+    /// connected.
     pub(super) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
         let next = self.ring.next();
         let channel = self.channels.get_mut(&cursor)?;
@@ -291,7 +294,7 @@ impl Channels {
         Some(peer)
     }
 
-    /// Forgets a channel and what only it still needed.
+    /// Removes a channel and frees the datums that no other channel needs.
     pub(super) fn remove(&mut self, cursor: CursorId) -> Option<Channel> {
         let channel = self.channels.remove(&cursor)?;
         if self.ended.len() == MAX_ENDED {
@@ -302,7 +305,7 @@ impl Channels {
         let missing = match channel.state {
             SubscriberState::Connected => place.received..self.ring.next(),
             SubscriberState::Lost { next, .. } => place.received..next,
-            // The consumer was cut for taking nothing, which has a report of its own.
+            // A stalled consumer is reported separately.
             SubscriberState::Cut { .. } => place.received..place.received,
         };
         self.losses.on_gone(place.first..place.received, missing);
@@ -322,7 +325,7 @@ impl Channels {
         for (cursor, channel) in &self.channels {
             let place = self.place(*cursor, channel);
             if channel.has_lapsed() {
-                // It may still come back for what it lacks.
+                // The consumer may still reconnect and fetch its missing datums.
                 floor = floor.min(place.received);
             }
             received.push(place.first..place.received);
@@ -330,10 +333,11 @@ impl Channels {
         self.losses.decide(floor, &received)
     }
 
-    /// The number of undelivered datums, with every datum before `seq` decided. Every consumer that is waited for must have
-    /// received these. Gives up the lost consumers that nobody waits for, unless nothing is lost without them.
+    /// The number of undelivered datums, with a final result for every datum before `seq`. All
+    /// awaited consumers must have received these datums. Releases the slots of lapsed consumers if
+    /// the result depends on them.
     pub(super) fn decide_before(&mut self, seq: u64) -> u64 {
-        // What was acknowledged since the last decision may settle what was missing.
+        // Acknowledgements since the last decision may cover missing datums.
         self.undelivered();
         let mut lapsed = Vec::new();
         let mut lacking = self.losses.is_missing();
@@ -358,8 +362,8 @@ impl Channels {
         self.undelivered()
     }
 
-    /// Whether one more consumer may have a seat. One that comes back counts once; a seat that is only
-    /// kept gives way to one that is taken.
+    /// Whether a slot is available for `consumer`. A reconnecting consumer reuses its own slot. At
+    /// the limit, evicts a slot reserved for a disconnected consumer, if there is one.
     pub(super) fn has_seat_for(&mut self, consumer: Identity, max: usize) -> bool {
         let other = |c: &&Channel| c.consumer != consumer;
         if self.channels.values().filter(other).count() < max {
@@ -377,8 +381,8 @@ impl Channels {
         }
     }
 
-    /// Waits no longer for consumers that did not come back in time, and forgets them later. Returns whether there were
-    /// any.
+    /// Handles expired reservations: an awaited consumer lapses, and any other consumer is removed.
+    /// Returns whether any reservation expired.
     pub(super) fn give_up_lost(&mut self) -> bool {
         let now = rt::now();
         let gone = |c: &Channel| c.kept_until().is_some_and(|until| until <= now);
@@ -392,8 +396,8 @@ impl Channels {
         !cursors.is_empty()
     }
 
-    /// Cuts the consumers that have held writers up for longer than `stall`. Returns when to look again, or
-    /// `None` when some were cut.
+    /// Disconnects consumers that have blocked writers for longer than `stall`. Returns when to
+    /// check again, or `None` if any consumer stopped blocking writers.
     pub(super) fn cut_stalled(&mut self, stall: Duration) -> Option<Instant> {
         let now = rt::now();
         let waits = self.waiting > 0 || self.closing.is_some();
@@ -425,7 +429,7 @@ impl Channels {
                 continue;
             }
             let peer = channel.consumer.peer.short();
-            warn!(%peer, ?stall, behind, "consumer took nothing and is cut");
+            warn!(%peer, ?stall, behind, "disconnecting stalled consumer");
             metrics::consumer_cut();
             channel.state = SubscriberState::Cut { until: now + stall };
             channel.wake.notify_one();
@@ -437,18 +441,18 @@ impl Channels {
         (!cut).then_some(earliest)
     }
 
-    /// Counts the connected consumers again, which writers go by.
+    /// Updates `connected`, which writers check on every send.
     fn recount(&mut self) {
         let connected = self.channels.values().filter(|c| c.is_connected());
         self.connected = connected.count();
     }
 
-    /// Notes that a writer found room.
+    /// Resets the stall timer after a successful write.
     pub(super) fn found_room(&mut self) {
         self.full = None;
     }
 
-    /// Notes that a writer waits no longer.
+    /// Records that a writer stopped waiting.
     pub(super) fn waited(&mut self) {
         self.waiting -= 1;
         if let Some(full) = &mut self.full {
@@ -456,7 +460,7 @@ impl Channels {
         }
     }
 
-    /// What a channel has received, as one that has ended.
+    /// The range that a channel has received, with `open` set to false.
     fn place(&self, cursor: CursorId, channel: &Channel) -> Place {
         Place {
             first: channel.first,
@@ -465,8 +469,9 @@ impl Channels {
         }
     }
 
-    /// Lets nobody wait any longer for a lost consumer. Its place is kept for another [`SHORT_BREAK`], and its datums
-    /// with it as long as there is room. Returns whether anybody had waited.
+    /// Stops writers from waiting for a lost consumer. Its slot stays reserved for another
+    /// [`SHORT_BREAK`], and its datums are kept while there is room. Returns whether the consumer
+    /// was still awaited.
     fn lapse(&mut self, cursor: CursorId, now: Instant) -> bool {
         let Some(channel) = self.channels.get_mut(&cursor) else {
             return false;
@@ -480,24 +485,24 @@ impl Channels {
         *until = now + SHORT_BREAK;
         channel.idle = false;
         let peer = channel.consumer.peer.short();
-        info!(%peer, "consumer did not come back in time; nobody waits for it any more");
+        info!(%peer, "consumer did not reconnect in time; writers stop waiting for it");
         self.idle.retain(|idle| *idle != cursor);
         self.ring.unpin(cursor);
         true
     }
 
-    /// Gives up a place that was kept for a consumer.
+    /// Releases the slot reserved for a disconnected consumer.
     fn give_up(&mut self, cursor: CursorId) {
         let missed = self.ring.lag(cursor);
         if let Some(channel) = self.remove(cursor) {
             let peer = channel.consumer.peer.short();
-            info!(%peer, missed, "consumer did not come back; its place is given up");
+            info!(%peer, missed, "consumer did not reconnect; releasing its slot");
             channel.wake.notify_one();
         }
     }
 
-    /// Removes what is left of earlier connections of a consumer that is now at `resume`. Returns its first
-    /// datum.
+    /// Removes the earlier channels of a consumer that is resuming at `resume`. Returns the
+    /// sequence number of the consumer's first datum.
     fn remove_all_of(&mut self, consumer: Identity, resume: Option<Position>) -> Option<u64> {
         let earlier = |(id, c): (&CursorId, &Channel)| (c.consumer == consumer).then_some(*id);
         let cursors: Vec<_> = self.channels.iter().filter_map(earlier).collect();
@@ -521,7 +526,7 @@ impl Channel {
         self.state == SubscriberState::Connected
     }
 
-    /// Whether it was lost for so long that nobody waits for it any more.
+    /// Whether the consumer has been lost for so long that writers no longer wait for it.
     fn has_lapsed(&self) -> bool {
         matches!(self.state, SubscriberState::Lost { awaited: false, .. })
     }
@@ -533,14 +538,14 @@ impl Channel {
         }
     }
 
-    /// Takes over a count of what the program has taken. Returns whether it has grown.
+    /// Updates the count of consumed bytes. Returns whether the count increased.
     fn took(&mut self, taken: u64) -> bool {
         let grown = taken > self.taken;
         self.taken = self.taken.max(taken);
         grown
     }
 
-    /// Looks at what a program on this node has taken.
+    /// Checks a local consumer's counter for progress.
     fn look(&mut self, now: Instant) {
         let taken = self.meter.as_ref().map(|meter| meter.taken());
         if taken.is_some_and(|taken| self.took(taken)) {

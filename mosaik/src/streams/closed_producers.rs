@@ -1,28 +1,28 @@
-//! Producers that have ended, and what they may still owe.
+//! Closed producers that consumers may still resume from.
 //!
-//! A hub without handles serves its consumers until each has everything or its place is given up. Of those
-//! that are gone for good only the length of their sequence is remembered, so that a consumer which comes
-//! back late learns how much it missed.
+//! After its last handle is dropped, a `TopicProducer` serves each consumer until that consumer
+//! catches up or its slot is released. Then only the sequence length is kept, so that a late
+//! consumer learns how many datums it missed.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use super::{proto::subscription::Position, topic_producer::TopicProducer};
 use crate::id::TopicId;
 
-/// Hubs without handles and without connected consumers whose datums are kept; the oldest goes first.
+/// Maximum number of closed producers that keep datums while no consumer is connected. The oldest
+/// is evicted first.
 const MAX_KEPT: usize = 64;
-/// Sequences whose length is remembered; the oldest goes first.
+/// Maximum number of remembered sequence lengths. The oldest is evicted first.
 const MAX_LENGTHS: usize = 1024;
 
-/// The producers of a node that have ended.
 #[derive(Debug, Default)]
 pub(super) struct ClosedProducers {
-    /// Those that still serve somebody, or keep a place for somebody.
+    /// Closed producers that still have a connected consumer or a reserved slot.
     hubs: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
 }
 
-/// How long a sequence became.
+/// The final length of a closed producer's sequence.
 #[derive(Debug)]
 struct Length {
     topic: TopicId,
@@ -30,33 +30,30 @@ struct Length {
     next: u64,
 }
 
-/// What serves a consumer.
+/// The result of finding the producer for a subscription.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// This hub.
     Hub(Arc<TopicProducer>),
-    /// None any more: the life that it was at ended so far on.
+    /// The epoch that the consumer wants to resume has ended, and its datums are gone.
     Over {
-        /// Sequence number behind the last datum.
+        /// Sequence number after the last datum.
         next: u64,
     },
-    /// None.
     Nothing,
 }
 
 impl ClosedProducers {
-    /// Takes over a hub whose last handle is gone.
+    /// Adds a producer whose last handle was dropped.
     pub(super) fn push(&mut self, hub: Arc<TopicProducer>) {
         self.hubs.push(hub);
         self.sweep();
     }
 
-    /// Those that still serve somebody, or keep a place for somebody.
     pub(super) fn hubs(&self) -> &[Arc<TopicProducer>] {
         &self.hubs
     }
 
-    /// Forgets all but the length of those that nobody needs.
+    /// Drops the producers that no consumer needs, keeping only their sequence lengths.
     pub(super) fn sweep(&mut self) {
         let kept = self
             .hubs
@@ -84,7 +81,7 @@ impl ClosedProducers {
         });
     }
 
-    /// What has something left for a consumer that was at `resume`.
+    /// Finds the remaining datums, or the final length, for a consumer resuming at `resume`.
     pub(super) fn find(&self, topic: &TopicId, resume: Position) -> Found {
         let asked = |id: &TopicId, epoch: u64| id == topic && epoch == resume.epoch;
         let mut hubs = self.hubs.iter();

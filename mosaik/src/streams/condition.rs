@@ -16,20 +16,22 @@ use crate::{
     rt::{Patience, watch},
 };
 
-/// Who is connected, as conditions see it.
+/// The connection state that conditions evaluate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) online: bool,
     pub(crate) subscribers: Vec<Subscriber>,
 }
 
-/// One connected other side.
+/// A connected consumer of a producer, or a connected producer of a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscriber {
     pub(crate) peer: PeerId,
 }
 
-/// The states that a producer or consumer can be waited for; from its `when()`.
+/// Creates futures that wait for a state of a producer or consumer. Returned by `when()`.
+///
+/// A *subscription* connects one producer to one consumer.
 #[derive(Clone, Debug)]
 pub struct When {
     status: watch::Receiver<Status>,
@@ -46,8 +48,8 @@ impl When {
         }
     }
 
-    /// A producer has the consumers that its topic asks for (`online_when`, one by default); a consumer
-    /// has a producer.
+    /// Waits until a producer has the required number of consumers (`online_when`, default 1), or
+    /// until a consumer has a producer.
     pub fn online(&self) -> Condition {
         self.condition(Kind::Online)
     }
@@ -57,7 +59,8 @@ impl When {
         self.online().not()
     }
 
-    /// At least one other side is connected; see [`Condition::at_least`] and [`Condition::with_tag`].
+    /// Waits for at least one subscription. See [`Condition::at_least`] and
+    /// [`Condition::with_tag`].
     pub fn subscribed(&self) -> Condition {
         self.condition(Kind::Subscribed {
             at_least: 1,
@@ -65,7 +68,7 @@ impl When {
         })
     }
 
-    /// No other side is connected.
+    /// Waits until there are no subscriptions.
     pub fn unsubscribed(&self) -> Condition {
         self.subscribed().not()
     }
@@ -88,9 +91,10 @@ enum Kind {
 
 /// A future that completes while a state holds.
 ///
-/// It is level-triggered: it completes at once when the state holds already. Dropping it loses nothing,
-/// and a clone can be awaited again. It never completes once the network is gone, unless the state held
-/// last. A wait for being connected that takes over 5 seconds is logged once as a warning, with its cause.
+/// A condition is level-triggered: it completes immediately if the state already holds. Conditions
+/// are cancel-safe, and a clone can be awaited again. After the network stops, a condition
+/// completes only if it holds for the final state. If waiting for a connection takes over 5
+/// seconds, one warning with the cause is logged.
 #[must_use = "a condition does nothing unless awaited"]
 pub struct Condition {
     kind: Kind,
@@ -100,8 +104,8 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Asks for `count` other sides. On a condition about being online, it changes the question to who
-    /// is connected.
+    /// Requires at least `count` subscriptions. Turns an `online` condition into a `subscribed`
+    /// condition.
     pub fn at_least(mut self, count: usize) -> Self {
         match &mut self.kind {
             Kind::Subscribed { at_least, .. } => *at_least = count,
@@ -116,7 +120,8 @@ impl Condition {
         self
     }
 
-    /// Counts only other sides that carry `tag`. May be repeated: all must hold.
+    /// Counts only subscriptions with peers that have `tag`. If called repeatedly, a peer must have
+    /// all the tags.
     pub fn with_tag(mut self, tag: impl Into<String>) -> Self {
         match &mut self.kind {
             Kind::Subscribed { tags, .. } => tags.push(tag.into()),
@@ -131,7 +136,7 @@ impl Condition {
         self
     }
 
-    /// The opposite.
+    /// Negates the condition.
     #[expect(
         clippy::should_implement_trait,
         reason = "`Not` cannot be called in a chain without an import"
@@ -177,7 +182,7 @@ impl Condition {
         let mut catalog = self.when.streams.discovery().snapshots();
         let needs_catalog = matches!(&self.kind, Kind::Subscribed { tags, .. } if !tags.is_empty());
         let mut patience = Patience::new(self.when.streams.tasks());
-        // That nobody is connected may well be waited for all day.
+        // A long wait for disconnection is normal, so do not warn about it.
         let late = || {
             if !self.negated {
                 self.when.of.report(&self.when.streams);

@@ -1,47 +1,46 @@
-//! What a program has taken of one producer's datums, between its consumer and the session that reports it.
+//! Counts the bytes consumed from one producer. The consumer counts, and the session reports the
+//! count.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Counts what is taken, at the cost of one atomic addition a datum.
+/// A byte counter that costs one atomic addition per datum.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumedBytes {
-    /// Bytes of records.
     taken: AtomicU64,
-    /// The session wants to hear of the next datum that is taken.
+    /// Whether the next consumed datum should wake the session.
     watched: AtomicBool,
     wake: Notify,
 }
 
 impl ConsumedBytes {
-    /// Notes that the program has taken a record of so many bytes.
+    /// Records that the application consumed a record of `bytes` bytes.
     pub(crate) fn take(&self, bytes: usize) {
         self.taken.fetch_add(bytes as u64, Ordering::SeqCst);
-        // The order of both sides makes sure that one sees what the other did: either the session counts
-        // this datum in `watch`, or it is woken here.
+        // `SeqCst` on both sides prevents a lost wake-up: either `watch` counts this datum, or the
+        // session is woken here.
         if self.watched.load(Ordering::SeqCst) && self.watched.swap(false, Ordering::SeqCst) {
             self.wake.notify_one();
         }
     }
 
-    /// Bytes taken ever.
+    /// The total bytes consumed.
     pub(crate) fn taken(&self) -> u64 {
         self.taken.load(Ordering::SeqCst)
     }
 
-    /// Bytes taken ever; what is taken after that wakes the session, once.
+    /// Returns the total bytes consumed, and requests one wake-up for the next consumed datum.
     pub(crate) fn watch(&self) -> u64 {
         self.watched.store(true, Ordering::SeqCst);
         self.taken()
     }
 
-    /// Wakes the session: there may be room.
+    /// Wakes the session, because the window may have room.
     pub(crate) fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Completes once the session is woken.
     pub(crate) async fn woken(&self) {
         self.wake.notified().await;
     }

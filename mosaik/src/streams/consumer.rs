@@ -1,4 +1,4 @@
-//! What users hold to receive.
+//! The public handle for receiving datums.
 
 use std::{
     fmt,
@@ -29,51 +29,50 @@ use crate::{
     wire::{self, DecodeError},
 };
 
-/// Receives datums of type `T` from every producer of a topic, here and elsewhere, now and later.
+/// Receives datums of type `T` from all current and future producers of a topic, local or remote.
 ///
-/// The datums of one producer arrive in the order in which it sent them, none twice, and none is left
-/// out without an [`Event::Lagged`] in its place. Between producers there is no order; they take turns.
-/// Datums are decoded when they are taken. What is not taken fills the consumer's window, then the
-/// producers' buffers, and then makes them wait.
+/// Each producer's datums arrive in order and without duplicates. Any gap is reported in place by
+/// an [`Event::Lagged`]. Producers are served round-robin, with no ordering between them. Datums
+/// are decoded when they are read. Unread datums fill the consumer's window, then the producers'
+/// buffers, and finally block the producers.
 ///
 /// A consumer is also a [`Stream`].
 pub struct Consumer<T> {
     subscription: Subscription,
     current: Option<Current>,
-    /// The producer of the last records that were begun.
+    /// The producer of the most recently opened batch.
     origin: Option<PeerId>,
     decode: Decode<T>,
 }
 
-/// How a part of some bytes becomes a datum.
+/// Decodes a datum from a range of a buffer.
 type Decode<T> = fn(&Bytes, Range<usize>) -> Result<T, DecodeError>;
 
-/// Records that are being taken.
+/// The batch of records being consumed.
 struct Current {
     peer: PeerId,
-    /// Counts what is taken.
     meter: Arc<ConsumedBytes>,
     records: Bytes,
-    /// Where the next one starts.
+    /// Byte offset of the next record.
     next: usize,
 }
 
-/// What a consumer sees: datums, and what happens around them.
+/// A datum, or a change in one of the consumer's subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event<T> {
     /// A datum.
     Datum(T),
-    /// Datums of a producer were left out here.
+    /// The consumer missed datums from a producer at this point in the stream.
     Lagged {
         /// The producer.
         producer: PeerId,
-        /// How many.
+        /// The number of missed datums.
         missed: u64,
     },
     /// A producer is connected; its datums follow.
     Joined(PeerId),
-    /// A producer is not connected any more. All that arrived from it came before.
+    /// A producer disconnected. All datums received from it precede this event.
     Left(PeerId),
 }
 
@@ -100,7 +99,7 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// The next datum, skipping other events. Cancel-safe.
     ///
     /// # Errors
-    /// Says why there will be none.
+    /// Fails if the network is shut down or the handle was refused.
     pub async fn recv(&mut self) -> Result<T, RecvError> {
         match poll_fn(|cx| self.poll_datum(cx)).await {
             Some(datum) => Ok(datum),
@@ -111,7 +110,7 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// The next datum if one has arrived.
     ///
     /// # Errors
-    /// Says whether one may come later.
+    /// Returns `Empty` if a datum may arrive later, and `Closed` otherwise.
     pub fn try_recv(&mut self) -> Result<T, TryRecvError> {
         loop {
             match self.step() {
@@ -120,7 +119,7 @@ impl<T: DeserializeOwned> Consumer<T> {
                 None => {}
             }
             match self.subscription.intake().take() {
-                // Other events are skipped; datums are stepped through next.
+                // Skip other events. The next iteration reads any datums.
                 Taken::Item(delivery) => drop(self.open(delivery)),
                 Taken::Nothing => return Err(TryRecvError::Empty),
                 Taken::Closed => return Err(self.closed().into()),
@@ -134,7 +133,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
 
-    /// States to wait for.
+    /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
         let subscription = &self.subscription;
         let of = Waiting::Consumer(Arc::downgrade(subscription.intake()));
@@ -150,12 +149,12 @@ impl<T: DeserializeOwned> Consumer<T> {
         self.subscription.intake().status().borrow().online
     }
 
-    /// The producers, and what came from each.
+    /// Returns the state and statistics of the channel from each producer.
     pub fn producers(&self) -> Vec<ChannelInfo> {
         self.subscription.intake().channels()
     }
 
-    /// The producer of the datum that was taken last.
+    /// The producer of the most recently returned datum.
     #[cfg(feature = "cli")]
     pub(crate) fn origin(&self) -> Option<PeerId> {
         self.origin
@@ -177,7 +176,7 @@ impl<T: DeserializeOwned> Consumer<T> {
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<T>>> {
-        // Taking what is there needs no other task to run, so a loop of it would starve them otherwise.
+        // Buffered datums are always ready, so a receive loop would otherwise starve other tasks.
         let budget = ready!(tokio::task::coop::poll_proceed(cx));
         loop {
             if let Some(event) = self.step() {
@@ -194,7 +193,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// Starts on an item; those that are no datums are events at once.
+    /// Makes a batch of datums current, or converts any other item to its event.
     fn open(&mut self, delivery: Delivery) -> Option<Event<T>> {
         let Delivery { peer, meter, item } = delivery;
         match item {
@@ -217,7 +216,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// The next datum of the current records.
+    /// Decodes the next datum of the current batch.
     fn step(&mut self) -> Option<Event<T>> {
         let current = self.current.as_mut()?;
         let peer = current.peer;
@@ -234,7 +233,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         match datum? {
             Ok(datum) => Some(Event::Datum(datum)),
             Err(error) => {
-                warn!(peer = %peer.short(), %error, "a datum cannot be decoded and is left out");
+                warn!(peer = %peer.short(), %error, "skipping undecodable datum");
                 metrics::datum_undecodable();
                 metrics::missed(1);
                 Some(Event::Lagged {
@@ -254,7 +253,7 @@ impl<T: DeserializeOwned> Consumer<T> {
 }
 
 impl Consumer<Bytes> {
-    /// Takes datums as they are, undecoded.
+    /// Creates a consumer that returns datums undecoded.
     pub(super) fn raw(subscription: Subscription) -> Self {
         Self::with(subscription, |bytes, part| Ok(bytes.slice(part)))
     }

@@ -1,4 +1,4 @@
-//! What a topic looks like, asked of a peer that produces it.
+//! Requests a topic's name and schema from a peer that produces it.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
 /// How long a producer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a topic looks like: from [`Streams::describe`](super::Streams::describe).
+/// A topic's name and schema, returned by [`Streams::describe`](super::Streams::describe).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Description {
@@ -80,19 +80,19 @@ pub(super) async fn ask(
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DescribeError {
-    /// Wait until discovery shows the peer.
+    /// The peer is not in the catalog. Wait until it is discovered.
     #[error("the peer is not in the catalog")]
     UnknownPeer,
-    /// Ask a peer whose entry lists the topic as produced.
+    /// The peer does not produce the topic. Ask a peer whose entry lists the topic as produced.
     #[error("the peer does not produce that topic (any more)")]
     NotProduced,
-    /// The peer is faulty or of another version.
+    /// The peer sent an unexpected response, so it is faulty or runs another version.
     #[error("the peer gave an answer out of place")]
     OutOfPlace,
-    /// The peer was not reached, or refused.
+    /// The peer was unreachable or refused the request.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The peer sent a schema that cannot be read; it is faulty or of another version.
+    /// The peer sent an invalid schema, so it is faulty or runs another version.
     #[error(transparent)]
     Schema(#[from] SchemaError),
 }

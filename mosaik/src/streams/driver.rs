@@ -1,5 +1,5 @@
-//! Acts for all streams of a node: serves connections, announces topics, and gives every consumer a
-//! session with every producer.
+//! Background tasks that serve connections, announce topics, and start a session for each pair of
+//! consumer and producer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ use crate::{
     transport::Connection,
 };
 
-/// How often what nobody needs any more is given up.
+/// How often expired slots, closed producers and unused pool entries are cleaned up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the tasks that run as long as the network.
@@ -48,7 +48,7 @@ pub(super) fn start(streams: &Inner, mut connections: mpsc::Receiver<Connection>
     });
 }
 
-/// Tells discovery what is produced and consumed here, now and with each change.
+/// Publishes the locally produced and consumed topics to discovery, initially and on each change.
 async fn announce(streams: Inner) {
     let mut changes = streams.changes();
     let info = |topic: &Arc<Topic>| TopicInfo {
@@ -58,7 +58,8 @@ async fn announce(streams: Inner) {
     loop {
         changes.mark_unchanged();
         let (produced, consumed) = streams.topics();
-        // A consumer finds its producers whether it is announced or not: that only tells people about it.
+        // Consumed topics are announced for diagnostics only. An unannounced consumer still finds
+        // its producers.
         let consumed = consumed.iter().take(MAX_TOPICS);
         let announced = streams.discovery().set_topics(
             produced.iter().map(info).collect(),
@@ -77,8 +78,8 @@ async fn announce(streams: Inner) {
     }
 }
 
-/// Closes connections to boots of peers that another one has followed. Boots have no order, so only the
-/// change from one to another tells: the catalog may well be behind a connection.
+/// Closes connections to a peer's previous incarnation. Incarnations are unordered and the catalog
+/// may lag behind a connection, so only a change in the catalog identifies a stale incarnation.
 async fn supersede(streams: Inner) {
     let mut catalog = streams.discovery().snapshots();
     let mut boots: BTreeMap<PeerId, u64> = BTreeMap::new();
@@ -102,13 +103,13 @@ async fn supersede(streams: Inner) {
 pub(super) struct Active(Arc<Mutex<BTreeSet<PeerId>>>);
 
 impl Active {
-    /// Notes a session with `peer`; `false` when there is one.
+    /// Registers a session with `peer`. Returns `false` if a session already exists.
     fn insert(&self, peer: PeerId) -> bool {
         self.peers().insert(peer)
     }
 
-    /// Ends the session with `peer` unless `wanted` says, under the lock that a new one would need, that
-    /// it must go on. Returns whether it goes on.
+    /// Unregisters the session with `peer` unless `wanted` returns true. `wanted` runs under the
+    /// lock, so no new session can start meanwhile. Returns whether the session continues.
     pub(super) fn keep(&self, peer: PeerId, wanted: impl FnOnce() -> bool) -> bool {
         let mut peers = self.peers();
         let keep = wanted();
@@ -123,8 +124,8 @@ impl Active {
     }
 }
 
-/// Starts a session of one consumer with every producer that appears, until the consumer is dropped. Reports a
-/// consumer that finds none.
+/// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
+/// no producer is found.
 pub(super) async fn supervise(streams: Inner, intake: Arc<ReceiveQueue>, consumer: Tasks) {
     let topic = intake.topic().id;
     let active = Active::default();

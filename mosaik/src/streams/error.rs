@@ -1,4 +1,4 @@
-//! What can go wrong for who sends and who receives.
+//! Errors from sending and receiving datums.
 
 use std::fmt;
 
@@ -6,38 +6,39 @@ use std::fmt;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The network is shut down; build another.
+    /// The network is shut down. Build a new network to continue.
     #[error("the producer is closed: its network is shut down")]
     Closed,
-    /// The handle was refused when it was made; the text says what to do.
+    /// The handle was refused at creation. The message explains the remedy.
     #[error("the producer was refused: {0}")]
     Refused(String),
-    /// The datum cannot be carried: it is over 16 MiB, its `Serialize` fails, or consumers would read another datum. The
-    /// text says why, with the topic and the datum's type.
+    /// The datum exceeds 16 MiB, fails to serialize, or would decode to a different value. The
+    /// message includes the cause, the topic and the datum's type.
     #[error("the datum cannot be sent: {0}")]
     Encode(String),
     /// No consumer received this number of datums. Only [`Producer::flush`](super::Producer::flush) and closing a
     /// sink return it.
     ///
-    /// A datum counts if consumers were connected when it was sent, and none of them acknowledged it before it left or
-    /// was given up. One consumer that received the datum is enough for it not to count. These do not count either:
+    /// A datum counts if consumers were connected when it was sent, but all of them left or timed
+    /// out without acknowledging it. A datum received by at least one consumer does not count.
+    /// Neither do:
     ///
-    /// - Datums that were sent while no consumer was connected, which `online_when = 0` permits. They are for nobody.
-    /// - Datums that were missed only by consumers that were cut for taking nothing. Such a consumer sees
-    ///   [`Event::Lagged`](super::Event::Lagged) when it comes back.
+    /// - Datums sent while no consumer was connected, which `online_when = 0` permits.
+    /// - Datums missed only by consumers that were disconnected for stalling. Such a consumer sees
+    ///   [`Event::Lagged`](super::Event::Lagged) when it reconnects.
     #[error("{0} datum(s) reached no consumer: send them again once one is connected")]
     Undelivered(u64),
 }
 
-/// Why a datum was not sent at once; it comes back where it could be sent later.
+/// Why a datum could not be sent immediately. Contains the datum if a retry may succeed.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrySendError<T> {
     /// The slowest consumer is a full buffer behind; try again, or `send` and wait.
     Full(T),
-    /// Fewer consumers than the topic asks for; wait for `when().online()`.
+    /// Fewer consumers are connected than the topic requires. Wait for `when().online()`.
     Offline(T),
-    /// It will not be sent later either.
+    /// A permanent error. Retrying will not help.
     Failed(SendError),
 }
 
@@ -77,10 +78,10 @@ impl<T> std::error::Error for TrySendError<T> {}
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecvError {
-    /// The network is shut down; build another.
+    /// The network is shut down. Build a new network to continue.
     #[error("the consumer is closed: its network is shut down")]
     Closed,
-    /// The handle was refused when it was made; the text says what to do.
+    /// The handle was refused at creation. The message explains the remedy.
     #[error("the consumer was refused: {0}")]
     Refused(String),
 }
@@ -89,10 +90,10 @@ pub enum RecvError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryRecvError {
-    /// None has arrived; try again, or wait with `recv`.
+    /// No datum is available yet. Try again, or wait with `recv`.
     #[error("no datum has arrived")]
     Empty,
-    /// There will be none.
+    /// No more datums will arrive.
     #[error(transparent)]
     Closed(#[from] RecvError),
 }

@@ -1,4 +1,4 @@
-//! What users hold to make producers and consumers.
+//! The public handle for creating producers and consumers.
 
 use std::{
     collections::BTreeMap,
@@ -33,14 +33,14 @@ use crate::{
     transport::{CloseCode, Connection, Pool},
 };
 
-/// Bytes that each producer may send a consumer ahead of what is taken, unless set: 2 MiB.
+/// The default limit on unconsumed bytes that each producer may send to a consumer: 2 MiB.
 pub const DEFAULT_WINDOW: usize = 2 * 1024 * 1024;
 /// Largest window, in bytes.
 const MAX_WINDOW: usize = 1 << 30;
-/// Refusals that are kept for [`Network::explain`](crate::Network::explain).
+/// Maximum number of refusals kept for [`Network::explain`](crate::Network::explain).
 const MAX_REFUSALS: usize = 16;
 
-/// The streams of a network: from [`Network::streams`](crate::Network::streams).
+/// Creates producers and consumers. Returned by [`Network::streams`](crate::Network::streams).
 #[derive(Clone, Debug)]
 pub struct Streams {
     inner: Inner,
@@ -69,25 +69,26 @@ impl Streams {
         Self { inner }
     }
 
-    /// A producer of `T`'s topic: that of its declaration, or else one named after the type.
+    /// Creates a producer of the topic that `T` declares, or else of a topic named after the type.
     ///
-    /// Producers of one topic share a buffer. A handle that cannot be, for a type that cannot be carried or an
-    /// instance of a generic declaration, answers every call with the reason.
+    /// Producers of one topic share a buffer. If the wire format does not support `T`, or `T` is an
+    /// instance of a generic declaration, the handle is *refused*. Calls on a refused handle fail
+    /// with the reason.
     pub fn produce<T: Serialize + DeserializeOwned + Send + 'static>(&self) -> Producer<T> {
         self.producer_of(Topic::of_type::<T>())
     }
 
-    /// A consumer of `T`'s topic: that of its declaration, or else one named after the type.
+    /// Creates a consumer of the topic that `T` declares, or else of a topic named after the type.
     pub fn consume<T: DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
         self.consumer_builder().build()
     }
 
-    /// A consumer of `T`'s topic, with options.
+    /// Returns a builder for a consumer of `T`'s topic with custom options.
     pub fn consumer_builder<T: DeserializeOwned + Send + 'static>(&self) -> ConsumerBuilder<T> {
         self.builder_of(Topic::of_type::<T>())
     }
 
-    /// A topic of any name for datums of type `T`.
+    /// Returns a handle to the topic `name`, with datums of type `T`.
     pub fn topic<T>(&self, name: impl Into<String>) -> NamedTopic<T> {
         NamedTopic {
             streams: self.clone(),
@@ -106,21 +107,20 @@ impl Streams {
         self.builder_of(declared::<T>())
     }
 
-    /// What is connected, and what waits for what.
     pub(crate) fn status(&self) -> StreamsStatus {
         self.inner.status()
     }
 
-    /// Asks a peer that produces the topic of this name what its datums look like.
+    /// Requests the schema of a topic from a peer that produces it.
     ///
     /// # Errors
-    /// When the peer is not known or not reached, or does not produce the topic.
+    /// Fails if the peer is unknown, is unreachable, or does not produce the topic.
     pub async fn describe(&self, peer: PeerId, topic: &str) -> Result<Description, DescribeError> {
         describe::ask(&self.inner, peer, TopicId::from_name(topic)).await
     }
 
-    /// Lets nobody send any more; what was sent goes on to connected consumers. Consumers here get what
-    /// has arrived, and then hear that there will be no more.
+    /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local
+    /// consumers end after the datums that they have already received.
     pub(crate) fn close(&self) {
         let intakes = self.close_producers();
         for intake in intakes {
@@ -129,8 +129,9 @@ impl Streams {
         self.inner.changed();
     }
 
-    /// Closes, and waits until connected consumers have what was sent, at most `limit`. Returns whether
-    /// they have. Then the consumers here leave: their producers hear what they have received.
+    /// Closes the producers and waits at most `limit` for connected consumers to catch up. Local
+    /// consumers then send their final acknowledgements and unsubscribe. Returns `false` if
+    /// catching up timed out.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.close_producers();
         let hubs = self.inner.state().all_hubs();
@@ -140,7 +141,7 @@ impl Streams {
             .await
             .is_err()
         {
-            debug!("a producer was not told what has arrived here");
+            debug!("timed out sending final acknowledgements");
         }
         self.close();
         drained.is_ok()
@@ -158,7 +159,7 @@ impl Streams {
         intakes
     }
 
-    /// Whether no consumer is connected that may not have everything yet.
+    /// Whether all consumers of the local producers have disconnected.
     pub(crate) fn is_drained(&self) -> bool {
         let hubs = self.inner.state().all_hubs();
         hubs.iter().all(|hub| hub.is_idle())
@@ -214,7 +215,7 @@ fn declared<T: Declared>() -> Result<Topic, String> {
     Topic::of_decl::<T>(&decl)
 }
 
-/// A topic by name: from [`Streams::topic`].
+/// A topic selected by name. Returned by [`Streams::topic`].
 #[derive(Debug)]
 pub struct NamedTopic<T> {
     streams: Streams,
@@ -223,8 +224,8 @@ pub struct NamedTopic<T> {
 }
 
 impl NamedTopic<Bytes> {
-    /// A consumer of it that takes the datums of any type as they are: postcard, undecoded and
-    /// unchecked. [`Streams::describe`] tells what is in them.
+    /// Creates a consumer that returns datums of any type as raw postcard bytes, without a schema
+    /// check. Use [`Streams::describe`] to get the schema.
     pub fn consume_raw(&self) -> Consumer<Bytes> {
         let builder: ConsumerBuilder<Bytes> = self.streams.builder_of(Ok(Topic::raw(&self.name)));
         Consumer::raw(builder.subscribe())
@@ -232,7 +233,7 @@ impl NamedTopic<Bytes> {
 }
 
 impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
-    /// A producer of it.
+    /// Creates a producer of this topic.
     pub fn produce(&self) -> Producer<T>
     where
         T: Serialize,
@@ -240,12 +241,12 @@ impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
         self.streams.producer_of(Topic::undeclared::<T>(&self.name))
     }
 
-    /// A consumer of it.
+    /// Creates a consumer of this topic with default options.
     pub fn consume(&self) -> Consumer<T> {
         self.consumer_builder().build()
     }
 
-    /// A consumer of it, with options.
+    /// Returns a builder for a consumer with custom options.
     pub fn consumer_builder(&self) -> ConsumerBuilder<T> {
         self.streams.builder_of(Topic::undeclared::<T>(&self.name))
     }
@@ -263,14 +264,15 @@ pub struct ConsumerBuilder<T> {
 }
 
 impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
-    /// Bytes that each producer may send ahead of what is taken. Default [`DEFAULT_WINDOW`], at least 1,
-    /// at most 1 GiB; a chunk of up to 64 KiB, or one datum, is held besides.
+    /// Sets how many unconsumed bytes each producer may send. Default: [`DEFAULT_WINDOW`]. The
+    /// value is clamped to between 1 byte and 1 GiB. The consumer may additionally hold one chunk
+    /// of up to 64 KiB, or one datum.
     pub fn window(mut self, bytes: usize) -> Self {
         self.window = bytes.clamp(1, MAX_WINDOW);
         self
     }
 
-    /// Begins to consume.
+    /// Creates the consumer and starts subscribing to producers.
     pub fn build(self) -> Consumer<T> {
         Consumer::new(self.subscribe())
     }
@@ -284,7 +286,7 @@ impl<T> ConsumerBuilder<T> {
     }
 }
 
-/// The shared inside of [`Streams`].
+/// The shared state behind [`Streams`].
 #[derive(Clone, Debug)]
 pub(crate) struct Inner(Arc<Shared>);
 
@@ -294,19 +296,18 @@ struct Shared {
     pool: Pool,
     discovery: Discovery,
     tasks: Tasks,
-    /// Cancelled when every consumer is to leave its producers.
+    /// Cancelled to make all consumers unsubscribe.
     consumers: Tasks,
-    /// The consumers' work with their producers.
+    /// One task per pair of local consumer and producer.
     sessions: Tasks,
     state: Mutex<State>,
-    /// Counts changes to what is produced and consumed here.
+    /// Incremented when a local producer or consumer is added or removed.
     changes: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     hubs: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
-    /// Hubs without handles.
     past: ClosedProducers,
     intakes: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>)>,
     refusals: Vec<Refused>,
@@ -344,17 +345,17 @@ impl Inner {
         &self.0.tasks
     }
 
-    /// The consumers' work with their producers, which ends in order once a consumer is cancelled.
+    /// The session tasks, which finish gracefully after their consumer is cancelled.
     pub(super) fn sessions(&self) -> &Tasks {
         &self.0.sessions
     }
 
-    /// The hub of a topic that is produced here.
     pub(super) fn hub(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
         self.state().hubs.get(topic).map(|(hub, _)| hub.clone())
     }
 
-    /// What serves a consumer of a topic that was at `resume`: its earlier producer's remains first.
+    /// Finds the producer for a subscription. A closed producer that matches `resume` takes
+    /// precedence over the live producer.
     pub(super) fn find(&self, topic: &TopicId, resume: Option<Position>) -> Found {
         let state = self.state();
         let live = state.hubs.get(topic).map(|(hub, _)| hub);
@@ -367,12 +368,12 @@ impl Inner {
         live.map_or(Found::Nothing, |hub| Found::Hub(hub.clone()))
     }
 
-    /// Completes with each change to what is produced and consumed here.
+    /// Watches for changes to the local producers and consumers.
     pub(super) fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
-    /// What is produced and consumed here.
+    /// The locally produced and consumed topics, in that order.
     pub(super) fn topics(&self) -> (Vec<Arc<Topic>>, Vec<Arc<Topic>>) {
         let state = self.state();
         let produced = state.hubs.values().map(|(hub, _)| hub.topic().clone());
@@ -383,7 +384,7 @@ impl Inner {
         (produced.collect(), consumed.into_values().collect())
     }
 
-    /// Gives up what nobody needs any more.
+    /// Cleans up expired slots, closed producers and unused pool entries.
     pub(super) fn sweep(&self) {
         let hubs = {
             let mut state = self.state();
@@ -396,7 +397,7 @@ impl Inner {
         self.0.pool.sweep();
     }
 
-    /// Keeps a refusal for people to see.
+    /// Records a refusal for diagnostics.
     pub(super) fn note_refusal(&self, peer: PeerId, topic: &str, reason: &str) {
         let mut state = self.state();
         let refused = Refused {
@@ -411,7 +412,7 @@ impl Inner {
         state.refusals.push(refused);
     }
 
-    /// Keeps why the latest topics are not announced, or that they are.
+    /// Records the result of the latest topic announcement. `None` means success.
     pub(super) fn note_announced(&self, error: Option<String>) {
         self.state().unannounced = error;
     }
@@ -422,13 +423,13 @@ impl Inner {
         catalog.get(peer).map(|entry| entry.addr().clone())
     }
 
-    /// The boot of a live peer.
+    /// The incarnation of a live peer.
     pub(super) fn boot_of(&self, peer: &PeerId) -> Option<u64> {
         let catalog = self.0.discovery.catalog();
         catalog.get(peer).map(|entry| entry.boot())
     }
 
-    /// Completes once another boot of the peer is known than `boot`.
+    /// Completes once the catalog has an incarnation of the peer other than `boot`.
     pub(super) async fn rebooted(&self, peer: &PeerId, boot: Option<u64>) {
         let mut catalog = self.0.discovery.snapshots();
         let another = |entry: Entry| Some(entry.boot()) != boot;
@@ -441,12 +442,11 @@ impl Inner {
         }
     }
 
-    /// Whether `peer` is there as far as is known.
+    /// Whether `peer` is this node or is in the catalog.
     pub(super) fn is_live(&self, peer: &PeerId) -> bool {
         *peer == self.0.me || self.0.discovery.catalog().contains(peer)
     }
 
-    /// Whether `peer` produces `topic` as far as is known.
     pub(super) fn produces(&self, peer: &PeerId, topic: &TopicId) -> bool {
         if *peer == self.0.me {
             return self.hub(topic).is_some();
@@ -457,7 +457,7 @@ impl Inner {
             .is_some_and(|entry| entry.produces(*topic).is_some())
     }
 
-    /// The fingerprint of the schema with which `peer` produces `topic`, as far as is known.
+    /// The schema fingerprint that `peer` announces for `topic`.
     pub(super) fn fingerprint_of(&self, peer: &PeerId, topic: &TopicId) -> Option<Fingerprint> {
         let catalog = self.0.discovery.catalog();
         let fingerprint = catalog.get(peer)?.produces(*topic)?.fingerprint;
@@ -495,7 +495,7 @@ impl Inner {
         StreamsStatus::new(&hubs, &intakes, refusals, unannounced, waits)
     }
 
-    /// A share in the hub of `topic`, which is made if there is none.
+    /// Returns a guard for the topic's `TopicProducer`, creating the producer if needed.
     fn lease(&self, topic: Topic) -> Arc<ProducerGuard> {
         let mut state = self.state();
         if state.closed {
@@ -508,7 +508,7 @@ impl Inner {
         if let Some((hub, lease)) = current.map(|(hub, lease)| (hub, lease.upgrade())) {
             match (hub.topic().compare(topic.schema.as_ref()), lease) {
                 (Ok(()), Some(lease)) => return lease,
-                // Its last handle is being dropped right now, and another life begins.
+                // The last handle is being dropped concurrently, so start a new epoch.
                 (Ok(()), None) => {}
                 (Err(difference), _) => {
                     drop(state);
@@ -548,7 +548,7 @@ impl Inner {
         })
     }
 
-    /// Registers a consumer and starts its work.
+    /// Registers a consumer and starts its supervisor task.
     fn subscribe(&self, intake: ReceiveQueue) -> Subscription {
         let intake = Arc::new(intake);
         let tasks = self.0.consumers.child();
@@ -587,7 +587,7 @@ impl Inner {
     }
 }
 
-/// What the handles of one producer share; the hub closes with it.
+/// Shared by all handles of a `TopicProducer`. Closes the producer on drop.
 #[derive(Debug)]
 pub(crate) struct ProducerGuard {
     hub: Arc<TopicProducer>,
@@ -619,7 +619,7 @@ impl Drop for ProducerGuard {
     }
 }
 
-/// What a consumer's handle holds; its sessions end with it.
+/// Owned by a `Consumer`. Cancels the consumer's sessions on drop.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     intake: Arc<ReceiveQueue>,

@@ -1,4 +1,4 @@
-//! What a channel between a producer and a consumer has done so far.
+//! State and statistics of a channel between a producer and a consumer.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -7,44 +7,42 @@ use std::{
 
 use crate::id::PeerId;
 
-/// One channel: a producer here and a consumer there, or the other way round.
+/// A snapshot of one channel between a producer and a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChannelInfo {
-    /// The other side; this peer itself when both are here.
+    /// The peer at the other end. For a local channel, this is the local peer.
     pub peer: PeerId,
-    /// How the channel stands.
+    /// The current connection state.
     pub state: ChannelState,
-    /// Datums sent, or received, since it connected.
+    /// Datums sent or received since the channel connected.
     pub datums: u64,
-    /// Bytes of them, with 4 bytes of framing each.
+    /// Bytes sent or received, including 4 bytes of framing per datum.
     pub bytes: u64,
-    /// At a producer: datums that the consumer does not have yet. At a consumer: bytes that have arrived
-    /// and were not taken yet.
+    /// For a producer, the number of unacknowledged datums. For a consumer, the bytes received but
+    /// not yet consumed.
     pub lag: u64,
-    /// Round-trip time of the connection; `None` within this peer, or before it is measured.
+    /// Round-trip time of the connection. `None` for a local channel or before the first sample.
     pub rtt: Option<Duration>,
 }
 
-/// How a channel stands.
+/// The connection state of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ChannelState {
-    /// Dialing, or asking for the subscription.
+    /// Dialing the peer or requesting the subscription.
     Connecting,
-    /// Datums flow.
+    /// The subscription is established.
     Connected,
     /// The connection is lost; the position is kept for a while.
     Reconnecting,
-    /// The consumer took nothing for too long and is told so. It may come back for a while, to what is still
-    /// there.
+    /// The consumer stalled for too long, so it is notified and disconnected. For a limited time it
+    /// can resume from the datums still buffered.
     Cut,
-    /// The producer refused the subscription, or this side did; the text says why. It is tried again
-    /// now and then.
+    /// One side refused the subscription for the given reason. The consumer retries with back-off.
     Refused(String),
 }
 
-/// Counts of one channel.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     datums: AtomicU64,

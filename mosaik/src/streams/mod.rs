@@ -1,38 +1,42 @@
-//! Typed streams: any number of producers and consumers of a topic, found and connected by themselves.
+//! Typed streams, where any number of producers and consumers of a topic connect automatically.
 //!
 //! # Model
 //!
-//! A *topic* has a name and a type. A [`Producer`] writes into a bounded ring that all producers of the
-//! topic on its node share; each consumer, here or elsewhere, is a cursor into that ring. A datum is
-//! encoded once however many consumers there are, and kept until each of them has it. A [`Consumer`]
-//! subscribes to every producer of its topic that discovery shows, and merges what they send.
+//! A *topic* has a name and a type. A [`Producer`] writes into a bounded ring shared by all
+//! producers of the topic on its node. Each consumer, local or remote, is a cursor into that ring.
+//! A datum is encoded once and kept until every consumer has received it. A [`Consumer`] subscribes
+//! to every discovered producer of its topic and merges their datums.
 //!
 //! # Guarantees
 //!
-//! - A consumer sees the datums of one producer in order and none twice. Between producers there is no
-//!   order.
-//! - Under [`Lag::Block`](crate::declare::Lag::Block), the default, nothing is left out while a consumer
-//!   stays connected: when the slowest is a full ring behind, `send` waits. Only a consumer whose program
-//!   takes nothing for the topic's `stall` is cut. A consumer that reconnects within `stall` goes on where it
-//!   was, also when the producer has ended meanwhile. Whoever misses datums is told how many, in their
-//!   place: [`Event::Lagged`].
-//! - Both sides compare the schemas of their types before anything flows. Types that differ are refused
-//!   with the first difference in words.
+//! - A consumer sees each producer's datums in order and without duplicates. There is no ordering
+//!   between producers.
+//! - Under [`Lag::Block`](crate::declare::Lag::Block), the default, a connected consumer misses no
+//!   datums. When the slowest consumer is a full ring behind, `send` waits. A consumer is
+//!   disconnected (*cut*) only if its application reads nothing for the topic's `stall` timeout. A
+//!   consumer that reconnects within `stall` resumes at its position, even if the producer has
+//!   closed meanwhile. Any gap is reported in place, with its size, by [`Event::Lagged`].
+//! - The schemas of both sides are compared before any datum is sent. On a mismatch, the
+//!   subscription is refused with a description of the first difference.
 //! - Memory is bounded on both sides: by `capacity` and `capacity_bytes` at a producer, by the window at
 //!   a consumer.
 //!
-//! A new life of a producer (another process, or the last handle dropped and made anew) starts a new
-//! sequence. What an earlier life in another process had not delivered is lost with it; one in the same
-//! process is served from its remains for `stall`, and then its length is remembered.
+//! A producer starts a new sequence, its *epoch*, when its process restarts or it is recreated
+//! after the last handle was dropped. Undelivered datums of an earlier process are lost. Within the
+//! same process, an earlier epoch is still served for `stall`, after which only its length is
+//! remembered.
 //!
 //! # Inside
 //!
-//! `proto` decides and is free of tasks and clocks: `proto::ring` holds datums, `proto::losses` counts those that
-//! no consumer received, `proto::credit` paces a subscription, `proto::record` frames datums,
-//! `proto::subscription` is what both sides say first. `hub` is what a topic's producers share, `channels` its
-//! consumers, each with a `seat`; `intake` is what a consumer's sessions share, and a `meter` counts what its program
-//! takes. `writing` is how the datums of a type are encoded. `serve` and `subscribe` drive the two ends of a
-//! subscription, `driver` all of them; `past` remembers producers that have ended.
+//! - `proto` is the protocol logic, without tasks or clocks. `proto::ring` buffers datums and
+//!   `proto::losses` counts undelivered datums. `proto::credit` is flow control, `proto::record` is
+//!   framing, and `proto::subscription` is the handshake.
+//! - `topic_producer` is the state shared by a topic's producers. `channels` tracks their
+//!   consumers, each with a `subscriber_slot`. `writing` encodes datums, and `closed_producers`
+//!   remembers earlier epochs.
+//! - `receive_queue` is the state shared by a consumer's sessions. `consumed` counts the bytes that
+//!   the application has read.
+//! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
 
 mod admission;
 mod channels;

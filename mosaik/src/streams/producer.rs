@@ -1,4 +1,4 @@
-//! What users hold to send.
+//! The public handle for sending datums.
 
 use std::{
     fmt,
@@ -27,9 +27,9 @@ use crate::rt::{self, Patience};
 
 /// Sends datums of type `T` to every consumer of a topic.
 ///
-/// Producers of one topic on one node share one buffer, and the order in which datums enter it is the
-/// order in which every consumer sees them. Clones share the buffer too; when the last is dropped,
-/// consumers get what is in it and then hear that the producer left.
+/// All producers of a topic on one node, including clones, share one buffer. Every consumer sees
+/// datums in the order in which they entered the buffer. When the last producer is dropped,
+/// consumers receive the buffered datums and are then notified that the producer left.
 ///
 /// A producer is also a [`Sink`].
 pub struct Producer<T> {
@@ -37,7 +37,7 @@ pub struct Producer<T> {
     /// The number of undelivered datums that `flush` has reported, on this handle or a clone.
     reported: Arc<AtomicU64>,
     writing: Arc<Writing>,
-    /// What a sink has begun and waits for.
+    /// The `Sink` operation in progress.
     pending: Mutex<Option<Pending>>,
     marker: PhantomData<fn(T)>,
 }
@@ -56,21 +56,21 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
     /// Sends a datum: completes once it is in the buffer.
     ///
-    /// Waits while fewer consumers are connected than the topic asks for, and while the slowest is a full
-    /// buffer behind; a consumer that takes nothing for the topic's `stall` is cut meanwhile. When the
-    /// future is dropped before it completes, the datum is not sent. If it waits for consumers for over 5 seconds,
-    /// that is logged once as a warning, with its cause.
+    /// Waits while fewer consumers are connected than the topic requires, or while the slowest
+    /// consumer is a full buffer behind. During the wait, a consumer that reads nothing for the
+    /// topic's `stall` timeout is disconnected. If the future is dropped early, the datum is not
+    /// sent. If waiting for consumers takes over 5 seconds, one warning with the cause is logged.
     ///
     /// # Errors
-    /// When the network is shut down, the handle was refused, or the datum cannot be carried.
+    /// Fails if the network is shut down, the handle was refused, or the datum cannot be encoded.
     pub async fn send(&self, datum: T) -> Result<(), SendError> {
         push(self.hub(), self.lease.streams(), &self.writing, datum).await
     }
 
-    /// Sends a datum if that needs no waiting.
+    /// Tries to send a datum without waiting.
     ///
     /// # Errors
-    /// Gives the datum back when the buffer is full or too few consumers are connected.
+    /// Returns the datum if the buffer is full or too few consumers are connected.
     pub fn try_send(&self, datum: T) -> Result<(), TrySendError<T>> {
         match self.hub().try_push(&datum, &self.writing) {
             Ok(()) => Ok(()),
@@ -82,8 +82,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         }
     }
 
-    /// Sends all that `datums` yields, and returns once the last is in the buffer. Given `&mut` a stream, it
-    /// leaves to the caller what it has not sent.
+    /// Sends every item of `datums`, and returns once the last item is in the buffer. Pass the
+    /// stream by `&mut` to keep access to its remaining items.
     ///
     /// # Errors
     /// Stops at the first datum that cannot be sent.
@@ -95,10 +95,10 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         Ok(())
     }
 
-    /// Waits until every connected consumer's node has all that was sent before the call.
+    /// Waits until every connected consumer's node has received all datums sent before the call.
     ///
-    /// A consumer whose connection broke counts until it comes back or its place is given up, which is
-    /// after the topic's `stall`.
+    /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
+    /// `stall` timeout.
     ///
     /// # Errors
     /// [`SendError::Undelivered`] says how many datums no consumer received. All producers of the topic on this node
@@ -129,23 +129,23 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         }
     }
 
-    /// States to wait for.
+    /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
         let of = Waiting::Producer(Arc::downgrade(self.hub()));
         When::new(self.hub().status(), self.lease.streams().clone(), of)
     }
 
-    /// Whether as many consumers are connected as the topic asks for.
+    /// Whether the number of consumers that the topic requires is connected.
     pub fn is_online(&self) -> bool {
         self.hub().status().borrow().online
     }
 
-    /// The consumers, and what each has got.
+    /// Returns the state and statistics of the channel to each consumer.
     pub fn consumers(&self) -> Vec<ChannelInfo> {
         self.hub().channels()
     }
 
-    /// What consumers have received: those that are there, and the last ones that are not any more.
+    /// The ranges received by current and recently departed consumers.
     #[cfg(any(feature = "cli", test))]
     pub(crate) fn places(&self) -> Vec<super::Place> {
         self.hub().places()
@@ -156,7 +156,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         &self.hub().topic().name
     }
 
-    /// Bytes that are buffered for consumers; never more than the topic's `capacity_bytes` and a datum.
+    /// Bytes buffered for consumers. At most the topic's `capacity_bytes` plus one datum.
     pub fn buffered_bytes(&self) -> usize {
         self.hub().buffered_bytes()
     }
@@ -165,7 +165,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         self.lease.hub()
     }
 
-    /// Goes on with what the sink has begun. `None` when there was nothing.
+    /// Polls the `Sink` operation in progress. Returns `None` if there is no operation.
     fn poll_pending(&mut self, cx: &mut Context<'_>) -> Poll<Option<Finished>> {
         let pending = self.pending();
         let Some(begun) = pending else {
@@ -194,15 +194,15 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
 type Begun = BoxFuture<'static, Result<(), SendError>>;
 
-/// What a sink has begun.
+/// A `Sink` operation in progress.
 enum Pending {
     /// A datum waits for room.
     Send(Begun),
-    /// Consumers do not have everything yet.
+    /// Waiting for consumers to acknowledge all datums.
     Close(Begun),
 }
 
-/// What a sink has finished.
+/// The result of a `Sink` operation.
 enum Finished {
     Send(Result<(), SendError>),
     Close(Result<(), SendError>),
@@ -215,7 +215,7 @@ async fn push<T: Serialize>(
     writing: &Writing,
     datum: T,
 ) -> Result<(), SendError> {
-    // Writing needs no other task to run, so a loop of sends would starve them without this.
+    // A write with room never yields, so a send loop would otherwise starve other tasks.
     tokio::task::consume_budget().await;
     match hub.try_push(&datum, writing) {
         Ok(()) => return Ok(()),
@@ -245,7 +245,7 @@ async fn push<T: Serialize>(
     }
 }
 
-/// The error of a refusal that waiting does not mend.
+/// Converts a permanent refusal to an error. Returns `Ok` if waiting can help.
 fn failed(refusal: Refusal) -> Result<(), SendError> {
     match refusal {
         Refusal::Full { .. } | Refusal::Offline => Ok(()),

@@ -1,4 +1,4 @@
-//! Why a producer or consumer waits, in one sentence: what warnings and `explain()` say.
+//! One-sentence reasons why a producer or consumer is waiting, for warnings and `explain()`.
 
 use std::{
     pin::Pin,
@@ -21,12 +21,10 @@ use crate::{
     rt::Patience,
 };
 
-/// The handle whose state is waited for.
+/// The producer or consumer that a condition watches.
 #[derive(Clone, Debug)]
 pub(super) enum Waiting {
-    /// A producer.
     Producer(Weak<TopicProducer>),
-    /// A consumer.
     Consumer(Weak<ReceiveQueue>),
 }
 
@@ -34,7 +32,8 @@ impl Inner {
     /// Why the producers of a topic wait for consumers; `None` if they do not.
     pub(super) fn why_producer_waits(&self, hub: &TopicProducer) -> Option<String> {
         let name = &hub.topic().name;
-        // A hub publishes its status under its lock, so that may not be taken while the status is borrowed.
+        // The producer publishes its status under its lock. Release the status borrow before taking
+        // that lock.
         let is_online = hub.status().borrow().online;
         if is_online || hub.is_closing() {
             return None;
@@ -113,7 +112,7 @@ impl Inner {
         )
     }
 
-    /// A topic with a similar name that a node produces or consumes, and the node.
+    /// Finds a peer that has the `wanted` role for a similarly named topic.
     fn similar(&self, name: &str, wanted: Role) -> Option<(PeerId, String)> {
         self.discovery().find(|entry| {
             let mut topics = entry.topics();
@@ -123,7 +122,7 @@ impl Inner {
         })
     }
 
-    /// Logs why a consumer has no producer, once each time that it has none for long. Ends with the consumer.
+    /// Logs one warning for each long period without a producer. Runs until dropped.
     pub(super) async fn report_lonely(&self, intake: &Arc<ReceiveQueue>) {
         let mut status = intake.status();
         loop {
@@ -140,8 +139,8 @@ impl Inner {
         }
     }
 
-    /// Waits for a change of a topic that has too few consumers, and logs why once that takes long. Boxed here, so that
-    /// crates that send datums do not compile it.
+    /// Waits for a change in a topic with too few consumers, and logs the cause of a long wait.
+    /// Boxed so that the future is not compiled in every crate that sends datums.
     pub(super) fn await_consumers<'a>(
         &'a self,
         hub: &'a TopicProducer,
@@ -161,7 +160,7 @@ impl Inner {
 }
 
 impl Waiting {
-    /// Logs why the handle is not in the state that is waited for.
+    /// Logs why the awaited condition does not hold.
     pub(super) fn report(&self, streams: &Inner) {
         let (topic, connected) = match self {
             Self::Producer(hub) => {
@@ -176,7 +175,7 @@ impl Waiting {
                     return;
                 };
                 let connected = intake.status().borrow().subscribers.len();
-                // A consumer without a producer reports that by itself.
+                // `warn_without_producer` already covers this case.
                 if connected == 0 {
                     return;
                 }
@@ -186,7 +185,7 @@ impl Waiting {
         let why = format!(
             "{connected} peer(s) are connected, fewer than are waited for, or without the tags"
         );
-        warn!(topic = topic.name, %why, "a state of the topic is waited for");
+        warn!(topic = topic.name, %why, "still waiting for a topic condition");
     }
 }
 
@@ -194,7 +193,7 @@ fn unannounced(name: &str, reason: &str) -> String {
     format!("`{name}` may not be announced, so that nobody finds it: {reason}")
 }
 
-/// Names the topic that is probably meant.
+/// Suggests the topic that the user probably meant.
 fn meant(nobody: &str, peer: PeerId, does: &str, other: &str) -> String {
     format!(
         "{nobody}, but {} {does} `{other}`; if the two are one topic, declare it on both sides with the same \

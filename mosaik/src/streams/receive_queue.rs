@@ -1,7 +1,7 @@
-//! The shared state of one consumer: what its sessions have received and it has not taken yet.
+//! Buffers the items that a consumer's sessions have received until the application reads them.
 //!
-//! Each producer has a queue of its own, bounded by the window that its session grants, and the queues
-//! take turns, so that a fast producer does not keep a slow one's datums waiting.
+//! Each producer has its own queue, bounded by the session's window. The queues are served
+//! round-robin, so that a fast producer cannot starve a slow producer.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,20 +25,21 @@ use crate::{
     rt::{self, watch},
 };
 
-/// Producers that are gone and whose positions are kept. A gap of one beyond that goes untold.
+/// Maximum number of departed producers whose positions are kept. Gaps of evicted producers are not
+/// reported.
 const MAX_GONE: usize = 4096;
-/// What an item costs beside its records, in bytes: it counts against the window like them.
+/// Overhead per queued item, in bytes, which counts against the window.
 const ITEM_COST: u64 = 128;
-/// Records of fewer bytes are copied to those before them, rather than be an item of their own.
+/// Batches smaller than this, in bytes, are merged into the previous item.
 const SMALL: usize = 1024;
-/// Bytes up to which small records are gathered in one item.
+/// Maximum size of a merged item, in bytes.
 const GATHERED: usize = 4096;
 
-/// What sessions and the consumer's handle share.
+/// The state shared by a consumer's handle and its sessions.
 #[derive(Debug)]
 pub(crate) struct ReceiveQueue {
     topic: Arc<Topic>,
-    /// Names the consumer among those of its peer, across reconnects.
+    /// Identifies the consumer within its peer, across reconnects.
     id: u64,
     /// Bytes that each producer may send ahead.
     window: u64,
@@ -51,15 +52,15 @@ pub(crate) struct ReceiveQueue {
 #[derive(Debug, Default)]
 struct State {
     sources: BTreeMap<PeerId, Source>,
-    /// Sources that have something, in the order of their turns.
+    /// Sources with queued items, in round-robin order.
     turns: VecDeque<PeerId>,
-    /// Producers that are gone, oldest first: one that was only out of reach may come back, and what was
-    /// missed meanwhile must be told.
+    /// Departed producers, oldest first. An unreachable producer may return, and the gap must then
+    /// be reported.
     gone: VecDeque<Gone>,
     closed: bool,
 }
 
-/// What is known of a producer that is gone.
+/// The resume state of a departed producer.
 #[derive(Debug)]
 struct Gone {
     peer: PeerId,
@@ -70,73 +71,65 @@ struct Gone {
 #[derive(Debug)]
 struct Source {
     queue: VecDeque<Item>,
-    /// It stands in the order of turns.
+    /// Whether the source is listed in `State::turns`.
     has_turn: bool,
     position: Option<Position>,
-    /// Its producer has not said that nothing follows behind the position.
+    /// True until the producer confirms that no datums follow `position`.
     unsettled: bool,
     received: u64,
     meter: Arc<ConsumedBytes>,
     state: ChannelState,
     counters: Arc<Counters>,
-    /// No session serves it any more.
+    /// Whether the source's session has ended.
     ended: bool,
 }
 
-/// What a look for an item found.
 #[derive(Debug)]
 pub(crate) enum Taken {
-    /// This one.
     Item(Delivery),
-    /// None is there now.
+    /// The queue is empty for now.
     Nothing,
-    /// None is there, and none will come.
+    /// The queue is empty and closed.
     Closed,
 }
 
-/// An item, and where it is from.
+/// An item and the producer that it came from.
 #[derive(Debug)]
 pub(crate) struct Delivery {
-    /// The producer.
     pub(crate) peer: PeerId,
-    /// Counts what is taken of it.
     pub(crate) meter: Arc<ConsumedBytes>,
-    /// What it gives.
     pub(crate) item: Item,
 }
 
-/// Where a subscription starts.
+/// The initial state of a subscription.
 #[derive(Debug)]
 pub(crate) struct Start {
-    /// Counts what is taken, and wakes the session.
     pub(crate) meter: Arc<ConsumedBytes>,
-    /// What it receives.
     pub(crate) counters: Arc<Counters>,
-    /// Where to go on.
+    /// The position to resume from.
     pub(crate) position: Option<Position>,
-    /// Bytes of the window that are taken up already.
+    /// Bytes of the window already in use.
     pub(crate) held: u64,
 }
 
-/// What a source has to give.
+/// An entry in a source's queue.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// Datums.
     Datums(Records),
-    /// The producer left out so many.
+    /// The number of datums that the producer skipped.
     Lagged(u64),
-    /// The producer is connected.
+    /// The producer connected.
     Joined,
-    /// The producer is not connected any more.
+    /// The producer disconnected.
     Left,
 }
 
 /// Whole datum records.
 #[derive(Debug)]
 pub(crate) enum Records {
-    /// As they arrived.
+    /// One batch as received, without copying.
     Whole(Bytes),
-    /// Small ones, copied together.
+    /// Several small batches copied into one buffer.
     Gathered(Vec<u8>),
 }
 
@@ -173,7 +166,7 @@ impl ReceiveQueue {
         self.status.subscribe()
     }
 
-    /// A subscription to `peer` begins.
+    /// Prepares a subscription to `peer`, restoring its position if it departed earlier.
     pub(crate) fn begin(&self, peer: PeerId) -> Start {
         let mut state = self.state();
         let returned = state.gone.iter().position(|gone| gone.peer == peer);
@@ -192,7 +185,7 @@ impl ReceiveQueue {
         }
     }
 
-    /// The subscription got through, at `position`, and `missed` datums behind the last.
+    /// Records that the subscription was accepted at `position`, after a gap of `missed` datums.
     pub(crate) fn joined(&self, peer: PeerId, position: Position, missed: u64) {
         {
             let mut state = self.state();
@@ -206,7 +199,7 @@ impl ReceiveQueue {
         self.refresh();
     }
 
-    /// The life of the producer that the position is of has ended, `missed` datums behind it.
+    /// Records that the producer's epoch ended `missed` datums after the current position.
     pub(crate) fn over(&self, peer: PeerId, missed: u64) {
         {
             let mut state = self.state();
@@ -220,19 +213,19 @@ impl ReceiveQueue {
         self.waker.wake();
     }
 
-    /// The producer has said that nothing follows, or does not know of anything that could.
+    /// Records that the producer has no more datums, or no longer knows the epoch.
     pub(crate) fn settled(&self, peer: PeerId) {
         self.state().source(peer).unsettled = false;
     }
 
-    /// Producers that are gone and may still owe something.
+    /// Departed producers that may still have datums or a gap to report.
     pub(crate) fn unsettled(&self) -> Vec<PeerId> {
         let state = self.state();
         let unsettled = state.gone.iter().filter(|gone| gone.unsettled);
         unsettled.map(|gone| gone.peer).collect()
     }
 
-    /// Whether the producer may still owe something behind the position, if only the size of a gap.
+    /// Whether the producer may still have datums or a gap to report.
     pub(crate) fn is_unsettled(&self, peer: PeerId) -> bool {
         let state = self.state();
         let mut gone = state.gone.iter();
@@ -241,7 +234,7 @@ impl ReceiveQueue {
             || gone.any(|gone| gone.peer == peer && gone.unsettled)
     }
 
-    /// Hands over `count` datums, or tells of a gap.
+    /// Queues a batch or a gap, and advances the position by `count` datums.
     pub(crate) fn deliver(&self, peer: PeerId, count: u64, item: Item) {
         {
             let mut state = self.state();
@@ -264,7 +257,7 @@ impl ReceiveQueue {
         self.state().sources.get(&peer).map_or(0, Source::held)
     }
 
-    /// The session is not connected, and what it does about it. Returns whether it was.
+    /// Moves the source to the disconnected state `next`. Returns whether the source was connected.
     pub(crate) fn left(&self, peer: PeerId, next: ChannelState) -> bool {
         let was_connected = {
             let mut state = self.state();
@@ -280,7 +273,7 @@ impl ReceiveQueue {
         was_connected
     }
 
-    /// No session serves the peer any more.
+    /// Records that the session with `peer` ended. The source is removed once its queue is empty.
     pub(crate) fn end(&self, peer: PeerId) {
         let mut state = self.state();
         if let Some(source) = state.sources.get_mut(&peer) {
@@ -291,7 +284,7 @@ impl ReceiveQueue {
         }
     }
 
-    /// There will be nothing more: what arrives from now on is left out.
+    /// Closes the queue. Queued items stay readable, and later items are discarded.
     pub(crate) fn close(&self) {
         self.state().closed = true;
         self.refresh();
@@ -311,7 +304,7 @@ impl ReceiveQueue {
         }
     }
 
-    /// The next item that is there.
+    /// Pops the next item without waiting.
     pub(crate) fn take(&self) -> Taken {
         let mut state = self.state();
         while let Some(peer) = state.turns.pop_front() {
@@ -322,7 +315,7 @@ impl ReceiveQueue {
             source.has_turn = !source.queue.is_empty();
             let (meter, ended) = (source.meter.clone(), source.ended);
             if !matches!(item, Some(Item::Datums(_))) {
-                // Its cost is off the window at once; that of records once they are taken.
+                // An event frees window space immediately. Records free it as they are consumed.
                 meter.wake();
             }
             if source.has_turn {
@@ -359,7 +352,6 @@ impl ReceiveQueue {
         }
     }
 
-    /// One line a source.
     pub(crate) fn channels(&self) -> Vec<ChannelInfo> {
         let state = self.state();
         let info = |(peer, source): (&PeerId, &Source)| ChannelInfo {
@@ -413,7 +405,7 @@ impl State {
         })
     }
 
-    /// Drops a source that has ended and is empty, but for its position.
+    /// Removes an ended, empty source and keeps only its resume state.
     fn forget(&mut self, peer: PeerId) {
         let Some(source) = self.sources.remove(&peer) else {
             return;
@@ -452,18 +444,18 @@ impl State {
 }
 
 impl Source {
-    /// Bytes of records that have arrived and are not taken yet.
+    /// Bytes of records received but not yet consumed.
     fn lag(&self) -> u64 {
         self.received.saturating_sub(self.meter.taken())
     }
 
-    /// Bytes of the window that are taken up.
+    /// Bytes of the window in use.
     fn held(&self) -> u64 {
         self.lag() + ITEM_COST * self.queue.len().saturating_sub(1) as u64
     }
 
-    /// Keeps what nobody takes short: gaps add up, a visit that brought nothing leaves nothing but its
-    /// gap, and small records share an item.
+    /// Compacts the end of the queue, so that an unread queue stays short. Merges adjacent gaps and
+    /// small batches, and drops a `Joined`/`Left` pair with no datums in between.
     fn fold(&mut self) {
         if matches!(self.queue.back(), Some(Item::Left)) {
             let left = self.queue.pop_back();
@@ -488,7 +480,7 @@ impl Source {
 }
 
 impl Item {
-    /// Adds the item that follows to this one, or gives it back.
+    /// Merges `next` into this item, or returns `next` if that is not possible.
     fn absorb(&mut self, next: Self) -> Option<Self> {
         match (self, next) {
             (Self::Lagged(missed), Self::Lagged(more)) => {
@@ -516,7 +508,7 @@ impl Records {
         }
     }
 
-    /// Adds the records that follow if they are few, or gives them back.
+    /// Appends `more` if it is small enough, and returns it otherwise.
     fn absorb(&mut self, more: Self) -> Option<Self> {
         let (len, added) = (self.as_slice().len(), more.as_slice().len());
         if added >= SMALL || len + added > GATHERED {
@@ -621,7 +613,7 @@ mod tests {
         let (intake, peer) = intake();
         intake.begin(peer);
         intake.joined(peer, at(0), 0);
-        // One at a time, and then with gaps in between, as a faulty producer might send them.
+        // Deliver single datums, then alternate them with gaps as a faulty producer might.
         let mut count = 0;
         while intake.held(peer) < 100_000 {
             intake.deliver(peer, 1, datums(b"12345"));
@@ -643,7 +635,7 @@ mod tests {
             last = Some(delivery.item);
         }
         let Some(Item::Datums(Records::Whole(last))) = last else {
-            panic!("a large one stays as it is");
+            panic!("a large batch must not be copied");
         };
         assert_eq!(last.as_ptr(), whole.as_ptr());
     }
@@ -658,7 +650,7 @@ mod tests {
         assert!(!intake.status().borrow().online);
         assert_eq!(all(&intake), ["Joined", "b\"x\""]);
         assert!(matches!(intake.take(), Taken::Closed));
-        // Its sessions end a little later.
+        // Sessions may keep running briefly after the close.
         intake.deliver(peer, 1, datums(b"y"));
         intake.joined(peer, at(0), 3);
         assert!(!intake.status().borrow().online);

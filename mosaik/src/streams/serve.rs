@@ -1,4 +1,4 @@
-//! The producer's side of a subscription: answers the request, then writes what the ring has.
+//! The producer's side of a subscription: answers the request, then sends datums from the ring.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -30,15 +30,17 @@ use crate::{
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, SendHalf},
 };
 
-/// How long a stream may be open before it says what it is for.
+/// Timeout for the first message on a new stream.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Streams of one connection that may have no request yet; more wait to be accepted.
+/// Maximum number of streams per connection awaiting their request. Further streams wait to be
+/// accepted.
 const MAX_REQUESTS: usize = 64;
-/// How long the end of a subscription may make no progress, and the consumer's goodbye may take.
+/// How long a closing subscription may make no progress, and how long the consumer may take to
+/// unsubscribe.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes that are written at once at most; a chunk more fits.
+/// Maximum bytes per write. May be exceeded by one chunk.
 const WRITE_SIZE: u64 = 256 * 1024;
-/// After a smaller write, in bytes, the writer lets other tasks run before it reads again.
+/// After a write smaller than this, in bytes, the writer yields to other tasks.
 const SMALL_WRITE: usize = 32 * 1024;
 
 type ConsumerLink = Link<ProducerMessage, ConsumerMessage>;
@@ -120,7 +122,7 @@ async fn refuse(link: ConsumerLink, code: CloseCode, text: &str) -> Result<(), L
     answer(link, &refusal).await
 }
 
-/// Gives the only answer, to a peer that may not read it.
+/// Sends a single response and finishes the stream. Times out if the peer does not read it.
 async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(), LinkError> {
     let tell = async {
         link.tx.send(message).await?;
@@ -131,7 +133,7 @@ async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(),
         .unwrap_or(Err(LinkError::Truncated))
 }
 
-/// Whether a peer may consume what a hub has, with this schema; or why not, which people are told too.
+/// Checks the consumer's schema and tickets. A refusal is also logged and recorded for `explain()`.
 async fn admit(
     streams: &Inner,
     peer: PeerId,
@@ -191,9 +193,9 @@ async fn subscribed(
     let left = tokio::select! {
         biased;
         written = write(&seat, &sending, &mut half) => match written {
-            // The consumer has the end, or hears of it with the stream's: it leaves, or is gone.
+            // The end record or a reset was sent. Wait for the consumer to leave.
             Ok(()) => acks(&seat, &sending, connection, &mut link.rx, true).await,
-            // What it acknowledged before it closed the connection counts.
+            // Process the acknowledgements that arrived before the connection closed.
             Err(error @ LinkError::Connection(_)) => {
                 acks(&seat, &sending, connection, &mut link.rx, true)
                     .await
@@ -211,7 +213,7 @@ async fn subscribed(
     };
     match left {
         Ok(()) => seat.leave(),
-        // It said good-bye for all its subscriptions at once.
+        // A graceful shutdown ends all of the peer's subscriptions.
         Err(LinkError::Connection(Closed {
             code: CloseCode::ShuttingDown,
             ..
@@ -221,7 +223,7 @@ async fn subscribed(
     Ok(())
 }
 
-/// Writes batches as the consumer grants them, until the hub says to stop.
+/// Writes batches as credit allows, until the producer ends the channel.
 async fn write(
     seat: &SubscriberSlot,
     sending: &Mutex<Sending>,
@@ -246,7 +248,8 @@ async fn write(
                     biased;
                     written = half.write_chunks(&mut chunks) => written?,
                     (code, _) = seat.forced() => {
-                        // Stuck in the middle of a datum: only the reset can end it now.
+                        // The write is blocked in the middle of a datum, so only a reset can end
+                        // the stream.
                         half.reset(code);
                         return Ok(());
                     }
@@ -255,8 +258,8 @@ async fn write(
                 seat.counters.add(datums, bytes);
                 metrics::sent(datums, bytes);
                 if bytes < SMALL_WRITE {
-                    // The datum that woke this task is on its way; a busy producer adds to the next batch
-                    // while others have their turn.
+                    // The datum that woke this task is already sent. Yielding lets a busy producer
+                    // build a larger next batch.
                     tokio::task::yield_now().await;
                 }
             }
@@ -266,7 +269,7 @@ async fn write(
     }
 }
 
-/// Says why nothing follows, and waits until that has arrived, as long as the consumer takes anything.
+/// Sends the end record and waits for its delivery, as long as the consumer makes progress.
 async fn finish(
     seat: &SubscriberSlot,
     half: &mut SendHalf,
@@ -297,12 +300,13 @@ async fn finish(
         told = tell => return told,
         () = stuck => {}
     }
-    // A consumer that reads nothing learns it from the reset once it reads again.
+    // A stalled consumer gets the code from the reset when it next reads.
     half.reset(code);
     Ok(())
 }
 
-/// Takes the consumer's acknowledgements until it leaves. After our end, it may leave in silence.
+/// Processes acknowledgements until the consumer leaves. If `ended` is set, a timeout or error also
+/// counts as leaving.
 async fn acks(
     seat: &SubscriberSlot,
     sending: &Mutex<Sending>,

@@ -1,4 +1,4 @@
-//! What streams wait for, for people.
+//! The human-readable status of a node's producers and consumers.
 
 use std::{fmt, sync::Arc};
 
@@ -54,7 +54,8 @@ impl StreamsStatus {
         waits: Vec<String>,
     ) -> Self {
         let producer = |hub: &Arc<TopicProducer>| {
-            // A hub publishes its status under its lock, so that may not be taken while the status is borrowed.
+            // The producer publishes its status under its lock. Release the status borrow before
+            // taking that lock.
             let online = hub.status().borrow().online;
             ProducerStatus {
                 topic: hub.topic().name.clone(),

@@ -1,4 +1,4 @@
-//! The consumer's side of a subscription: asks, receives, acknowledges, comes back after a loss.
+//! The consumer's side of a subscription: subscribes, receives, acknowledges and reconnects.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -32,20 +32,20 @@ use crate::{
 
 /// How long a producer may take to answer a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an acknowledgement waits for company.
+/// How long a non-urgent acknowledgement is delayed to coalesce updates.
 const ACK_DELAY: Duration = Duration::from_millis(5);
-/// How long leaving may take to be heard.
+/// Timeout for delivering the final acknowledgement.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes read ahead at once.
 const READ_SIZE: usize = 128 * 1024;
-/// Room in the buffer under which more is made.
+/// The read buffer may grow once its spare capacity falls below this number of bytes.
 const READ_MIN: usize = 32 * 1024;
-/// First wait before a producer is tried again.
+/// Initial back-off between subscription attempts.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-/// Longest wait before a producer is tried again.
+/// Maximum back-off between subscription attempts.
 const BACKOFF_LAST: Duration = Duration::from_secs(5);
 
-/// One consumer's work with one producer.
+/// The task that keeps one consumer subscribed to one producer.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) streams: Inner,
@@ -61,25 +61,24 @@ pub(super) struct Session {
 enum Ended {
     /// The consumer was dropped.
     Dropped,
-    /// The producer says that nothing follows.
+    /// The producer ended the subscription.
     Finished(CloseCode),
-    /// The producer's life that the consumer was at had ended.
+    /// The epoch that the consumer tried to resume had already ended.
     Over,
-    /// The producer said no.
+    /// Either side refused the subscription.
     Refused(CloseCode, String),
-    /// Something broke.
+    /// The stream or connection failed.
     Broken(LinkError),
-    /// There was no connection.
     Unreachable(ConnectError),
 }
 
 impl Ended {
-    /// Whether one of the two carries no valid ticket.
+    /// Whether either side lacks a valid ticket.
     fn is_for_tickets(&self) -> bool {
         matches!(self, Self::Refused(CloseCode::TicketExpired, _))
     }
 
-    /// Whether the producer gave this consumer up because it took nothing.
+    /// Whether the producer disconnected this consumer for stalling.
     fn is_cut(&self) -> bool {
         matches!(
             self,
@@ -88,7 +87,7 @@ impl Ended {
         )
     }
 
-    /// Whether the producer owes nothing from before the end: it gave everything, or has nothing to tell.
+    /// Whether the producer has no remaining datums or gap to report.
     fn is_settled(&self) -> bool {
         match self {
             Self::Finished(code) => !matches!(code, CloseCode::TooSlow | CloseCode::Duplicate),
@@ -100,7 +99,7 @@ impl Ended {
 }
 
 impl Session {
-    /// Subscribes, again and again, for as long as the producer is there.
+    /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
     pub(super) async fn run(self) {
         let mut backoff = BACKOFF_FIRST;
         let mut told = None;
@@ -130,7 +129,7 @@ impl Session {
                 let wanted = streams.produces(peer, &self.intake.topic().id)
                     || (streams.is_live(peer) && self.intake.is_unsettled(*peer));
                 if !wanted {
-                    // Before anybody else can begin anew with the peer.
+                    // Do this under the lock, before a new session with the peer can start.
                     self.intake.end(self.peer);
                 }
                 wanted
@@ -139,7 +138,7 @@ impl Session {
                 return;
             }
             if ended.is_cut() {
-                // Coming back without room would only hold the others up again.
+                // Resubscribing with a full window would only block the producer again.
                 tokio::select! {
                     biased;
                     () = self.consumer.cancelled() => break,
@@ -159,12 +158,12 @@ impl Session {
         self.intake.end(self.peer);
     }
 
-    /// Logs how an attempt ended; a refusal once until another one follows.
+    /// Logs how an attempt ended. Repeats of the same refusal are logged once.
     fn note(&self, ended: &Ended, next: ChannelState, told: &mut Option<ChannelState>) {
         let (peer, topic) = (self.peer.short(), &self.intake.topic().name);
         match ended {
             Ended::Dropped => {}
-            // A producer that has just gone is no contradiction.
+            // A producer that has just closed is normal and needs no warning.
             Ended::Refused(CloseCode::NotFound | CloseCode::ShuttingDown, reason) => {
                 debug!(%peer, reason, "producer gone");
             }
@@ -201,15 +200,15 @@ impl Session {
             Ok(right) => right,
             Err(why) => return Ended::Refused(CloseCode::TicketExpired, why.to_string()),
         };
-        // To its end, even when the consumer is dropped meanwhile: once asked, the producer has a seat for it
-        // that it must be told to give up.
+        // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
+        // producer, which must be released explicitly.
         match self.ask(&connection).await {
             Ok(records) => records.run(&connection, right).await,
             Err(ended) => ended,
         }
     }
 
-    /// Takes datums from a producer on this node straight from its ring.
+    /// Reads datums directly from the ring of a local producer.
     async fn local(&self) -> Ended {
         let start = self.intake.begin(self.peer);
         let hub = match self.streams.find(&self.intake.topic().id, start.position) {
@@ -243,7 +242,8 @@ impl Session {
                         self.intake.deliver(self.peer, batch.count, records);
                     }
                     seat.ack(received, 0);
-                    // A producer on another thread may always have more.
+                    // Yield, because a producer on another thread may keep this loop busy
+                    // indefinitely.
                     tokio::task::consume_budget().await;
                     if self.consumer.is_cancelled() {
                         seat.leave();
@@ -273,7 +273,7 @@ impl Session {
         self.intake.joined(self.peer, position, missed);
     }
 
-    /// The producer's life that the consumer was at has ended, at the sequence number `next`.
+    /// Reports the gap up to `next`, the sequence number at which the consumer's epoch ended.
     fn over(&self, next: u64, start: &Start) -> Ended {
         let position = start.position;
         let missed = position.map_or(0, |position| next.saturating_sub(position.next));
@@ -334,7 +334,7 @@ impl Session {
     }
 }
 
-/// A subscription that runs.
+/// An established subscription to a remote producer.
 struct Records<'a> {
     session: &'a Session,
     start: Start,
@@ -360,7 +360,7 @@ impl Records<'_> {
                     return Ended::Refused(CloseCode::Malformed, error.to_string());
                 }
             }
-            // While nothing is unsaid, the next datum that is taken is news.
+            // If no acknowledgement is scheduled, the next consumed datum must wake this task.
             let taken = match ack_at {
                 None => self.start.meter.watch(),
                 Some(_) => self.start.meter.taken(),
@@ -381,7 +381,7 @@ impl Records<'_> {
                 if let Err(error) = self.tx.send(&ack).await {
                     return Ended::Broken(error);
                 }
-                // Before it rests, it must watch for the next datum that is taken.
+                // Loop again to call `watch` before sleeping.
                 continue;
             }
             let ack_due = async {
@@ -403,7 +403,7 @@ impl Records<'_> {
                     Ok(_) => {}
                     Err(error) => return Ended::Broken(error),
                 },
-                // Reading would tell of it too, but there is no room to read.
+                // Reads are paused while the window is full, so watch for the close separately.
                 closed = connection.closed(), if !self.flow.has_room() => {
                     return Ended::Broken(LinkError::Connection(closed));
                 }
@@ -412,7 +412,7 @@ impl Records<'_> {
         }
     }
 
-    /// Notes how long the way to the producer and back takes.
+    /// Records the round-trip time to the producer.
     fn measure(&self, connection: &Connection) {
         if let Some(rtt) = connection.rtt() {
             self.start.counters.set_rtt(rtt);
@@ -421,7 +421,7 @@ impl Records<'_> {
         }
     }
 
-    /// Hands over all that is whole. Returns the code of an end.
+    /// Queues all complete records. Returns the close code if an end record is found.
     fn split(&mut self) -> Result<Option<CloseCode>, LinkError> {
         let (intake, peer) = (&self.session.intake, self.session.peer);
         loop {
@@ -449,18 +449,18 @@ impl Records<'_> {
         }
     }
 
-    /// Tells the producer the last number and that nothing follows.
+    /// Sends the final acknowledgement and finishes the stream.
     async fn leave(mut self, ended: Ended) -> Ended {
-        let tell = async {
+        let goodbye = async {
             self.tx
                 .send(&ConsumerMessage::Ack(self.flow.tell()))
                 .await?;
             self.tx.finish().await
         };
-        match rt::timeout(LEAVE_TIMEOUT, tell).await {
+        match rt::timeout(LEAVE_TIMEOUT, goodbye).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%error, "the producer is gone already"),
-            Err(_) => debug!("the producer does not take the goodbye"),
+            Err(_) => debug!("timed out sending the final acknowledgement"),
         }
         ended
     }

@@ -1,4 +1,4 @@
-//! A consumer's place at a hub.
+//! A consumer's slot at a `TopicProducer`.
 
 use std::sync::Arc;
 
@@ -13,28 +13,29 @@ use super::{
 };
 use crate::{rt, transport::CloseCode};
 
-/// A consumer's place at a hub. Dropping it keeps the place for a while, so that the consumer can come back. Writers wait
-/// for it during the topic's `stall`. [`SubscriberSlot::leave`] gives the place up.
+/// The handle through which one channel reads the ring.
+///
+/// Dropping the handle keeps the slot reserved so that the consumer can reconnect. Writers wait for
+/// the consumer for up to the topic's `stall`. [`SubscriberSlot::leave`] releases the slot.
 #[derive(Debug)]
 pub(crate) struct SubscriberSlot {
     hub: Arc<TopicProducer>,
     cursor: CursorId,
-    /// Sequence number of the first datum it will read.
+    /// Sequence number of the first datum to read.
     pub(crate) first: u64,
-    /// Woken when there is something to read, or to stop for.
+    /// Notified when there are datums to read or the channel must close.
     pub(crate) wake: Arc<Notify>,
-    /// What it has sent.
     pub(crate) counters: Arc<Counters>,
 }
 
-/// What a channel does next.
+/// The channel's next action after a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Next {
-    /// Send what was read, or wait for credit.
+    /// Send the batches, or wait for credit if there are none.
     Go,
     /// Wait to be woken.
     Idle,
-    /// Say why and stop; everything was read.
+    /// Close the channel with this code and reason.
     End(CloseCode, &'static str),
 }
 
@@ -49,8 +50,8 @@ impl SubscriberSlot {
         }
     }
 
-    /// Moves what there is to read into `batches`, as long as that holds less than `limit` bytes, and says
-    /// what to do. Once a call: what arrives meanwhile makes the next one larger.
+    /// Appends available batches until `limit` bytes are reached. Each call makes one pass, so
+    /// datums written meanwhile form a larger batch for the next call.
     pub(crate) fn read(&self, limit: u64, batches: &mut Vec<Batch>) -> Next {
         let mut state = self.hub.state();
         if let Some((code, reason)) = state.forced_end(self.cursor) {
@@ -74,7 +75,7 @@ impl SubscriberSlot {
         Next::Idle
     }
 
-    /// Completes once the seat must be given up although not everything was sent.
+    /// Completes when the channel must close early, because it stalled or was replaced.
     pub(crate) async fn forced(&self) -> (CloseCode, &'static str) {
         loop {
             let changed = self.hub.changed();
@@ -87,20 +88,21 @@ impl SubscriberSlot {
         }
     }
 
-    /// Notes what has arrived at the consumer, and how many bytes its program has taken.
+    /// Records the consumer's received position and consumed bytes.
     pub(crate) fn ack(&self, received: u64, taken: u64) {
         if self.hub.state().ack(self.cursor, received, taken) {
             self.hub.wake_waiting();
         }
     }
 
-    /// What grows as long as the consumer takes anything; `None` once its place is given up.
+    /// The acknowledged position and consumed bytes, for detecting a stall. `None` once the slot is
+    /// released.
     pub(crate) fn progress(&self) -> Option<(u64, u64)> {
         self.hub.state().progress(self.cursor)
     }
 
-    /// Gives the seat up for good. That of a consumer that was cut is kept all the same: it did not want to
-    /// leave.
+    /// Releases the slot. A consumer disconnected for stalling keeps its reservation, because it
+    /// did not choose to leave.
     pub(crate) fn leave(self) {
         {
             let mut state = self.hub.state();
@@ -119,7 +121,7 @@ impl Drop for SubscriberSlot {
         let lost = self.hub.state().lose(self.cursor, until);
         if let Some(peer) = lost {
             let peer = peer.short();
-            info!(%peer, "consumer lost; its place is kept for a while");
+            info!(%peer, "consumer lost; reserving its slot");
         }
         self.hub.refresh();
     }

@@ -1,4 +1,4 @@
-//! Peers that do not keep to the protocol: whatever they send, nobody else notices.
+//! Tests that a peer which violates the protocol does not affect other peers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
 const DEADLINE: Duration = Duration::from_secs(20);
 const TOPIC: &str = "test.u64";
 
-/// A node without anything on top of its streams protocol.
+/// A node with transport and discovery only, so that tests can send raw stream messages.
 struct Bare {
     endpoint: Endpoint,
     discovery: Discovery,
@@ -77,7 +77,7 @@ impl Bare {
         (bare, connections)
     }
 
-    /// A node whose streams are as they should be.
+    /// A node that runs the real streams implementation.
     async fn good(fabric: &Fabric, peers: &[&Self]) -> (Self, Streams) {
         let (bare, connections) = Self::start(fabric, peers).await;
         let streams = Streams::start(
@@ -117,7 +117,7 @@ impl Bare {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("in time")
+    rt::timeout(DEADLINE, future).await.expect("test deadline exceeded")
 }
 
 fn frame<T: serde::Serialize>(message: &T) -> Vec<u8> {
@@ -180,17 +180,17 @@ async fn a_producer_survives_whatever_a_consumer_asks() {
         match within(link.rx.recv()).await {
             Ok(Some(ProducerMessage::Refuse { code, reason })) => {
                 let code = CloseCode::from_code(code);
-                // The truncated one might still go on, so it is given its time.
+                // The truncated request could still be completed, so it times out.
                 let expected = [CloseCode::Malformed, CloseCode::TimedOut];
                 assert!(expected.contains(&code), "{code}: {reason}");
             }
             other => panic!("{other:?}"),
         }
-        assert!(connection.is_open(), "other streams go on");
+        assert!(connection.is_open(), "other streams are unaffected");
         producer.send(7).await.unwrap();
         assert_eq!(within(good.next()).await, Some(7));
     }
-    // Acknowledges what was never sent, then goes back: neither frees nor holds anything.
+    // Acknowledge unsent datums, then go backwards. Neither may affect the ring.
     let mut link = Link::<ConsumerMessage, ProducerMessage>::open(&connection, MAX_MESSAGE)
         .await
         .unwrap();
@@ -225,7 +225,7 @@ async fn stop(node: &Bare, streams: &Streams) {
     node.tasks.wait().await;
 }
 
-/// The producer knows what has arrived where, however soon after that the other node stops.
+/// The producer learns the final position even if the consumer's node stops right after receiving.
 #[tokio::test]
 async fn who_stops_has_acknowledged_what_it_received() {
     for drops in [true, false] {
@@ -294,7 +294,7 @@ async fn who_asks_and_does_not_read_the_answer_is_given_up() {
     for message in [described, unknown] {
         let (mut send, recv) = connection.open_bi().await.unwrap();
         send.write_all(&frame(&message)).await.unwrap();
-        // As soon as nobody serves the stream any more, it takes nothing more.
+        // Writes fail once the producer drops the stream.
         let given_up = async {
             while send.write_all(&[0]).await.is_ok() {
                 rt::sleep(Duration::from_millis(100)).await;
@@ -313,7 +313,7 @@ async fn beside(bytes: Vec<u8>) -> (Consumer<u64>, super::Producer<u64>, [Bare; 
     let hostile = Bare::producing(&fabric, &[&producing], move |mut send, recv| {
         let bytes = bytes.clone();
         async move {
-            // The consumer may hang up in the middle, which is what it should do.
+            // The consumer is expected to close the stream, possibly during this write.
             if send.write_all(&bytes).await.is_ok() {
                 rt::sleep(DEADLINE).await;
             }
@@ -447,7 +447,7 @@ async fn a_producer_that_ignores_its_credit_fills_no_more_than_the_window() {
     for _ in 0..100_000 {
         assert_eq!(within(consumer.next()).await, Some(u64::MAX));
         let held = consumer.producers()[0].lag;
-        // A read brings what fits the buffer, whatever the window has left.
+        // One read can fill the read buffer, regardless of the remaining window.
         assert!(held <= (WINDOW + 256 * 1024) as u64, "{held} bytes");
     }
 }
@@ -462,7 +462,7 @@ async fn producer_beyond_the_limit_is_refused_with_the_reason() {
         error.to_string().contains("can announce no more"),
         "{error}"
     );
-    // A topic that is produced already is none more.
+    // A second producer of an existing topic does not count against the limit.
     let again = produce(0).try_send(1);
     assert!(matches!(again, Err(TrySendError::Offline(1))), "{again:?}");
     drop(producers);

@@ -1,4 +1,4 @@
-//! What a handle needs to know of its topic: name, schema, options.
+//! A topic's name, schema and options.
 
 use std::{any::TypeId, sync::LazyLock};
 
@@ -17,18 +17,18 @@ use crate::{
 pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) name: String,
-    /// Without one, datums are not checked.
+    /// `None` disables the schema check.
     pub(crate) schema: Option<Schema>,
-    /// Why there is none, for people.
+    /// Why the schema is missing, for diagnostics.
     pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
 }
 
 impl Topic {
-    /// The topic of type `T`: its declaration's, or a default one.
+    /// The topic that `T` declares, or else a topic named after `T` with default options.
     ///
     /// # Errors
-    /// In words, when handles of `T` must be refused.
+    /// Returns the reason if handles of `T` must be refused.
     pub(crate) fn of_type<T: DeserializeOwned + 'static>() -> Result<Self, String> {
         if let Some(decl) = declare::topic_of_type(TypeId::of::<T>()) {
             return Self::of_decl::<T>(decl);
@@ -49,7 +49,7 @@ impl Topic {
     /// A topic of any name for datums of type `T`.
     ///
     /// # Errors
-    /// In words, when they cannot be carried.
+    /// Fails if the wire format does not support `T`.
     pub(crate) fn undeclared<T: DeserializeOwned + 'static>(name: &str) -> Result<Self, String> {
         let (schema, unchecked) = match traced::<T>() {
             Ok(schema) => (Some(schema), None),
@@ -65,7 +65,7 @@ impl Topic {
         })
     }
 
-    /// A topic of any name whose datums are taken as they are.
+    /// A topic without a schema, whose datums are not decoded.
     pub(crate) fn raw(name: &str) -> Self {
         Self {
             id: TopicId::from_name(name),
@@ -79,7 +79,7 @@ impl Topic {
     /// The topic that type `T` declares.
     ///
     /// # Errors
-    /// In words, when the type cannot be traced, or its datums cannot be carried.
+    /// Fails if `T` cannot be traced or the wire format does not support it.
     pub(crate) fn of_decl<T: DeserializeOwned + 'static>(decl: &TopicDecl) -> Result<Self, String> {
         let refused = |error| format!("`{}` at {}: {error}", decl.type_name, decl.location);
         if let SchemaSource::Stated(_) = decl.schema {
@@ -95,24 +95,24 @@ impl Topic {
         })
     }
 
-    /// What stands in for a topic that a handle was refused for.
+    /// The placeholder topic of a refused handle.
     pub(crate) fn refused<T: 'static>() -> Self {
         Self::raw(std::any::type_name::<T>())
     }
 
-    /// Whether its schema is stated, and not traced.
+    /// Whether the schema was stated explicitly instead of traced.
     pub(crate) fn is_stated(&self) -> bool {
         self.schema.as_ref().is_some_and(Schema::is_stated)
     }
 
-    /// The fingerprint that is announced, of the schema with all names.
+    /// The fingerprint to announce, which includes the names of aliased members.
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
         let schema = self.schema.as_ref()?;
         Some(schema.with_aliases().fingerprint())
     }
 
-    /// The schema to subscribe with to a producer that announces this fingerprint. The first release announces its schema
-    /// without the names of members that have aliases, and compares it with ours.
+    /// The schema to send to a producer that announces this fingerprint. Producers running the
+    /// first release omit the names of aliased members, so they need our schema in that form.
     pub(crate) fn schema_for(&self, announced: Option<Fingerprint>) -> Option<Schema> {
         let schema = self.schema.as_ref()?;
         let is_named = announced.is_some_and(|announced| announced != schema.fingerprint());
@@ -122,10 +122,10 @@ impl Topic {
         })
     }
 
-    /// Compares a producer's topic with what a consumer takes it for; both must have a schema to differ.
+    /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing.
     ///
     /// # Errors
-    /// In words, how they differ.
+    /// Returns a description of the difference.
     pub(crate) fn compare(&self, consumers: Option<&Schema>) -> Result<(), String> {
         let (Some(mine), Some(other)) = (&self.schema, consumers) else {
             return Ok(());
@@ -144,16 +144,13 @@ impl Topic {
     }
 }
 
-/// Most topics that a node produces, and most topics that it says it consumes: 15,360. With them a node announces some 2,000
-/// groups.
+/// Maximum number of produced topics per node, and of announced consumed topics: 15,360. This
+/// leaves room to announce about 2,000 groups.
 pub(crate) const MAX_TOPICS: usize = MAX_LISTED / 32 * 15;
 /// Longest name of a topic, in bytes.
 const MAX_NAME: usize = 256;
 
-/// Whether a topic of that name can be announced.
-///
-/// # Errors
-/// In words, why not.
+/// Checks that the topic name can be announced.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let len = name.len();
     if len > MAX_NAME {
@@ -176,7 +173,7 @@ fn traced<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
     once(&TRACED, TypeId::of::<T>(), Schema::trace::<T>)
 }
 
-/// Checks once that datums of a type whose schema is stated can be carried.
+/// Checks, once per type, that the wire format supports a type with a stated schema.
 fn checked<T: DeserializeOwned + 'static>() -> Result<(), SchemaError> {
     static CHECKED: LazyLock<Known<Result<(), SchemaError>>> = LazyLock::new(Known::default);
     once(&CHECKED, TypeId::of::<T>(), Schema::check_stated::<T>)
@@ -221,7 +218,7 @@ mod tests {
     fn topics_with_aliases_are_compared_by_names() {
         let producer = topic::<Order>();
         let check = |consumer: Topic, differs: bool| {
-            // On one node, and over a link.
+            // Check both the local schema and its wire encoding.
             let received = consumer.schema_for(producer.fingerprint());
             let received = received.map(|schema| Schema::decode(&schema.encode()).unwrap());
             for schema in [consumer.schema, received] {

@@ -1,7 +1,7 @@
 //! The shared state of one topic's producers on this node.
 //!
-//! A hub joins the handles that write (`Producer`), the ring, and one channel for each consumer, local
-//! or remote. Writers wait on `changed`, channels on a wake-up of their own.
+//! A `TopicProducer` connects the `Producer` handles, the ring, and one channel per local or remote
+//! consumer. Writers wait on `changed`, and each channel waits on its own `Notify`.
 
 use std::{
     any::type_name,
@@ -32,7 +32,7 @@ use crate::{
     wire::EncodeError,
 };
 
-/// Part of the ring after which a consumer is asked to acknowledge: an eighth.
+/// Consumers acknowledge every `capacity / ACK_DIVISOR` datums.
 const ACK_PART: usize = 8;
 
 /// The producers of a topic on this node.
@@ -40,10 +40,11 @@ const ACK_PART: usize = 8;
 pub(crate) struct TopicProducer {
     topic: Arc<Topic>,
     epoch: u64,
-    /// Why the hub can do nothing, if that is so.
+    /// If set, the handle was refused and every send fails with this reason.
     refused: Option<String>,
     state: Mutex<Channels>,
-    /// Woken when the ring may have room, the number of channels changes, or the hub closes.
+    /// Notified when the ring may have room, the number of channels changes, or the producer
+    /// closes.
     changed: Notify,
     status: watch::Sender<Status>,
 }
@@ -82,12 +83,11 @@ impl TopicProducer {
         self.status.subscribe()
     }
 
-    /// Datums after which a consumer acknowledges.
+    /// The number of datums after which a consumer should acknowledge.
     pub(crate) fn ack_every(&self) -> u64 {
         (self.topic.options.capacity / ACK_PART).max(1) as u64
     }
 
-    /// Writes a datum if that needs no waiting.
     pub(crate) fn try_push<T: Serialize>(
         &self,
         datum: &T,
@@ -133,23 +133,23 @@ impl TopicProducer {
         Refusal::Encode(format!("{error} (topic `{topic}`, type `{type_name}`)"))
     }
 
-    /// Waits for room: while the guard lives, consumers that take nothing are held to `stall`.
+    /// Registers a writer as waiting for room. The `stall` timer keeps running while the guard
+    /// lives.
     pub(crate) fn wait(&self) -> Waiting<'_> {
         self.state().waiting += 1;
         Waiting(self)
     }
 
-    /// Completes when a wait may be over; register before looking.
+    /// Completes on the next state change. Enable the future before checking the state.
     pub(crate) fn changed(&self) -> tokio::sync::futures::Notified<'_> {
         self.changed.notified()
     }
 
-    /// Wakes whoever waits for a change.
     pub(super) fn wake_waiting(&self) {
         self.changed.notify_waiters();
     }
 
-    /// Whether all that was written up to now has arrived at every consumer that is waited for.
+    /// Whether every awaited consumer has acknowledged all datums before `seq`.
     pub(crate) fn is_flushed(&self, seq: u64) -> bool {
         self.state().ring.is_acked(seq)
     }
@@ -170,7 +170,7 @@ impl TopicProducer {
         self.state().ring.next()
     }
 
-    /// Gives a consumer a seat; one that is on this node counts by `meter` what it takes.
+    /// Allocates a slot for a consumer. A local consumer passes its `consumed_bytes`.
     pub(crate) fn attach(
         self: &Arc<Self>,
         consumer: Identity,
@@ -180,7 +180,7 @@ impl TopicProducer {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
-            // What was written before the end is still owed to those who come back.
+            // A closed producer still serves resuming consumers, but accepts no new consumers.
             if let (Some(closing), None) = (state.closing, resume) {
                 return Err(closing);
             }
@@ -196,8 +196,8 @@ impl TopicProducer {
         Ok(SubscriberSlot::new(self.clone(), attached))
     }
 
-    /// Lets writers write no more and channels end once they have read everything. Places that are kept
-    /// for consumers stay kept.
+    /// Rejects further writes. Each channel ends once it has caught up, and reserved slots stay
+    /// reserved.
     pub(crate) fn close(&self, code: CloseCode, reason: &'static str) {
         {
             let mut state = self.state();
@@ -225,28 +225,25 @@ impl TopicProducer {
         self.state().connected == 0
     }
 
-    /// Whether no consumer is connected, and no place is kept for one.
+    /// Whether no consumer is connected and no slot is reserved.
     pub(crate) fn is_empty(&self) -> bool {
         self.state().is_empty()
     }
 
-    /// Whether nobody writes any more.
     pub(crate) fn is_closing(&self) -> bool {
         self.state().closing.is_some()
     }
 
-    /// One line a channel.
     pub(crate) fn channels(&self) -> Vec<ChannelInfo> {
         self.state().infos()
     }
 
-    /// What consumers have received: those that are there, and the last ones that are not any more.
+    /// The ranges received by current and recently departed consumers.
     #[cfg(any(feature = "cli", test))]
     pub(crate) fn places(&self) -> Vec<Place> {
         self.state().places()
     }
 
-    /// Bytes that the ring holds.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.state().ring.bytes()
     }
@@ -255,12 +252,12 @@ impl TopicProducer {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets consumers that did not come back in time; once closing, cuts those that take nothing.
+    /// Expires reserved slots. After `close`, also disconnects stalled consumers.
     pub(crate) fn sweep(&self) {
         let changed = {
             let mut state = self.state();
             let mut changed = state.give_up_lost();
-            // Nobody writes any more who would find the ring full.
+            // Writers normally detect stalls, but a closed producer has no writers.
             if state.closing.is_some() && state.connected > 0 {
                 changed |= state.cut_stalled(self.topic.options.stall).is_none();
             }
@@ -271,7 +268,7 @@ impl TopicProducer {
         }
     }
 
-    /// Publishes who is connected, and wakes whoever waits.
+    /// Publishes the connected consumers and wakes all waiters.
     pub(super) fn refresh(&self) {
         let state = self.state();
         let subscribers = state.peers().into_iter();
@@ -309,13 +306,12 @@ impl Drop for Waiting<'_> {
 pub(crate) enum Refusal {
     /// Too few consumers.
     Offline,
-    /// No room; at the deadline the slowest consumer is cut.
+    /// The ring is full. The slowest consumer is disconnected if it is still stalled at `deadline`.
     Full { deadline: Instant },
-    /// The producer is closed.
     Closed,
     /// The handle was refused from the start.
     Refused(String),
-    /// The datum cannot be carried; the text says why, of which type it is, and for which topic.
+    /// Encoding failed. The message includes the cause, the type and the topic.
     Encode(String),
 }
 
@@ -364,12 +360,12 @@ mod tests {
         let hub = hub(1, 1);
         let first = hub.attach(of(1, 7), None, None).unwrap();
         push(&hub, 1).unwrap();
-        // It notices the loss of its connection before the producer does.
+        // The consumer notices the lost connection before the producer does.
         let again = hub.attach(of(1, 7), at(&hub, 0), None).unwrap();
         assert_eq!(again.first, 0, "nothing is missed");
         assert!(
             hub.attach(of(2, 1), None, None).is_err(),
-            "the table is full"
+            "all slots are in use"
         );
         drop(first);
         assert_eq!(hub.status().borrow().subscribers.len(), 1);
@@ -394,7 +390,7 @@ mod tests {
             assert!(matches!(seat.read(1, &mut batches), Next::Idle));
             assert!(matches!(seat.read(1, &mut batches), Next::Idle));
         }
-        assert_eq!(hub.state().idle(), 4, "each once");
+        assert_eq!(hub.state().idle(), 4, "each channel is listed once");
         drop(seats);
         tokio::time::pause();
         tokio::time::advance(TopicOptions::DEFAULT.stall * 2).await;
@@ -404,7 +400,7 @@ mod tests {
 
     const STALL: Duration = Duration::from_secs(1);
 
-    /// A hub whose ring is full with four datums.
+    /// A producer whose ring holds four datums.
     fn small() -> Arc<TopicProducer> {
         let mut topic = Topic::raw("test");
         topic.options = TopicOptions {
@@ -446,7 +442,7 @@ mod tests {
         let _waiting = hub.wait();
         for taken in 1..20 {
             tokio::time::advance(STALL * 9 / 10).await;
-            // Nothing arrives, since there is no room for it, but something is taken.
+            // The window is full, so no datum arrives, but the application keeps reading.
             remote.ack(0, taken);
             meter.take(1);
             assert!(matches!(push(&hub, 0), Err(Refusal::Full { .. })));
@@ -467,7 +463,7 @@ mod tests {
         let hub = small();
         let _seat = hub.attach(of(1, 1), None, None).unwrap();
         fill(&hub);
-        // A send is begun and given up; then nobody wants anything for long.
+        // A send is cancelled, followed by a long idle period.
         let waiting = hub.wait();
         tokio::time::advance(STALL / 2).await;
         assert!(push(&hub, 0).is_err());
@@ -475,7 +471,7 @@ mod tests {
         tokio::time::advance(STALL * 10).await;
         assert!(matches!(push(&hub, 0), Err(Refusal::Full { .. })));
         check(&hub, &[ChannelState::Connected]);
-        // Who tries again and again waits.
+        // A writer that keeps retrying counts as waiting.
         for _ in 0..10 {
             tokio::time::advance(STALL / 10).await;
             check(&hub, &[ChannelState::Connected]);
@@ -494,7 +490,7 @@ mod tests {
         assert_eq!(hub.buffered_bytes(), 4 * 5);
         hub.state().cut_stalled(STALL);
         check(&hub, &[ChannelState::Cut]);
-        assert!(hub.is_flushed(4), "it is not waited for");
+        assert!(hub.is_flushed(4), "flush ignores a cut consumer");
         assert!(matches!(read(&slow).1, Next::End(CloseCode::TooSlow, _)));
         slow.leave();
         check(&hub, &[ChannelState::Cut]);
@@ -505,13 +501,13 @@ mod tests {
         };
         assert_eq!(hub.places(), [place]);
         let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
-        assert_eq!((back.first, read(&back).0), (0, 4), "all is still there");
+        assert_eq!((back.first, read(&back).0), (0, 4), "nothing was evicted");
         tokio::time::advance(STALL).await;
         push(&hub, 0).unwrap();
         back.leave();
         check(&hub, &[ChannelState::Cut]);
         let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
-        assert_eq!((back.first, read(&back).0), (4, 1), "four had to go");
+        assert_eq!((back.first, read(&back).0), (4, 1), "four were evicted");
         tokio::time::advance(STALL * 2).await;
         hub.sweep();
         check(&hub, &[ChannelState::Connected]);
@@ -535,7 +531,7 @@ mod tests {
         expire(STALL).await;
         push(&hub, 0).unwrap();
         let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
-        assert_eq!((back.first, read(&back).0), (4, 1), "four had to go");
+        assert_eq!((back.first, read(&back).0), (4, 1), "four were evicted");
         drop(back);
         expire(STALL).await;
         assert!(hub.buffered_bytes() > 0 && !hub.is_empty());
@@ -603,7 +599,7 @@ mod tests {
         drop(lost);
         let back = hub.attach(of(1, 1), at(&hub, hub.next()), None).unwrap();
         back.leave();
-        assert_eq!(hub.undelivered(), 3, "it had them and had not said so");
+        assert_eq!(hub.undelivered(), 3, "received but unacknowledged datums are not lost");
 
         let _cut = hub.attach(of(1, 1), None, None).unwrap();
         fill(&hub);
@@ -611,7 +607,7 @@ mod tests {
         tokio::time::advance(STALL).await;
         hub.state().cut_stalled(STALL);
         check(&hub, &[ChannelState::Cut]);
-        assert_eq!(give_up().await, 3, "a cut consumer has a report of its own");
+        assert_eq!(give_up().await, 3, "a cut consumer is reported separately");
     }
 
     #[tokio::test(start_paused = true)]
@@ -625,7 +621,7 @@ mod tests {
         fill(&hub);
         let last = hub.next();
         hub.close(CloseCode::Done, "dropped");
-        assert!(hub.attach(of(3, 1), None, None).is_err(), "nobody new");
+        assert!(hub.attach(of(3, 1), None, None).is_err(), "new consumers are refused");
         let back = hub.attach(of(1, 1), at(&hub, 1), None).unwrap();
         let (count, next) = read(&back);
         assert_eq!(count, last - 1);
@@ -643,7 +639,7 @@ mod tests {
         assert_eq!(
             cut.progress(),
             None,
-            "others' datums are no progress of its"
+            "a released slot reports no progress"
         );
         cut.leave();
     }
@@ -670,12 +666,12 @@ mod tests {
         }
         assert!(past.hubs().is_empty());
         let Found::Over { next } = past.find(&topic, resume) else {
-            panic!("its length is known");
+            panic!("the sequence length must be remembered");
         };
         assert_eq!(next, last);
         let all = at(&hub, last).unwrap();
         assert!(matches!(past.find(&topic, all), Found::Nothing));
-        // However many end, few are kept.
+        // The number of retained producers is bounded.
         for _ in 0..2_000 {
             let hub = small();
             drop(hub.attach(of(1, 1), None, None).unwrap());

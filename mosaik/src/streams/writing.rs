@@ -1,4 +1,4 @@
-//! How the datums of a type are written, so that consumers get what was sent.
+//! Encodes datums so that consumers decode the same value that was sent.
 
 use std::{
     any::TypeId,
@@ -12,19 +12,20 @@ use crate::{
     wire::{self, EncodeError, ReadBack, Rules},
 };
 
-/// How the datums of a type are written. The default is as postcard does it.
+/// The encoding rules for one type. The default is plain postcard.
 #[derive(Debug, Default)]
 pub(crate) struct Writing {
     rules: Rules,
-    /// Reads a datum back. Only for types of which too little is known.
+    /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
     read_back: Option<ReadBack>,
 }
 
 impl Writing {
-    /// How the datums of type `T` are written, which is found out once, by few samples if its schema is stated.
+    /// Returns the encoder for `T`, computed once per type. A type with a stated schema is traced
+    /// with only a few samples.
     ///
     /// # Errors
-    /// When they cannot be carried.
+    /// Fails if the wire format does not support `T`.
     pub(crate) fn of<T>(is_stated: bool) -> Result<Arc<Self>, SchemaError>
     where
         T: Serialize + DeserializeOwned + 'static,
@@ -46,7 +47,7 @@ impl Writing {
     /// Appends a datum to `out`.
     ///
     /// # Errors
-    /// When consumers would not get the datum as it is. A part of it may have been appended.
+    /// Fails if consumers would not decode the same value. `out` may then end with a partial datum.
     pub(crate) fn write<T: Serialize>(
         &self,
         datum: &T,
@@ -69,7 +70,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes no sample, so that it has no schema.
+    /// Rejects every sample value, so its schema cannot be traced.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "String")]
     struct Code(String);
@@ -122,7 +123,7 @@ mod tests {
 
     #[test]
     fn types_with_a_stated_schema_may_panic_on_samples() {
-        /// Panics when it is read from most texts, and when it is written as a zero.
+        /// Panics when serializing zero. `Port` below panics when deserializing most strings.
         #[derive(Debug, PartialEq)]
         struct Level(u8);
 

@@ -1,21 +1,23 @@
-//! Flow of one subscription: how far a producer may send ahead, and when a consumer tells it more.
+//! Credit-based flow control for one subscription.
 //!
-//! A consumer grants bytes up to a cumulative limit: what has arrived, and what is free of its window. A
-//! producer sends while it is below the limit, so it oversteps by less than one chunk, and a stalled
-//! subscription holds up no other on the same connection. Acknowledgements carry what has arrived, which
-//! frees the producer's ring; the limit; and what the application has taken, which shows that it is alive.
+//! The consumer grants a cumulative byte limit: the bytes received plus the free part of its
+//! window. The producer sends while it is below the limit, so it overshoots by less than one chunk.
+//! A stalled subscription therefore does not block other subscriptions on the connection.
+//!
+//! Besides the limit, an acknowledgement carries the received position, which frees the producer's
+//! ring, and the consumed bytes, which prove that the application is alive.
 
 use serde::{Deserialize, Serialize};
 
-/// What a consumer tells its producer while a subscription runs.
+/// An acknowledgement from consumer to producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ack {
-    /// Sequence number behind the last datum that has arrived.
+    /// Sequence number after the last received datum.
     pub(crate) received: u64,
     /// Bytes of records that the producer may have sent since the subscription began.
     pub(crate) limit: u64,
-    /// Bytes of records that the application has taken. Where they are counted from does not matter: they
-    /// grow as long as it takes something.
+    /// Bytes of records that the application has consumed. Only increases matter, so the starting
+    /// value is arbitrary.
     pub(crate) taken: u64,
 }
 
@@ -27,22 +29,21 @@ pub(crate) struct Sending {
 }
 
 impl Sending {
-    /// A subscription that may send `limit` bytes first.
+    /// Starts with `limit` bytes of credit.
     pub(crate) fn new(limit: u64) -> Self {
         Self { sent: 0, limit }
     }
 
-    /// Bytes that may be sent; the chunk that reaches them is sent whole.
+    /// Bytes that may still be sent. The chunk that crosses the limit is sent whole.
     pub(crate) fn credit(&self) -> u64 {
         self.limit.saturating_sub(self.sent)
     }
 
-    /// Notes that `bytes` of records were sent.
     pub(crate) fn on_sent(&mut self, bytes: usize) {
         self.sent = self.sent.saturating_add(bytes as u64);
     }
 
-    /// Takes over a new limit; one that goes back is ignored.
+    /// Raises the limit. A lower limit is ignored.
     pub(crate) fn on_limit(&mut self, limit: u64) {
         self.limit = self.limit.max(limit);
     }
@@ -55,7 +56,7 @@ pub(crate) struct Receiving {
     ack_every: u64,
     received: u64,
     received_bytes: u64,
-    /// What is taken up of the window.
+    /// Bytes of the window in use.
     held: u64,
     taken: u64,
     told: Ack,
@@ -65,17 +66,17 @@ pub(crate) struct Receiving {
 /// When an acknowledgement is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due {
-    /// The producer knows everything.
+    /// Nothing has changed since the last acknowledgement.
     Never,
-    /// Soon, together with what else arrives by then.
+    /// After a short delay, to coalesce further updates.
     Soon,
-    /// At once: the producer may be waiting for it.
+    /// Immediately, because the producer may be blocked.
     Now,
 }
 
 impl Receiving {
-    /// A subscription whose first datum is `first`. Of the `window`, `held` bytes are taken up by what an
-    /// earlier subscription left behind, of which `taken` bytes were taken. The producer asks for an
+    /// Starts at sequence number `first`. An earlier subscription may still occupy `held` bytes of
+    /// the `window`, and `taken` is the current count of consumed bytes. The producer requests an
     /// acknowledgement every `ack_every` datums.
     pub(crate) fn new(first: u64, held: u64, taken: u64, window: u64, ack_every: u64) -> Self {
         Self {
@@ -94,36 +95,34 @@ impl Receiving {
         }
     }
 
-    /// Bytes that the producer may send before it hears more.
+    /// Bytes that the producer may send before the first acknowledgement.
     pub(crate) fn first_limit(held: u64, window: u64) -> u64 {
         window.saturating_sub(held)
     }
 
-    /// Notes that `count` datums in `bytes` of records have arrived.
+    /// Records the arrival of `count` datums, totalling `bytes` bytes of records.
     pub(crate) fn on_received(&mut self, count: u64, bytes: usize) {
         self.received = self.received.saturating_add(count);
         self.received_bytes = self.received_bytes.saturating_add(bytes as u64);
         self.held = self.held.saturating_add(bytes as u64);
     }
 
-    /// Notes that the producer left out `missed` datums.
+    /// Records that the producer skipped `missed` datums.
     pub(crate) fn on_gap(&mut self, missed: u64) {
         self.received = self.received.saturating_add(missed);
     }
 
-    /// Notes that `held` bytes of the window are taken up now, and that the application has taken `taken`
-    /// bytes of records.
+    /// Updates the bytes of the window in use (`held`) and the total bytes consumed (`taken`).
     pub(crate) fn on_taken(&mut self, held: u64, taken: u64) {
         self.held = held;
         self.taken = taken;
     }
 
-    /// Whether more may be read: a producer that oversteps its limit is left waiting.
+    /// Whether to keep reading. Pausing reads blocks a producer that exceeds its limit.
     pub(crate) fn has_room(&self) -> bool {
         self.held < self.window
     }
 
-    /// When the next acknowledgement is due.
     pub(crate) fn due(&self) -> Due {
         let ack = self.ack();
         if ack == self.told {
@@ -138,7 +137,7 @@ impl Receiving {
         }
     }
 
-    /// The acknowledgement to send now.
+    /// Returns the current acknowledgement and records it as sent.
     pub(crate) fn tell(&mut self) -> Ack {
         self.told = self.ack();
         self.told_bytes = self.received_bytes;
@@ -149,7 +148,7 @@ impl Receiving {
         let free = self.window.saturating_sub(self.held);
         Ack {
             received: self.received,
-            // What was granted is not taken back when what has arrived turns out to cost more.
+            // Never revoke credit, even if received items use more of the window than their size.
             limit: self
                 .received_bytes
                 .saturating_add(free)
@@ -189,7 +188,7 @@ mod tests {
         assert_eq!(
             flow.due(),
             Due::Soon,
-            "the producer must see that it is alive"
+            "the producer must see that the consumer is alive"
         );
         flow.on_taken(0, 290);
         assert_eq!(
@@ -228,12 +227,12 @@ mod tests {
         flow.on_taken(900, 4107);
         assert_eq!(flow.tell().limit, 100);
         flow.on_taken(950, 4107);
-        assert_eq!(flow.tell().limit, 100, "what was granted stays");
+        assert_eq!(flow.tell().limit, 100, "credit is never revoked");
     }
 
     proptest! {
-        /// Producer and consumer never wait for each other, and the consumer holds at most its window
-        /// and one chunk.
+        /// Producer and consumer never deadlock, and the consumer holds at most its window plus one
+        /// chunk.
         #[test]
         fn bytes_flow_without_deadlock(
             chunks in prop::collection::vec(1usize..300, 1..200),
@@ -245,7 +244,7 @@ mod tests {
             let mut taken = 0;
             for chunk in chunks {
                 if sending.credit() == 0 {
-                    // All that is held is taken, and the consumer says so.
+                    // The consumer reads all buffered bytes and acknowledges them.
                     taken += std::mem::take(&mut held);
                     receiving.on_taken(0, taken);
                     prop_assert_ne!(receiving.due(), Due::Never);

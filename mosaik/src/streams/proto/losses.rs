@@ -1,14 +1,14 @@
-//! The account of datums that were sent to consumers and that no consumer received.
+//! Counts datums that were sent to consumers but that no consumer received.
 //!
-//! A consumer that leaves or is lost may lack datums. Another consumer may have them, or may still get them. So the
-//! account decides about a datum once every remaining consumer has acknowledged it or joined after it.
+//! A departed consumer may lack datums that another consumer has or may still receive. A datum is
+//! therefore *decided* (delivered or lost) only once every remaining consumer has acknowledged it
+//! or joined after it.
 
 use std::ops::Range;
 
 /// Counts the lost datums of one sequence.
 ///
-/// It remembers ranges of datums that a remaining consumer may still receive, so its size is bounded by the number of
-/// consumers that were lost lately.
+/// Only undecided ranges are stored, so memory is bounded by the number of recently lost consumers.
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
     /// Datums that a former consumer received.
@@ -22,7 +22,7 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    /// Notes that a consumer is gone: what it had received, and what it still had to receive.
+    /// Records the ranges that a departed consumer had received and was still missing.
     pub(crate) fn on_gone(&mut self, received: Range<u64>, missing: Range<u64>) {
         let undecided = |range: Range<u64>| range.start.max(self.undecided)..range.end;
         let (received, missing) = (undecided(received), undecided(missing));
@@ -106,7 +106,7 @@ mod tests {
     enum Step {
         Send,
         Join,
-        /// A consumer acknowledges so many more.
+        /// A consumer acknowledges the given number of further datums.
         Ack(usize, u64),
         Leave(usize),
     }
@@ -126,7 +126,7 @@ mod tests {
     struct Model {
         losses: Losses,
         consumers: Vec<Range<u64>>,
-        /// For each datum, whether a consumer was there and whether one received it.
+        /// For each datum, whether any consumer was connected and whether any consumer received it.
         datums: Vec<(bool, bool)>,
     }
 
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(losses.decide(10, from_ref(&remaining)), 0);
         losses.on_gone(0..30, 30..100);
         assert_eq!(losses.decide(100, &[]), 70);
-        // The consumer comes back to what the ring still has, and is lost again.
+        // The consumer resumes from the buffered datums and is lost again.
         losses.on_gone(0..30, 30..120);
         assert_eq!(losses.decide(120, &[]), 90, "each datum counts once");
     }

@@ -1,8 +1,9 @@
-//! Records: how datums lie in the ring and on the wire, which is the same.
+//! The record format, which frames datums both in the ring and on the wire.
 //!
-//! A record is a little-endian `u32` header and a payload. With the top bit clear the header is the
-//! length of a datum, which may be empty; with it set, the rest is the length of a [`Control`] message.
-//! So a range of the ring goes out as it is, and a consumer finds datums without decoding them.
+//! A record is a little-endian `u32` header and a payload. If the top bit is clear, the header is
+//! the length of a datum, possibly zero. Otherwise the remaining bits are the length of a
+//! [`Control`] message. A range of the ring can thus be sent unchanged, and a consumer finds datums
+//! without decoding them.
 
 use std::ops::Range;
 
@@ -12,30 +13,27 @@ use serde::{Deserialize, Serialize};
 use super::subscription::MAX_SEQUENCE;
 use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN, MAX_FRAME};
 
-/// Marks a header as that of a control message.
+/// The header bit that marks a control message.
 const CONTROL: u32 = 1 << 31;
 /// Largest control message, in bytes.
 const MAX_CONTROL: usize = 4096;
 
-/// What a producer says between datums.
+/// A message that a producer sends between datums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// So many datums were left out here.
+    /// Datums were skipped at this point.
     Gap {
-        /// How many.
         missed: u64,
     },
-    /// Nothing follows.
+    /// The end of the subscription.
     End {
-        /// A close code's number.
+        /// A numeric `CloseCode`.
         code: u32,
-        /// The reason in words.
         reason: String,
     },
 }
 
 impl Control {
-    /// The message as a record.
     pub(crate) fn to_record(&self) -> Result<Bytes, EncodeError> {
         let body = wire::encode(self)?;
         if body.len() > MAX_CONTROL {
@@ -52,10 +50,10 @@ impl Control {
     }
 }
 
-/// Appends a datum's record that `encode` writes the payload of, and returns the record's length.
+/// Appends a datum record whose payload is written by `encode`. Returns the record's length.
 ///
 /// # Errors
-/// On an error `buffer` is as it was.
+/// On error, `buffer` is unchanged.
 pub(crate) fn append<E: From<EncodeError>>(
     buffer: &mut Vec<u8>,
     encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
@@ -81,8 +79,8 @@ pub(crate) fn append<E: From<EncodeError>>(
     }
 }
 
-/// Where the payload of the record at `start` lies, in `records` that hold whole datum records only;
-/// `None` behind the last.
+/// The payload range of the record at offset `start`, or `None` past the last record. `records`
+/// must contain only complete datum records.
 pub(crate) fn payload_at(records: &[u8], start: usize) -> Option<Range<usize>> {
     let header = records.get(start..)?.first_chunk::<HEADER_LEN>()?;
     let payload = start + HEADER_LEN;
@@ -90,29 +88,28 @@ pub(crate) fn payload_at(records: &[u8], start: usize) -> Option<Range<usize>> {
     (end <= records.len()).then_some(payload..end)
 }
 
-/// What lies at the front of a receive buffer.
+/// The data at the front of a receive buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Front {
-    /// Whole datum records.
+    /// Complete datum records.
     Datums {
-        /// How many.
         count: u64,
-        /// They, headers included.
+        /// Includes the headers.
         records: Bytes,
     },
-    /// A control message.
     Control(Control),
-    /// Nothing whole yet; so many more bytes are needed at least.
+    /// No record is complete yet.
     Incomplete {
-        /// How many.
+        /// The minimum number of further bytes needed.
         missing: usize,
     },
 }
 
-/// Splits all that is whole, up to the next change of kind, off the front of `buffer`.
+/// Splits one control message, or all consecutive complete datum records, off the front of
+/// `buffer`.
 ///
 /// # Errors
-/// When a record is over the limit or a control message is malformed: the producer is faulty.
+/// Fails if a faulty producer sent an oversized record or a malformed control message.
 pub(crate) fn split_front(buffer: &mut BytesMut) -> Result<Front, DecodeError> {
     let mut end = 0;
     let mut count = 0;

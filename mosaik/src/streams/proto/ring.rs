@@ -1,12 +1,12 @@
-//! The ring: one a topic, one writer, any number of cursors.
+//! A topic's ring buffer, with one writer and any number of cursors.
 //!
-//! A datum is encoded once, at the end of the tail; when a cursor wants what is there, the tail is
-//! frozen into a chunk, and cursors share chunks by reference. So fan-out copies nothing, and a cursor
-//! that lags reads large chunks. A datum is kept until every cursor has acknowledged it: what is sent
-//! but not acknowledged can be sent again to a consumer that reconnects.
+//! A datum is encoded once, at the end of the tail. When a cursor reaches the tail, the tail is
+//! frozen into a chunk that cursors share by reference. Fan-out therefore copies nothing, and a
+//! lagging cursor reads large chunks. A datum is kept until every cursor has acknowledged it, so it
+//! can be resent after a reconnect.
 //!
-//! The writer waits for the cursors that hold it up. One that was unpinned holds nothing up: what only it
-//! still needs is kept as long as there is room.
+//! Only *pinned* cursors block the writer. Datums needed only by unpinned cursors are kept while
+//! there is room.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,12 +15,12 @@ use bytes::Bytes;
 use super::record;
 use crate::wire::EncodeError;
 
-/// Size at which a tail is frozen although nobody asks for it, in bytes.
+/// Size in bytes at which the tail is frozen even if no cursor reads it.
 const CHUNK_SIZE: usize = 64 * 1024;
-/// What a tail's allocation starts with at most, in bytes: a chunk, and the datum that completes it.
+/// Maximum initial allocation of a tail, in bytes: a chunk plus the datum that completes it.
 const TAIL_SIZE: usize = CHUNK_SIZE + 4096;
 
-/// Names a cursor of a ring; never reused.
+/// Identifies a cursor within a ring. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct CursorId(u64);
 
@@ -32,18 +32,19 @@ pub(crate) struct Ring {
     /// Frozen, oldest first, without holes; the tail follows.
     chunks: VecDeque<Chunk>,
     tail: Vec<u8>,
-    /// Length of the tail's whole records: a panic of an encoder may leave a part of one behind them.
+    /// Length of the tail's complete records. A panicking encoder may leave a partial record after
+    /// them.
     tail_len: usize,
     tail_first: u64,
-    /// Size of the last tail that was frozen: the next is likely to be like it.
+    /// Size of the last frozen tail, used to preallocate the next tail.
     tail_hint: usize,
     next: u64,
-    /// Everything before it may go when room is needed: every cursor that holds the writer up has
-    /// acknowledged it.
+    /// All pinned cursors have acknowledged the datums before this position, so these datums may be
+    /// evicted.
     floor: u64,
-    /// Everything before it is gone or goes: every cursor has acknowledged it, or it was given up.
+    /// Datums before this position were evicted or acknowledged by all cursors.
     low: u64,
-    /// In chunks and tail.
+    /// Total size of the chunks and the tail.
     bytes: usize,
     cursors: BTreeMap<CursorId, Cursor>,
     next_cursor: u64,
@@ -58,31 +59,28 @@ struct Chunk {
 
 #[derive(Clone, Copy, Debug)]
 struct Cursor {
-    /// The next to read.
+    /// Sequence number of the next datum to read.
     sent: u64,
-    /// All before it have arrived.
+    /// Sequence number of the first unacknowledged datum.
     acked: u64,
-    /// The writer waits for it.
+    /// Whether this cursor can block the writer.
     pinned: bool,
 }
 
 /// Consecutive datums.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
-    /// Sequence number of the first.
+    /// Sequence number of the first datum.
     pub(crate) first: u64,
-    /// How many.
     pub(crate) count: u64,
-    /// Their records.
     pub(crate) records: Bytes,
 }
 
-/// Where a new cursor stands.
+/// A new cursor and its starting position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attached {
-    /// The cursor.
     pub(crate) cursor: CursorId,
-    /// Sequence number of the first datum that it will read.
+    /// Sequence number of the first datum that the cursor will read.
     pub(crate) first: u64,
 }
 
@@ -91,7 +89,6 @@ pub(crate) struct Attached {
 pub(crate) enum PushError {
     /// The slowest cursor has fallen a full ring behind.
     Full,
-    /// The datum cannot be carried.
     Encode(EncodeError),
 }
 
@@ -122,7 +119,8 @@ impl Ring {
         }
     }
 
-    /// Whether the next datum fits behind what starts at `from`. One always fits an empty ring.
+    /// Whether another datum fits while the datums since `from` are kept. An empty ring accepts any
+    /// datum.
     fn has_room(&self, from: u64) -> bool {
         let held = self.next - from;
         held == 0 || (held < self.capacity && self.bytes < self.capacity_bytes)
@@ -142,7 +140,7 @@ impl Ring {
         let seq = self.next;
         self.tail.truncate(self.tail_len);
         if self.cursors.is_empty() {
-            // Nobody listens: check that it could be carried, and keep nothing.
+            // Without cursors, only check that the datum can be encoded.
             record::append(&mut self.tail, encode)?;
             self.tail = Vec::new();
             self.next += 1;
@@ -163,8 +161,8 @@ impl Ring {
         Ok(seq)
     }
 
-    /// Adds a cursor that reads what is written from now on, or from `resume` on as far as that is still
-    /// there. A datum between `resume` and the cursor's first is lost to it.
+    /// Adds a cursor at `resume`, or at the end of the ring for `None`. If `resume` was evicted,
+    /// the cursor skips to the oldest buffered datum.
     pub(crate) fn attach(&mut self, resume: Option<u64>) -> Attached {
         let first = match resume {
             Some(resume) => resume.clamp(self.oldest(), self.next),
@@ -182,8 +180,7 @@ impl Ring {
         Attached { cursor, first }
     }
 
-    /// Lets the writer wait for the cursor no longer. What only it still needs is kept as long as there is
-    /// room.
+    /// Stops the cursor from blocking the writer. Its datums are kept while there is room.
     pub(crate) fn unpin(&mut self, cursor: CursorId) {
         if let Some(position) = self.cursors.get_mut(&cursor) {
             position.pinned = false;
@@ -191,14 +188,14 @@ impl Ring {
         }
     }
 
-    /// Removes a cursor, and with it what only it still needed.
+    /// Removes a cursor and frees the datums that no other cursor needs.
     pub(crate) fn detach(&mut self, cursor: CursorId) {
         if self.cursors.remove(&cursor).is_some() {
             self.release();
         }
     }
 
-    /// What the cursor reads next, at most one chunk; it moves on behind that.
+    /// Reads at most one chunk and advances the cursor.
     pub(crate) fn read(&mut self, cursor: CursorId) -> Option<Batch> {
         let from = self.cursors.get(&cursor)?.sent;
         if from >= self.next {
@@ -224,8 +221,8 @@ impl Ring {
         Some(batch)
     }
 
-    /// Notes that the cursor's consumer has everything before `received`. Returns whether that is news.
-    /// A number that was not sent yet, or goes back, changes nothing.
+    /// Acknowledges all datums before `received`. Returns whether the position advanced. Stale
+    /// acknowledgements, and acknowledgements of unsent datums, are ignored.
     pub(crate) fn ack(&mut self, cursor: CursorId, received: u64) -> bool {
         let Some(position) = self.cursors.get_mut(&cursor) else {
             return false;
@@ -238,23 +235,23 @@ impl Ring {
         true
     }
 
-    /// Whether every cursor that the writer waits for has acknowledged everything before `seq`.
+    /// Whether every pinned cursor has acknowledged all datums before `seq`.
     pub(crate) fn is_acked(&self, seq: u64) -> bool {
         let mut pinned = self.cursors.values().filter(|cursor| cursor.pinned);
         pinned.all(|cursor| cursor.acked >= seq)
     }
 
-    /// Sequence number behind the last datum that the cursor's consumer is known to have.
+    /// Sequence number of the cursor's first unacknowledged datum.
     pub(crate) fn acked(&self, cursor: CursorId) -> Option<u64> {
         self.cursors.get(&cursor).map(|cursor| cursor.acked)
     }
 
-    /// Datums that the cursor's consumer does not have yet.
+    /// The number of datums that the cursor has not acknowledged.
     pub(crate) fn lag(&self, cursor: CursorId) -> u64 {
         self.acked(cursor).map_or(0, |acked| self.next - acked)
     }
 
-    /// The cursors that keep a full ring full.
+    /// The pinned cursors that are furthest behind.
     pub(crate) fn slowest(&self) -> Vec<CursorId> {
         let floor = self.floor;
         let holds = |cursor: &Cursor| cursor.pinned && cursor.acked == floor;
@@ -267,17 +264,16 @@ impl Ring {
         self.next
     }
 
-    /// Sequence number before which every cursor that the writer waits for has acknowledged everything.
+    /// The lowest acknowledged position among the pinned cursors.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// Bytes held.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Finds anew what the cursors hold.
+    /// Recomputes `floor` and `low` from the cursors.
     fn settle(&mut self) {
         let lowest = |acked: Option<u64>| acked.unwrap_or(self.next);
         let pinned = self.cursors.values().filter(|cursor| cursor.pinned);
@@ -287,11 +283,12 @@ impl Ring {
         self.low = low.max(self.oldest());
     }
 
-    /// Drops what only unpinned cursors need, oldest first, until the next datum fits.
+    /// Drops chunks that only unpinned cursors need, oldest first, until the next datum fits.
     fn evict(&mut self) {
         self.settle();
         if self.floor > self.tail_first {
-            // It could not go otherwise while one more datum of it is needed, and would grow and grow.
+            // Only chunks can be evicted. A tail that always has one needed datum would keep
+            // growing.
             self.freeze();
         }
         while !self.has_room(self.low)
@@ -304,7 +301,7 @@ impl Ring {
         }
     }
 
-    /// The oldest datum that is still there.
+    /// Sequence number of the oldest buffered datum.
     fn oldest(&self) -> u64 {
         self.chunks.front().map_or(self.tail_first, |c| c.first)
     }
@@ -462,14 +459,14 @@ mod tests {
         let back = ring.attach(ring.acked(gone));
         assert_eq!(back.first, 0, "nothing else needed the room yet");
         ring.detach(back.cursor);
-        // Nobody is left to wait for, and the next datums take the place of the first.
+        // No pinned cursor is left, so new datums evict the oldest.
         for value in 4..1_000 {
             assert_eq!(push(&mut ring, value), Ok(value));
             assert!(ring.next() - ring.oldest() <= 4);
         }
         let other = ring.attach(None).cursor;
         let back = ring.attach(ring.acked(gone));
-        assert!(back.first >= 996, "what is gone is skipped");
+        assert!(back.first >= 996, "evicted datums are skipped");
         let kept: Vec<_> = (back.first..1_000).collect();
         assert_eq!(drain(&mut ring, back.cursor), kept);
         ring.detach(gone);
@@ -485,7 +482,7 @@ mod tests {
         for value in 0..1_000 {
             assert_eq!(push(&mut ring, value), Ok(value));
             if value % 3 == 0 {
-                // Another comes, and the one before it goes without having read anything.
+                // A new cursor attaches, and the previous cursor is unpinned without reading.
                 let next = ring.attach(None).cursor;
                 ring.unpin(last);
                 last = next;
@@ -502,7 +499,7 @@ mod tests {
         let panicking = std::panic::AssertUnwindSafe(|| {
             ring.push(|out| {
                 out.extend_from_slice(b"half");
-                panic!("an encoder's own fault");
+                panic!("deliberate encoder panic");
             })
         });
         assert!(std::panic::catch_unwind(panicking).is_err());
@@ -547,8 +544,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens, each cursor reads consecutive values, one that was unpinned may skip some when
-        /// it resumes, and the ring stays within its bound.
+        /// Each cursor reads consecutive values, except that an unpinned cursor may skip values on
+        /// resume. The ring stays within its bound.
         #[test]
         fn cursors_read_every_datum_once_and_in_order(steps in steps(), capacity in 1usize..20) {
             let mut ring = Ring::new(capacity, 1 << 20);
@@ -598,7 +595,7 @@ mod tests {
                     _ => {}
                 }
                 let floor = cursors.iter().map(|c| c.2).min().unwrap_or(ring.next());
-                // A cursor that resumes may find more than fits, in a chunk that another needed too.
+                // A resuming cursor may exceed the capacity if another cursor kept its chunk alive.
                 prop_assert!(ring.next() - floor <= 2 * capacity as u64);
                 let empty = cursors.is_empty() && unpinned.is_empty();
                 prop_assert!(!empty || ring.bytes() == 0);

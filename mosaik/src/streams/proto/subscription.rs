@@ -1,16 +1,17 @@
-//! What producer and consumer say to each other to start a subscription.
+//! The handshake messages of a subscription.
 //!
-//! The consumer opens a stream and asks; the producer accepts, and from then on sends
-//! [records](super::record) while the consumer sends [`Ack`]s; or it refuses with a number and a reason.
+//! The consumer opens a stream and sends a request. The producer accepts, or refuses with a code
+//! and a reason. After accepting, the producer sends [records](super::record) and the consumer
+//! sends [`Ack`]s.
 
 use serde::{Deserialize, Serialize};
 
 use super::credit::Ack;
 use crate::id::TopicId;
 
-/// Largest message of a subscription, in bytes: a schema and some words.
+/// Maximum message size in bytes, enough for a schema and some text.
 pub(crate) const MAX_MESSAGE: usize = 128 * 1024;
-/// Largest sequence number that is believed: no producer gets there by counting.
+/// Largest sequence number accepted from a peer. No real producer can count this far.
 pub(crate) const MAX_SEQUENCE: u64 = 1 << 62;
 /// Longest reason that is sent, in bytes.
 const MAX_REASON: usize = 2048;
@@ -20,44 +21,38 @@ const MAX_REASON: usize = 2048;
 pub(crate) enum ConsumerMessage {
     /// The first message of a subscription.
     Subscribe(Subscribe),
-    /// The first and only message of a tool that wants to know what a topic looks like.
+    /// Requests a topic's name and schema. No further message follows.
     Describe {
-        /// Which topic.
         topic: TopicId,
     },
-    /// While the subscription runs.
     Ack(Ack),
 }
 
 /// Asks for a topic's datums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Subscribe {
-    /// Which topic.
     pub(crate) topic: TopicId,
-    /// Names the consumer among those of its peer, across reconnects.
+    /// Identifies the consumer within its peer, across reconnects.
     pub(crate) consumer: u64,
-    /// What the consumer takes the datums for; without it they are not checked.
+    /// The consumer's encoded schema. `None` skips the schema check.
     pub(crate) schema: Option<Vec<u8>>,
-    /// Which datums.
     pub(crate) filter: Filter,
-    /// Where to go on.
     pub(crate) resume: Option<Position>,
-    /// Bytes of records that may be sent at once.
+    /// The initial credit, in bytes of records.
     pub(crate) limit: u64,
 }
 
 /// Which of a topic's datums a consumer wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Filter {
-    /// All of them.
     #[default]
     All,
 }
 
-/// A place in a topic's sequence.
+/// A position in a producer's sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Which life of the producer.
+    /// A random id that changes whenever the producer is recreated.
     pub(crate) epoch: u64,
     /// Sequence number of the next datum wanted.
     pub(crate) next: u64,
@@ -68,40 +63,36 @@ pub(crate) struct Position {
 pub(crate) enum ProducerMessage {
     /// Records follow.
     Accept(Accept),
-    /// No.
     Refuse {
-        /// A close code's number.
+        /// A numeric `CloseCode`.
         code: u32,
-        /// The reason in words.
         reason: String,
     },
-    /// The life of the producer that the consumer was at is over.
+    /// The epoch that the consumer wants to resume has ended.
     Over {
-        /// Sequence number behind its last datum.
+        /// Sequence number after the epoch's last datum.
         next: u64,
     },
-    /// What the topic looks like.
+    /// The response to `Describe`.
     Description {
-        /// Its name.
         name: String,
-        /// Its schema, when it is known.
+        /// The encoded schema, if known.
         schema: Option<Vec<u8>>,
     },
 }
 
-/// A subscription begins.
+/// The parameters of an accepted subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Accept {
-    /// Which life of the producer.
     pub(crate) epoch: u64,
     /// Sequence number of the first datum that will be sent.
     pub(crate) first: u64,
-    /// Datums after which the producer wants an acknowledgement.
+    /// The number of datums after which the consumer should acknowledge.
     pub(crate) ack_every: u64,
 }
 
 impl Position {
-    /// Datums that lie between the position asked for and this one: those that the consumer missed.
+    /// The number of datums between `resume` and this position. Zero if the epochs differ.
     pub(crate) fn missed_since(&self, resume: Option<Self>) -> u64 {
         match resume {
             Some(resume) if resume.epoch == self.epoch => self.next.saturating_sub(resume.next),
@@ -110,7 +101,7 @@ impl Position {
     }
 }
 
-/// A reason short enough to send.
+/// Truncates `text` to `MAX_REASON` bytes, at a character boundary.
 pub(crate) fn reason(text: &str) -> String {
     let mut end = text.len().min(MAX_REASON);
     while !text.is_char_boundary(end) {
