@@ -1,12 +1,15 @@
-//! Admission: both ends prove that they mean the same network before anything is served.
+//! The admission handshake: both ends prove that they belong to the same network.
 //!
-//! The dialer opens a stream and says `Hello`: protocol version, a public digest of the network id, its
-//! boot, and a MAC. The acceptor checks it and answers `Welcome` with a MAC of its own. The MACs are
-//! keyed BLAKE3 over the role and [exported keying material] of the session, under a key derived from
-//! the network id and the shared secret, so that one session's proof is worth nothing in another. A peer
-//! of another network, version or secret is closed with a numbered reason.
+//! Nothing is served before admission. The dialer opens a stream and sends its protocol version and
+//! a `Hello`: a public digest of the network id, its incarnation, and a MAC. The acceptor verifies
+//! these and replies with a `Welcome` containing its own MAC. If the network, version or secret
+//! differs, the connection is closed with a code and a reason.
 //!
-//! While a secret is replaced, an acceptor accepts two. It answers under the one that the dialer proved.
+//! Each MAC is keyed BLAKE3 over the role, the incarnation and the session's [exported keying
+//! material], so it cannot be replayed in another session. The key is derived from the network id
+//! and the shared secret.
+//!
+//! During secret rotation, the acceptor accepts both secrets and replies using the dialer's secret.
 //!
 //! [exported keying material]: https://www.rfc-editor.org/rfc/rfc8446#section-7.5
 
@@ -22,25 +25,25 @@ use crate::{
     wire::PROTOCOL_VERSION,
 };
 
-/// What every hello starts with.
+/// Identifies the protocol in the preamble.
 const MAGIC: [u8; 4] = *b"mosk";
 /// Largest admission frame, in bytes.
 const MAX_HELLO: usize = 256;
 
-/// Who a peer is and which network it means.
+/// The local peer's credentials for one network.
 #[derive(Debug)]
 pub(crate) struct Identity {
     key: SecretKey,
     network: NetworkId,
     boot: u64,
-    /// What it proves to know.
+    /// The key used when dialing.
     mac_key: MacKey,
-    /// What others may prove in place of that.
+    /// Additional keys accepted from dialers during secret rotation.
     also_accepted: Vec<MacKey>,
 }
 
 impl Identity {
-    /// An identity of a fresh boot.
+    /// Creates an identity with a new random incarnation.
     pub(crate) fn new(key: SecretKey, network: NetworkId, shared_secret: Option<&str>) -> Self {
         Self {
             key,
@@ -51,7 +54,7 @@ impl Identity {
         }
     }
 
-    /// The same, which also accepts dialers that prove one of these secrets.
+    /// Also accepts dialers that know one of these secrets.
     pub(crate) fn also_accepting(mut self, secrets: &[String]) -> Self {
         let keys = secrets.iter();
         let keys = keys.map(|secret| MacKey::new(self.network, Some(secret)));
@@ -59,39 +62,36 @@ impl Identity {
         self
     }
 
-    /// This peer.
     pub(crate) fn peer(&self) -> PeerId {
         self.key.peer()
     }
 
-    /// The key that makes it who it is.
     pub(crate) fn key(&self) -> &SecretKey {
         &self.key
     }
 
-    /// The network it means.
     pub(crate) fn network(&self) -> NetworkId {
         self.network
     }
 
-    /// The number of this boot.
+    /// The incarnation: a random id per node start.
     pub(crate) fn boot(&self) -> u64 {
         self.boot
     }
 
-    /// What others may know of the network id, which is a capability itself.
+    /// A digest that is safe to send. The network id itself is a capability and must stay private.
     fn network_digest(&self) -> [u8; 32] {
         blake3::derive_key("mosaik/network-digest/1", self.network.as_bytes())
     }
 
-    /// The key that a dialer has proved to know, if it is accepted.
+    /// Finds the accepted key that matches the dialer's MAC.
     fn proved_key(&self, hello: &Hello, session: &[u8; 32]) -> Option<&MacKey> {
         let mut accepted = std::iter::once(&self.mac_key).chain(&self.also_accepted);
         accepted.find(|key| key.mac(Role::Dialer, hello.boot, session) == hello.mac)
     }
 }
 
-/// What follows from a network's id and a shared secret.
+/// A key derived from the network id and the shared secret.
 #[derive(Debug)]
 struct MacKey([u8; 32]);
 
@@ -120,9 +120,9 @@ enum Role {
     Acceptor = 2,
 }
 
-/// Decides about a peer that has proved itself, before it is told so.
+/// A final check on an authenticated peer, run before `Welcome` is sent.
 pub(crate) trait Gate: Sync {
-    /// Lets a boot of a peer in, or says with which code and why not.
+    /// Admits this incarnation of the peer, or returns a close code and reason.
     fn admit(
         &self,
         alpn: Alpn,
@@ -131,7 +131,7 @@ pub(crate) trait Gate: Sync {
     ) -> impl Future<Output = Result<(), (CloseCode, &'static str)>> + Send;
 }
 
-/// The version comes first and alone, so that any two versions can tell each other apart.
+/// Sent first, in its own frame, so that any two versions can detect a mismatch.
 #[derive(Debug, Serialize, Deserialize)]
 struct Preamble {
     magic: [u8; 4],
@@ -158,7 +158,7 @@ enum Message {
     Welcome(Welcome),
 }
 
-/// The dialer's side: says hello, checks the answer.
+/// Sends `Hello` and verifies the `Welcome`.
 pub(super) async fn prove_as_dialer(
     connection: Connection,
     identity: &Identity,
@@ -194,7 +194,7 @@ pub(super) async fn prove_as_dialer(
     Ok(proved(connection, welcome.boot))
 }
 
-/// The acceptor's side: checks the hello, asks `gate`, says welcome.
+/// Verifies the `Hello`, consults `gate`, and sends `Welcome`.
 pub(super) async fn prove_as_acceptor(
     connection: Connection,
     identity: &Identity,
@@ -271,7 +271,7 @@ fn proved(connection: Connection, boot: u64) -> Connection {
     }
 }
 
-/// What the peer said when it closed, in place of the stream error that the close looked like first.
+/// Recovers the peer's close reason, because a close may first appear as a stream error.
 async fn refusal(connection: &Connection, error: LinkError) -> ConnectError {
     match error {
         LinkError::Decode(_) => malformed(connection),
@@ -281,7 +281,7 @@ async fn refusal(connection: &Connection, error: LinkError) -> ConnectError {
     }
 }
 
-/// Closes a connection that has proved nothing in time.
+/// Closes a connection that did not complete admission in time.
 pub(super) fn too_late(connection: &Connection) -> ConnectError {
     let (code, reason) = (CloseCode::TimedOut, "no proof of admission in time");
     connection.close(code, reason);

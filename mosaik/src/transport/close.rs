@@ -1,4 +1,4 @@
-//! Why connections and streams are closed: numbers that never change meaning.
+//! Stable numeric codes for closing connections and streams.
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ macro_rules! close_codes {
 }
 
 close_codes! {
-    /// The work is done or nobody needs it any more.
+    /// The work is complete or no longer needed.
     Done = 0, "done";
     /// The peer is shutting down gracefully.
     ShuttingDown = 1, "shutting down";
@@ -59,21 +59,21 @@ close_codes! {
     NotAdmitted = 3, "not admitted";
     /// The peer speaks another protocol version; run the same release on both.
     VersionMismatch = 4, "another protocol version";
-    /// What the peer sent cannot be understood.
+    /// The peer sent an invalid message.
     Malformed = 5, "malformed message";
     /// The peer did not answer in time.
     TimedOut = 6, "timed out";
     /// Another connection between the same two peers took over.
     Duplicate = 7, "duplicate connection";
-    /// The peer was restarted, and this connection belonged to its earlier boot.
+    /// The peer restarted, and this connection belonged to its previous incarnation.
     Superseded = 8, "superseded by a later boot";
     /// Too many connections, streams or subscriptions already.
     NoCapacity = 9, "no capacity";
-    /// Nothing of that name is here.
+    /// The requested topic or group does not exist on this peer.
     NotFound = 10, "not found";
-    /// Admission rules keep the peer out.
+    /// The admission rules reject the peer.
     NotAllowed = 11, "not allowed";
-    /// The consumer took nothing for too long.
+    /// The consumer stalled for too long.
     TooSlow = 12, "too slow";
     /// The two sides declare different types under one name.
     SchemaMismatch = 13, "schema mismatch";

@@ -1,4 +1,4 @@
-//! A proved connection to a peer, and the halves of its streams.
+//! An authenticated connection to a peer, and the halves of its streams.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -9,10 +9,10 @@ use super::memory;
 use super::{Alpn, CloseCode, LinkError, iroh};
 use crate::id::PeerId;
 
-/// Longest reason of a peer that is kept, in characters.
+/// Maximum length of a peer's close reason, in characters. Longer reasons are truncated.
 const MAX_REASON: usize = 256;
 
-/// A connection whose two ends have proved themselves to each other.
+/// A mutually authenticated connection.
 ///
 /// Clones share the connection; it closes when the last is dropped.
 #[derive(Clone)]
@@ -21,7 +21,7 @@ pub(crate) struct Connection {
     pub(super) facts: Arc<Facts>,
 }
 
-/// What is known of a connection from its start.
+/// The immutable properties of a connection.
 #[derive(Debug)]
 pub(super) struct Facts {
     pub(super) peer: PeerId,
@@ -31,7 +31,7 @@ pub(super) struct Facts {
     pub(super) stable_id: u64,
 }
 
-/// What carries the bytes.
+/// The underlying transport.
 #[derive(Clone)]
 pub(super) enum Carrier {
     Iroh(iroh::Connection),
@@ -44,12 +44,12 @@ pub(super) enum Carrier {
 pub(crate) struct Closed {
     /// The code, [`CloseCode::TimedOut`] when the peer went silent.
     pub(crate) code: CloseCode,
-    /// The reason in words.
     pub(crate) reason: String,
 }
 
 impl Closed {
-    /// What a peer said, fit to be shown: peers choose the words, and terminals obey control characters.
+    /// Truncates a peer-supplied reason and replaces its control characters, so that it is safe to
+    /// print to a terminal.
     pub(super) fn told(code: CloseCode, reason: &str) -> Self {
         let shown = reason.chars().take(MAX_REASON);
         let shown = shown.map(|c| {
@@ -66,8 +66,7 @@ impl Closed {
     }
 }
 
-/// Whether a character does something rather than show something: control characters, and those that turn the
-/// direction of a text.
+/// Whether `c` is a control character or changes the text direction.
 fn is_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -94,17 +93,15 @@ macro_rules! carried {
 }
 
 impl Connection {
-    /// The peer at the other end.
     pub(crate) fn peer(&self) -> PeerId {
         self.facts.peer
     }
 
-    /// Which boot of the peer it is: a random number of the peer's endpoint.
+    /// The peer's incarnation: a random id per node start.
     pub(crate) fn boot(&self) -> u64 {
         self.facts.boot
     }
 
-    /// The protocol it is for.
     pub(crate) fn alpn(&self) -> Alpn {
         self.facts.alpn
     }
@@ -114,7 +111,7 @@ impl Connection {
         self.facts.dialed
     }
 
-    /// A number that no other connection of this process has.
+    /// An id that is unique among the connections of this process.
     pub(crate) fn stable_id(&self) -> u64 {
         self.facts.stable_id
     }
@@ -124,12 +121,12 @@ impl Connection {
         carried!(&self.carrier, c => c.rtt())
     }
 
-    /// A number that changes when a packet of the peer arrives, a keep-alive included.
+    /// A counter that changes whenever a packet arrives from the peer, including keep-alives.
     pub(crate) fn activity(&self) -> u64 {
         carried!(&self.carrier, c => c.activity())
     }
 
-    /// Whether anything arrives from the peer within `limit`, which is asked to answer.
+    /// Probes the peer, and returns whether any packet arrives within `limit`.
     pub(super) async fn answers(&self, limit: Duration) -> bool {
         match &self.carrier {
             Carrier::Iroh(c) => c.answers(limit).await,
@@ -138,7 +135,7 @@ impl Connection {
         }
     }
 
-    /// Opens a stream. The peer sees it with the first bytes on it.
+    /// Opens a stream. The peer sees the stream only when its first bytes arrive.
     pub(crate) async fn open_bi(&self) -> Result<(SendHalf, RecvHalf), LinkError> {
         match &self.carrier {
             Carrier::Iroh(c) => c.open_bi().await,
@@ -156,18 +153,18 @@ impl Connection {
         }
     }
 
-    /// Closes all of it at once; what is not delivered is lost.
+    /// Closes the connection and all its streams immediately. Undelivered data is lost.
     pub(crate) fn close(&self, code: CloseCode, reason: &str) {
         carried!(&self.carrier, c => c.close(code, reason));
     }
 
-    /// Waits for its end.
+    /// Waits until the connection is closed.
     pub(crate) async fn closed(&self) -> Closed {
         let Closed { code, reason } = carried!(&self.carrier, c => c.closed().await);
         Closed::told(code, &reason)
     }
 
-    /// Whether it still works, as far as this end knows.
+    /// Whether this end has not yet observed a close.
     pub(crate) fn is_open(&self) -> bool {
         carried!(&self.carrier, c => c.close_reason().is_none())
     }
@@ -212,7 +209,7 @@ impl SendHalf {
         }
     }
 
-    /// Says that nothing follows, and waits until the peer has taken everything or stopped reading.
+    /// Ends the stream, and waits until the peer acknowledges all data or stops reading.
     pub(crate) async fn finish(&mut self) -> Result<(), LinkError> {
         match self {
             Self::Iroh(half) => half.finish().await,
@@ -221,7 +218,7 @@ impl SendHalf {
         }
     }
 
-    /// Gives the stream up; what is not delivered is lost.
+    /// Aborts the stream. Undelivered data is lost.
     pub(crate) fn reset(&mut self, code: CloseCode) {
         match self {
             Self::Iroh(half) => half.reset(code),
@@ -239,8 +236,8 @@ pub(crate) enum RecvHalf {
 }
 
 impl RecvHalf {
-    /// Appends what has arrived to `buffer`, at most its spare capacity, waiting for at least a byte.
-    /// Zero says that the stream ended. Cancel-safe.
+    /// Waits for data and appends it to `buffer`, up to the spare capacity. Returns zero at the end
+    /// of the stream. Cancel-safe.
     pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
         match self {
             Self::Iroh(half) => half.read_buf(buffer).await,
@@ -249,7 +246,7 @@ impl RecvHalf {
         }
     }
 
-    /// Tells the peer to send no more.
+    /// Asks the peer to stop sending.
     pub(crate) fn stop(&mut self, code: CloseCode) {
         match self {
             Self::Iroh(half) => half.stop(code),

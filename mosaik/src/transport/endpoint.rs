@@ -1,4 +1,4 @@
-//! The endpoint: binds, dials, accepts, and hands out proved connections.
+//! The endpoint, which dials and accepts authenticated connections.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use crate::{
     rt::{self, watch},
 };
 
-/// A protocol family, one connection a peer pair each.
+/// An application protocol. Each pair of peers has one connection per protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Alpn {
     /// Gossip, catalog sync, probes.
@@ -36,10 +36,9 @@ pub(crate) enum Alpn {
 }
 
 impl Alpn {
-    /// All of them.
     pub(crate) const ALL: [Self; 3] = [Self::Discovery, Self::Streams, Self::Groups];
 
-    /// Its name on the wire.
+    /// The ALPN identifier on the wire.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Discovery => "mosaik/discovery/1",
@@ -48,7 +47,6 @@ impl Alpn {
         }
     }
 
-    /// The protocol of that name.
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -56,29 +54,24 @@ impl Alpn {
     }
 }
 
-/// How an endpoint is bound.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// Who this peer is and which network it means.
     pub(crate) identity: Arc<Identity>,
-    /// What carries the bytes.
     pub(crate) carrier: CarrierConfig,
 }
 
-/// What carries an endpoint's bytes.
+/// Selects and configures the underlying transport.
 #[derive(Clone, Debug)]
 pub(crate) enum CarrierConfig {
     /// QUIC over UDP.
     Iroh {
-        /// Socket addresses to bind; the carrier's choice when empty.
+        /// Socket addresses to bind. If empty, iroh's defaults apply.
         bind: Vec<SocketAddr>,
-        /// How it is reached from outside its local network.
         reach: Reach,
     },
     /// The in-memory network.
     #[cfg(any(test, feature = "sim"))]
     Memory {
-        /// The network.
         fabric: memory::Fabric,
         /// The port to bind; 0 for any.
         port: u16,
@@ -87,7 +80,7 @@ pub(crate) enum CarrierConfig {
 
 #[cfg(test)]
 impl CarrierConfig {
-    /// Any port of a host of its own in `fabric`.
+    /// Binds any port on a dedicated host in `fabric`.
     pub(crate) fn memory(fabric: memory::Fabric) -> Self {
         Self::Memory { fabric, port: 0 }
     }
@@ -108,11 +101,12 @@ enum Kind {
 }
 
 impl Endpoint {
-    /// Binds. Waits for nothing outside this machine.
+    /// Binds the endpoint, without waiting for any other machine.
     pub(crate) async fn bind(config: Config) -> Result<Self, BindError> {
         let kind = match config.carrier {
             CarrierConfig::Iroh { bind, reach } => {
-                // Boxed, because the future is large and would make every future that builds a network so.
+                // Boxed, because this large future would inflate every future that builds a
+                // network.
                 let bound = Box::pin(iroh::Endpoint::bind(&config.identity, &bind, reach));
                 Kind::Iroh(bound.await?)
             }
@@ -128,17 +122,15 @@ impl Endpoint {
         })
     }
 
-    /// This peer.
     pub(crate) fn peer(&self) -> PeerId {
         self.identity.peer()
     }
 
-    /// Who this peer is and which network it means.
     pub(crate) fn identity(&self) -> &Arc<Identity> {
         &self.identity
     }
 
-    /// Where this peer can be reached, as it learns it.
+    /// Watches the local addresses, which change as the endpoint discovers them.
     pub(crate) fn addr(&self) -> watch::Receiver<PeerAddr> {
         match &self.kind {
             Kind::Iroh(endpoint) => endpoint.addr(),
@@ -147,7 +139,7 @@ impl Endpoint {
         }
     }
 
-    /// The sockets that it is bound to; none of a simulated one.
+    /// The bound socket addresses. Empty for a simulated endpoint.
     pub(crate) fn sockets(&self) -> Vec<SocketAddr> {
         match &self.kind {
             Kind::Iroh(endpoint) => endpoint.sockets(),
@@ -156,7 +148,7 @@ impl Endpoint {
         }
     }
 
-    /// The addresses that the program gave as this endpoint's own.
+    /// The external addresses configured by the application.
     pub(crate) fn external(&self) -> BTreeSet<SocketAddr> {
         match &self.kind {
             Kind::Iroh(endpoint) => endpoint.reach().external.clone(),
@@ -174,8 +166,8 @@ impl Endpoint {
         }
     }
 
-    /// Dials, and returns once both ends have proved themselves. Those that share a `turn` prove themselves one
-    /// after the other.
+    /// Dials and runs the admission handshake. Dials that share `turn` run their handshakes one at
+    /// a time.
     pub(super) async fn connect(
         &self,
         addr: &PeerAddr,
@@ -195,7 +187,7 @@ impl Endpoint {
             .unwrap_or(Err(ConnectError::TimedOut))
     }
 
-    /// Dials without proving anything.
+    /// Dials without running the admission handshake.
     pub(super) async fn dial(
         &self,
         addr: &PeerAddr,
@@ -209,7 +201,7 @@ impl Endpoint {
         Ok(unproved(carrier, addr.peer, alpn, true))
     }
 
-    /// The next connection that somebody opens to us; `None` once the endpoint is closed.
+    /// Waits for an incoming connection. Returns `None` once the endpoint is closed.
     pub(crate) async fn accept(&self) -> Option<Incoming> {
         let kind = match &self.kind {
             Kind::Iroh(endpoint) => IncomingKind::Iroh(Box::new(endpoint.accept().await?)),
@@ -222,8 +214,8 @@ impl Endpoint {
         })
     }
 
-    /// Closes all connections, telling the peers, and frees the sockets. Waits at most for `limit` until the
-    /// peers have heard of it; the sockets are freed in the background then.
+    /// Closes all connections and frees the sockets. If peers do not confirm within `limit`, the
+    /// sockets are freed in the background.
     pub(crate) async fn close(&self, limit: Duration) {
         match &self.kind {
             Kind::Iroh(endpoint) => endpoint.close(limit).await,
@@ -233,7 +225,7 @@ impl Endpoint {
     }
 }
 
-/// A connection that somebody opens to us, before it has proved anything.
+/// An incoming connection that is not yet authenticated.
 pub(crate) struct Incoming {
     kind: IncomingKind,
     identity: Arc<Identity>,
@@ -246,7 +238,7 @@ enum IncomingKind {
 }
 
 impl Incoming {
-    /// Completes the handshake: both ends prove themselves, and `gate` has the last word.
+    /// Runs the transport and admission handshakes. `gate` may still refuse an authenticated peer.
     pub(super) async fn admit(self, gate: &impl Gate) -> Result<Connection, NotAdmitted> {
         let deadline = rt::now() + ADMISSION_TIMEOUT;
         let handshake = async {
@@ -277,12 +269,11 @@ impl Incoming {
     }
 }
 
-/// A connection that somebody opened to us, and that was not admitted.
+/// An incoming connection that failed admission.
 #[derive(Clone, Debug)]
 pub(crate) struct NotAdmitted {
-    /// Who it was, as far as the carrier proved it.
+    /// The remote peer, if the transport handshake completed.
     pub(crate) peer: Option<PeerId>,
-    /// Why.
     pub(crate) error: ConnectError,
 }
 
@@ -310,12 +301,12 @@ fn unproved(carrier: Carrier, peer: PeerId, alpn: Alpn, dialed: bool) -> Connect
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// Choose another address or port, or port 0 for any free one.
+    /// The address is unavailable. Choose another address or port, or port 0 for any free port.
     #[error("cannot bind {addr}: {reason}; choose a free port, or port 0 for any")]
     Address {
-        /// What was to be bound.
+        /// The requested address.
         addr: String,
-        /// What the operating system said.
+        /// The operating system's error message.
         reason: String,
     },
 }
@@ -324,24 +315,25 @@ pub enum BindError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// That is this peer itself.
+    /// The target is the local peer.
     #[error("cannot connect to myself")]
     Myself,
-    /// Give its address along with its id, or a peer that knows it.
+    /// No address is known for the peer. Provide its address, or bootstrap from a peer that knows
+    /// the address.
     #[error("no address of the peer is known; give `id@ip:port` or its ticket")]
     NoAddress,
-    /// Check that it runs and that its address is reachable from here.
+    /// The peer did not respond. Check that the peer is running and reachable.
     #[error("the peer did not answer in time; check that it runs and is reachable")]
     TimedOut,
-    /// The peer, or this one, refused; the reason says why.
+    /// One side refused the connection.
     #[error("refused: {code}: {reason}")]
     Refused {
-        /// The numbered reason.
+        /// The machine-readable reason.
         code: CloseCode,
-        /// The reason in words.
+        /// The human-readable reason.
         reason: String,
     },
-    /// The carrier failed; the text says how.
+    /// The underlying transport failed with the given message.
     #[error("cannot connect: {0}")]
     Transport(String),
     /// The network is shutting down.

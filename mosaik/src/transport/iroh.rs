@@ -1,6 +1,6 @@
 //! The iroh carrier: QUIC by public key, over UDP, with hole punching and relays where allowed.
 //!
-//! A QUIC handshake that has begun runs to its end, whoever gives it up meanwhile: see [`Handshakes`].
+//! A QUIC handshake continues even if its caller is cancelled. See [`Handshakes`].
 
 use std::{
     net::SocketAddr,
@@ -27,11 +27,11 @@ use crate::{
     rt::{self, Tasks, watch},
 };
 
-/// Label of the keying material that admission proves.
+/// Exporter label of the keying material used for admission.
 const KEYING_LABEL: &[u8] = b"EXPORTER-mosaik-admission-1";
-/// How long a handshake may go on that nobody waits for.
+/// How long an abandoned handshake may continue.
 const LAST_HANDSHAKES: Duration = Duration::from_millis(500);
-/// How often it is looked whether an answer has arrived.
+/// How often a probe checks for a response.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// An iroh endpoint.
@@ -43,10 +43,10 @@ pub(super) struct Endpoint {
 
 #[derive(Debug)]
 struct Shared {
-    /// Empty once closed: sockets close with the last clone, and handles that outlive the network hold
-    /// this.
+    /// `None` once closed. The sockets close with the last clone of the iroh endpoint, so handles
+    /// that outlive the network must not retain it.
     inner: Mutex<Option<endpoint::Endpoint>>,
-    /// Follows the endpoint's addresses.
+    /// Runs the task that watches the endpoint's addresses.
     tasks: Tasks,
     handshakes: Handshakes,
     reach: Reach,
@@ -59,24 +59,25 @@ impl Drop for Shared {
     }
 }
 
-/// QUIC handshakes, each a task of its own.
+/// Runs each QUIC handshake in its own task.
 ///
-/// A peer does not confirm the close of a connection whose handshake is not complete. The endpoint would wait for that in
-/// vain: three seconds, if no round-trip time is known yet. So a connection that is given up completes its handshake
-/// first, and is closed then. That takes a live peer a few round trips.
+/// A peer does not confirm a close during the handshake. The endpoint would then wait for a
+/// timeout, which is three seconds without an RTT sample. An abandoned connection therefore
+/// completes its handshake before it closes. With a live peer, this takes a few round trips.
 #[derive(Clone, Debug)]
 struct Handshakes(Tasks);
 
 impl Handshakes {
-    /// Begins a handshake. What it returns ends without an outcome if the endpoint is closed meanwhile.
+    /// Starts a handshake. If the endpoint closes first, the returned channel closes without a
+    /// result.
     fn begin<E: Send + 'static>(
         &self,
         handshake: impl Future<Output = Result<endpoint::Connection, E>> + Send + 'static,
     ) -> oneshot::Receiver<Result<endpoint::Connection, E>> {
-        let (mut told, outcome) = oneshot::channel();
+        let (mut sender, outcome) = oneshot::channel();
         self.0.spawn(async move {
             let given_up = async {
-                told.closed().await;
+                sender.closed().await;
                 rt::sleep(LAST_HANDSHAKES).await;
             };
             let done = tokio::select! {
@@ -84,7 +85,7 @@ impl Handshakes {
                 done = handshake => done,
                 () = given_up => return,
             };
-            if let Err(Ok(unwanted)) = told.send(done) {
+            if let Err(Ok(unwanted)) = sender.send(done) {
                 let code = VarInt::from_u32(CloseCode::Done.code());
                 unwanted.close(code, b"not needed any more");
             }
@@ -92,10 +93,10 @@ impl Handshakes {
         outcome
     }
 
-    /// Waits for those that have begun, but not for peers that do not answer.
+    /// Waits up to `HANDSHAKE_GRACE` for running handshakes, then cancels the rest.
     async fn end(&self) {
         if rt::timeout(LAST_HANDSHAKES, self.0.wait()).await.is_err() {
-            tracing::debug!("a peer does not complete its handshake");
+            tracing::debug!("timed out waiting for handshakes");
         }
         self.0.cancel();
         self.0.wait().await;
@@ -208,8 +209,9 @@ impl Endpoint {
         })
     }
 
-    /// Waits at most for `limit` until the peers have heard of it; the sockets are freed then. Otherwise that is
-    /// so three times the round-trip time of the slowest peer later, some 3 s if there is no answer at all.
+    /// Waits at most `limit` for peers to confirm the close, then frees the sockets. On timeout,
+    /// the sockets are freed after three times the slowest peer's RTT, or about 3 s if a peer never
+    /// responded.
     pub(super) async fn close(&self, limit: Duration) {
         self.shared.tasks.cancel();
         self.shared.tasks.wait().await;
@@ -217,9 +219,9 @@ impl Endpoint {
             return;
         };
         let handshakes = self.shared.handshakes.clone();
-        // In a task of its own, because a close that is given up in the middle can never be completed.
+        // Use a separate task, because a cancelled close can never be completed.
         let closing = self.shared.tasks.spawn_uncancelled(async move {
-            // Whoever dials this endpoint now is answered as well, and need not wait for it.
+            // Refuse new dials explicitly, so that dialers do not wait for a timeout.
             let refuse = async {
                 while let Some(incoming) = inner.accept().await {
                     incoming.refuse();
@@ -263,7 +265,6 @@ pub(super) async fn handshake(
     Ok((Connection(connection), peer, alpn))
 }
 
-/// An iroh connection.
 #[derive(Clone, Debug)]
 pub(super) struct Connection(endpoint::Connection);
 
@@ -281,19 +282,20 @@ impl Connection {
         self.0.stats().udp_rx.datagrams
     }
 
-    /// Whether anything arrives from the peer within `limit`. The peer acknowledges a datagram, which nobody reads.
+    /// Whether any packet arrives within `limit`. Sends an empty datagram, never read, to trigger
+    /// an acknowledgement.
     pub(super) async fn answers(&self, limit: Duration) -> bool {
         let before = self.activity();
         if let Err(error) = self.0.send_datagram(Bytes::new()) {
-            // Keep-alives arrive all the same.
-            tracing::debug!(%error, "a peer is not asked to answer");
+            // Keep-alives still count as a response.
+            tracing::debug!(%error, "failed to send liveness probe");
         }
         let arrives = async {
             while self.activity() <= before && self.close_reason().is_none() {
                 rt::sleep(LOOK).await;
             }
         };
-        // While this process stands still, no peer can answer.
+        // Exclude time in which this process is suspended, because no response can be seen then.
         rt::timeout_awake(limit, arrives).await.is_some() && self.close_reason().is_none()
     }
 
@@ -432,7 +434,7 @@ fn closed(error: ConnectionError) -> Closed {
             code: CloseCode::TimedOut,
             reason: "the peer went silent".into(),
         },
-        // A peer may have chosen these words too.
+        // This text may also come from the peer.
         other => Closed::told(CloseCode::Other(u32::MAX), &other.to_string()),
     }
 }
@@ -469,7 +471,7 @@ fn describe(bind: &[SocketAddr]) -> String {
     addrs.join(", ")
 }
 
-/// The same for an error in which a peer may have chosen the words.
+/// Like `chain`, but sanitized, because the error may contain text from a peer.
 fn shown(error: &(dyn std::error::Error + 'static)) -> String {
     Closed::told(CloseCode::Done, &chain(error)).reason
 }
@@ -496,9 +498,9 @@ mod tests {
     use super::*;
     use crate::id::{NetworkId, SecretKey};
 
-    /// Far above what any step here takes.
+    /// Much longer than any step in these tests.
     const DEADLINE: Duration = Duration::from_secs(20);
-    /// Below what closing takes where a peer does not confirm it.
+    /// Shorter than the timeout of an unconfirmed close.
     const SOON: Duration = Duration::from_secs(2);
 
     async fn endpoint() -> Endpoint {
@@ -508,8 +510,8 @@ mod tests {
         bound.await.unwrap()
     }
 
-    /// A dialer and an acceptor, and a connection between them that the acceptor has not answered yet. The dial is given
-    /// up by then.
+    /// Returns a dialer, an acceptor, and an unanswered incoming connection whose dial was
+    /// cancelled.
     async fn half_open() -> (Endpoint, Endpoint, Incoming) {
         let (dialer, acceptor) = (endpoint().await, endpoint().await);
         let addr = acceptor.addr().borrow().clone();
@@ -518,9 +520,9 @@ mod tests {
             let accept = acceptor.accept();
             tokio::select! {
                 biased;
-                _ = &mut dial => panic!("nobody has answered"),
+                _ = &mut dial => panic!("the dial finished before it was accepted"),
                 incoming = accept => incoming.unwrap(),
-                () = rt::sleep(DEADLINE) => panic!("nothing has arrived"),
+                () = rt::sleep(DEADLINE) => panic!("no incoming connection arrived"),
             }
         };
         (dialer, acceptor, incoming)
@@ -533,7 +535,7 @@ mod tests {
         rt::now() - began
     }
 
-    /// Closing is as fast as it can be: a machine that is busy may make it slow once, and hardly three times.
+    /// Asserts that closing is fast. Allows three attempts to tolerate a busy machine.
     async fn is_soon(closing: impl AsyncFn() -> Duration) {
         let mut took = Vec::new();
         for _ in 0..3 {
@@ -575,7 +577,7 @@ mod tests {
             let addr = acceptor.addr().borrow().clone();
             let mut dial = Box::pin(dialer.connect(&addr, Alpn::Streams));
             let arrives = rt::timeout(Duration::from_millis(200), &mut dial).await;
-            assert!(arrives.is_err(), "nobody accepts");
+            assert!(arrives.is_err(), "the dial must still be pending");
             let first = close(&acceptor).await;
             assert!(dial.await.is_err());
             first.max(close(&dialer).await)

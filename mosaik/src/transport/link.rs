@@ -14,9 +14,7 @@ const READ_SIZE: usize = 16 * 1024;
 /// A stream that carries frames of type `Tx` one way and `Rx` the other.
 #[derive(Debug)]
 pub(crate) struct Link<Tx, Rx> {
-    /// The sending direction.
     pub(crate) tx: LinkSender<Tx>,
-    /// The receiving direction.
     pub(crate) rx: LinkReceiver<Rx>,
 }
 
@@ -26,12 +24,12 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
         Ok(Self::new(connection.open_bi().await?, limit))
     }
 
-    /// Puts frames of at most `limit` bytes on a stream.
+    /// Wraps a stream, with frames of at most `limit` bytes.
     pub(crate) fn new((send, recv): (SendHalf, RecvHalf), limit: usize) -> Self {
         Self::resume((send, (recv, BytesMut::new())), limit)
     }
 
-    /// Puts frames of at most `limit` bytes on a stream of which some bytes were read already.
+    /// Like `new`, for a stream with bytes that were already read ahead.
     pub(crate) fn resume((send, (recv, buffer)): Halves, limit: usize) -> Self {
         Self {
             tx: LinkSender {
@@ -51,13 +49,13 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
 }
 
 impl<Tx: Serialize, Rx> Link<Tx, Rx> {
-    /// The bare stream, and what was read ahead of it: for frames of other types.
+    /// Returns the raw stream and its read-ahead buffer, for switching to other frame types.
     pub(crate) fn into_halves(self) -> Halves {
         (self.tx.half, (self.rx.half, self.rx.buffer))
     }
 }
 
-/// Both halves of a stream, with what was read ahead of it.
+/// Both halves of a stream, with the read-ahead buffer.
 pub(crate) type Halves = (SendHalf, (RecvHalf, BytesMut));
 
 /// The sending direction of a link.
@@ -75,13 +73,13 @@ impl<T: Serialize> LinkSender<T> {
         self.half.write_all(&frame).await
     }
 
-    /// Sends the explicit end and waits until the peer has taken everything.
+    /// Sends the end marker and waits until the peer has acknowledged all data.
     pub(crate) async fn finish(mut self) -> Result<(), LinkError> {
         self.half.write_all(&wire::END).await?;
         self.half.finish().await
     }
 
-    /// The bare half, for bytes that are framed already.
+    /// Returns the raw half, for sending bytes that are already framed.
     pub(crate) fn into_half(self) -> SendHalf {
         self.half
     }
@@ -98,10 +96,10 @@ pub(crate) struct LinkReceiver<T> {
 }
 
 impl<T> LinkReceiver<T> {
-    /// The content of the next frame, whatever it is, or `None` behind the explicit end. Cancel-safe.
+    /// The undecoded payload of the next frame, or `None` after the end marker. Cancel-safe.
     ///
     /// # Errors
-    /// [`LinkError::Truncated`] when the stream stops without its end.
+    /// [`LinkError::Truncated`] if the stream ends without the end marker.
     pub(crate) async fn recv_frame(&mut self) -> Result<Option<Bytes>, LinkError> {
         let Some(len) = self.fill().await? else {
             return Ok(None);
@@ -110,7 +108,7 @@ impl<T> LinkReceiver<T> {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
-    /// Reads until the buffer begins with a whole frame, and says how long its content is.
+    /// Reads until the buffer starts with a complete frame. Returns the payload length.
     async fn fill(&mut self) -> Result<Option<usize>, LinkError> {
         if self.ended {
             return Ok(None);
@@ -134,10 +132,10 @@ impl<T> LinkReceiver<T> {
 }
 
 impl<T: DeserializeOwned> LinkReceiver<T> {
-    /// The next frame, or `None` behind the explicit end. Cancel-safe.
+    /// The next frame, or `None` after the end marker. Cancel-safe.
     ///
     /// # Errors
-    /// [`LinkError::Truncated`] when the stream stops without its end.
+    /// [`LinkError::Truncated`] if the stream ends without the end marker.
     pub(crate) async fn recv(&mut self) -> Result<Option<T>, LinkError> {
         let Some(len) = self.fill().await? else {
             return Ok(None);
@@ -147,12 +145,12 @@ impl<T: DeserializeOwned> LinkReceiver<T> {
         Ok(Some(value?))
     }
 
-    /// The bare half and what it has read ahead, for bytes of another framing.
+    /// Returns the raw half and its read-ahead buffer, for switching to another framing.
     pub(crate) fn into_half(self) -> (RecvHalf, BytesMut) {
         (self.half, self.buffer)
     }
 
-    /// Tells the peer to send no more.
+    /// Asks the peer to stop sending.
     pub(crate) fn stop(&mut self, code: CloseCode) {
         self.half.stop(code);
     }
@@ -162,19 +160,16 @@ impl<T: DeserializeOwned> LinkReceiver<T> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum LinkError {
-    /// The connection is gone.
     #[error("connection closed: {0}")]
     Connection(Closed),
-    /// The peer gave this stream up, or told us to stop sending.
+    /// The peer reset or stopped the stream.
     #[error("stream closed by the peer: {0}")]
     Stream(CloseCode),
     /// The stream ended in the middle: the peer crashed or is faulty.
     #[error("stream ended without its end mark")]
     Truncated,
-    /// The peer sent what cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// What we wanted to send cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
 }

@@ -1,4 +1,4 @@
-//! At most one connection a peer and protocol.
+//! Keeps at most one connection per peer and protocol.
 
 use std::{
     collections::BTreeMap,
@@ -18,32 +18,35 @@ use crate::{
     rt::{self, Tasks, watch},
 };
 
-/// New connections that wait for their subsystem to serve them.
+/// Maximum number of new connections waiting for their subsystem.
 const BACKLOG: usize = 256;
-/// How long a dialer whose dial gave way waits for the peer's own dial to arrive.
+/// How long the loser of a tie-break waits for the peer's dial to arrive.
 const TIE_BREAK_WAIT: Duration = Duration::from_millis(500);
-/// How long a dial of ours that stands may take before the peer's is let in after all.
+/// How long our winning dial may take before the peer's dial is accepted instead.
 const DIAL_GRACE: Duration = Duration::from_millis(300);
-/// How long a dialer waits that was refused because of an earlier boot of its own.
+/// Delay before redialing a peer that was still connected to our previous incarnation.
 const REDIAL_WAIT: Duration = Duration::from_millis(20);
-/// How long an earlier boot of a peer has to answer, at least, before it is taken for dead; else four times the way to
-/// it and back.
+/// An earlier incarnation is considered dead if it does not respond within this time or four RTTs,
+/// whichever is longer.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
-/// How long a dialer waits that was refused because another live node has its key: a process is often started before the
-/// last one is quite gone.
+/// Delay before redialing after `IdentityInUse`. A process is often started before its predecessor
+/// has fully exited.
 const FAREWELL_WAIT: Duration = Duration::from_millis(250);
-/// How often a dial that gave way, or met an earlier boot, is tried again.
+/// Maximum attempts for a dial that loses a tie-break or conflicts with an earlier incarnation.
 const MAX_REDIALS: usize = 4;
-/// Further places to look for a peer that wait to be dialed.
+/// Maximum number of additional addresses queued for a running dial.
 const MAX_PLACES: usize = 4;
 
 /// The connections of one protocol. Clones share them.
 ///
-/// When two peers dial each other at once, the dial of the peer with the lower id stands: the other
-/// acceptor refuses with [`CloseCode::Duplicate`], and its dialer takes the connection that arrives. A
-/// connection to a new boot of a peer replaces the one to its earlier boot, unless the earlier boot still answers: then
-/// two live nodes have one secret key, and the later one is refused with [`CloseCode::IdentityInUse`]. Who asks for a peer that is being
-/// dialed joins the dial, and adds the addresses that it did not know.
+/// When two peers dial each other at once, the dial from the lower peer id wins. The losing dial is
+/// refused with [`CloseCode::Duplicate`], and its caller gets the incoming connection.
+///
+/// A connection to a peer's new incarnation replaces the old connection. If the old incarnation
+/// still responds, two live nodes share a secret key, and the newcomer is refused with
+/// [`CloseCode::IdentityInUse`].
+///
+/// Concurrent `connect` calls for one peer share a dial and add their addresses to it.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
     inner: Arc<Inner>,
@@ -65,13 +68,13 @@ struct Slot {
     dial: Option<Dial>,
 }
 
-/// A dial that is under way.
+/// A dial in progress.
 #[derive(Debug)]
 struct Dial {
     outcome: watch::Receiver<Option<Outcome>>,
-    /// Where it looks for the peer.
+    /// The addresses already given to this dial.
     known: PeerAddr,
-    /// Where it is to look besides.
+    /// Passes additional addresses to the dial task.
     places: mpsc::Sender<PeerAddr>,
 }
 
@@ -159,7 +162,8 @@ impl Pool {
         slots.values_mut().filter_map(Slot::open).collect()
     }
 
-    /// Closes a connection to any other boot of the peer than `boot`. Returns whether there was one.
+    /// Closes the connection to the peer if its incarnation is not `boot`. Returns whether a
+    /// connection was closed.
     pub(crate) fn supersede(&self, peer: &PeerId, boot: u64) -> bool {
         let stale = self
             .get(peer)
@@ -170,7 +174,7 @@ impl Pool {
         stale.is_some()
     }
 
-    /// Closes a connection to exactly that boot of the peer.
+    /// Closes the connection to the peer if its incarnation is `boot`.
     pub(crate) fn retire(&self, peer: &PeerId, boot: u64) {
         let stale = self
             .get(peer)
@@ -180,7 +184,7 @@ impl Pool {
         }
     }
 
-    /// Forgets peers without a connection; call now and then.
+    /// Removes peers without a connection or dial. Call this periodically.
     pub(crate) fn sweep(&self) {
         let mut slots = self.inner.slots();
         slots.retain(|_, slot| slot.dial.is_some() || slot.open().is_some());
@@ -192,11 +196,11 @@ impl Inner {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks for a peer in all the places that it is told of; the first connection ends it.
+    /// Dials `addr` and any additional addresses concurrently. The first connection wins.
     async fn dial(&self, addr: PeerAddr, mut places: mpsc::Receiver<PeerAddr>) -> Outcome {
         let peer = addr.peer;
-        // Two connections of ours that proved themselves at once would replace each other, and not in the
-        // same order at both ends.
+        // Serialize admission. Two connections admitted at once could replace each other in a
+        // different order at each end.
         let turn = Turn::new(());
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(addr, &turn));
@@ -205,8 +209,8 @@ impl Inner {
             let installed = self.installed.notified();
             tokio::pin!(installed);
             installed.as_mut().enable();
-            // A peer that comes by itself is looked for no longer, unless it is just being told that ours
-            // stands.
+            // An incoming connection from the peer ends the dial, unless our own admission
+            // handshake is in progress.
             if let Ok(_free) = turn.try_lock()
                 && let Some(connection) = self.settle_if_open(peer)
             {
@@ -231,7 +235,7 @@ impl Inner {
                 }
                 Err(error) => error,
             };
-            // A peer that answered says more than an address at which there is nobody.
+            // A refusal from the peer is more informative than an error from a dead address.
             if !matches!(failure, Some(ConnectError::Refused { .. })) {
                 failure = Some(error.clone());
             }
@@ -244,7 +248,7 @@ impl Inner {
         }
     }
 
-    /// Looks for a peer in one place. The connection is proved, but not installed.
+    /// Dials one address. The returned connection is admitted but not yet installed.
     async fn attempt(&self, addr: PeerAddr, turn: &Turn<()>) -> Outcome {
         let mut tries = 0;
         loop {
@@ -257,7 +261,7 @@ impl Inner {
                     code: CloseCode::Duplicate,
                     ..
                 } => {
-                    debug!(peer = %addr.peer.short(), "dial gave way to the peer's own");
+                    debug!(peer = %addr.peer.short(), "dial lost the tie-break");
                     if let Some(connection) = self.arrival(addr.peer).await {
                         return Ok(connection);
                     }
@@ -266,7 +270,7 @@ impl Inner {
                     code: CloseCode::Superseded,
                     ..
                 } => {
-                    debug!(peer = %addr.peer.short(), "the peer knew an earlier boot of this one");
+                    debug!(peer = %addr.peer.short(), "peer was connected to our old incarnation");
                     rt::sleep(REDIAL_WAIT).await;
                 }
                 ConnectError::Refused {
@@ -282,7 +286,7 @@ impl Inner {
         }
     }
 
-    /// Waits a moment for a connection that the peer opens.
+    /// Waits up to `TIE_BREAK_WAIT` for an incoming connection from the peer.
     async fn arrival(&self, peer: PeerId) -> Option<Connection> {
         let arrived = async {
             loop {
@@ -298,10 +302,11 @@ impl Inner {
         rt::timeout(TIE_BREAK_WAIT, arrived).await.ok()
     }
 
-    /// Makes `connection` the peer's, closing the one it replaces, or gives way to the one that stands.
-    /// Returns the one that is the peer's now.
+    /// Stores `connection` unless the existing connection wins the tie-break. Closes the loser and
+    /// returns the winner.
     async fn install(&self, connection: Connection) -> Connection {
-        // Room first: what is told while the slots are locked is told in the order in which it holds.
+        // Reserve capacity first and send under the lock, so that the subsystem receives
+        // connections in installation order.
         let room = self.fresh.reserve().await;
         let replaced = {
             let mut slots = self.slots();
@@ -310,7 +315,8 @@ impl Inner {
             if old.as_ref().map(Connection::stable_id) == Some(connection.stable_id()) {
                 return connection;
             }
-            // Both ends must keep the same of two that crossed, whichever they see last.
+            // After simultaneous dials, both ends must keep the same connection regardless of
+            // arrival order.
             if let Some(old) = old.filter(|old| self.stands_against(old, &connection)) {
                 connection.close(CloseCode::Duplicate, "another connection stands");
                 return old;
@@ -333,7 +339,8 @@ impl Inner {
         connection
     }
 
-    /// Of two connections to one boot of a peer, the one that the lower id dialed stands.
+    /// Between two connections to the same incarnation, the connection dialed by the lower peer id
+    /// wins.
     fn stands_against(&self, old: &Connection, new: &Connection) -> bool {
         let lower_is_me = self.endpoint.peer() < old.peer();
         let by_lower = |connection: &Connection| connection.dialed() == lower_is_me;
@@ -347,7 +354,7 @@ impl Inner {
         }
     }
 
-    /// The same, if a connection to the peer is open, which is returned.
+    /// If a connection to the peer is open, marks the dial as done and returns the connection.
     fn settle_if_open(&self, peer: PeerId) -> Option<Connection> {
         let mut slots = self.slots();
         let slot = slots.get_mut(&peer)?;
@@ -356,13 +363,13 @@ impl Inner {
         Some(connection)
     }
 
-    /// The same, unless somebody knows of one more place to look, which is returned.
+    /// Returns the next queued address, or marks the dial as done if there is none.
     fn settle_or_go_on(
         &self,
         peer: PeerId,
         places: &mut mpsc::Receiver<PeerAddr>,
     ) -> Option<PeerAddr> {
-        // Under the lock, nobody can join the dial between the last look and its end.
+        // Hold the lock so that no caller joins the dial between the last check and its end.
         let mut slots = self.slots();
         let place = places.try_recv().ok();
         if place.is_none()
@@ -375,7 +382,7 @@ impl Inner {
 }
 
 impl Dial {
-    /// Has it look for the peer here too, if that is news.
+    /// Adds `addr` to the dial if it contains a new IP address or relay.
     fn widen(&mut self, addr: &PeerAddr) {
         let PeerAddr { ips, relays, .. } = addr;
         if ips.is_subset(&self.known.ips) && relays.is_subset(&self.known.relays) {
@@ -388,14 +395,14 @@ impl Dial {
     }
 }
 
-/// A carrier may go on sending to where a peer was for as long as any connection to it is open, the new
-/// one included; so all of them go, and the peer dials again.
+/// The carrier may keep sending to a peer's old address while any connection to that peer is open,
+/// including the new connection. All connections are therefore closed, and the peer redials.
 const EARLIER_BOOT: (CloseCode, &str) = (
     CloseCode::Superseded,
     "an earlier boot of the peer was still connected; dial again",
 );
 
-/// The refusal of the later of two live nodes.
+/// The refusal for the second of two live nodes that share a secret key.
 const IDENTITY_IN_USE: (CloseCode, &str) = (
     CloseCode::IdentityInUse,
     "another live node has the same secret key; give each node a key of its own, and start no copy of a data directory \
@@ -404,7 +411,7 @@ const IDENTITY_IN_USE: (CloseCode, &str) = (
 
 const NOT_SERVED: &str = "this peer does not serve that protocol";
 
-/// Asks the pool of the protocol.
+/// Routes each admission decision to the pool for the connection's protocol.
 struct Router<'a>(&'a [Pool]);
 
 impl Gate for Router<'_> {
@@ -432,7 +439,7 @@ impl Gate for Router<'_> {
     }
 }
 
-/// Whether a boot of a peer answers on one of its connections.
+/// Whether the peer responds on any of these connections.
 async fn is_alive(connections: &[Connection]) -> bool {
     let answers = connections.iter().map(|connection| {
         let rtt = connection.rtt().unwrap_or_default();
@@ -448,7 +455,7 @@ async fn is_alive(connections: &[Connection]) -> bool {
 }
 
 impl Inner {
-    /// Whether a connection that a peer opens may stand beside what this peer dials.
+    /// Refuses an incoming connection if our own dial to the peer takes precedence.
     async fn tie_break(&self, peer: PeerId, boot: u64) -> Result<(), (CloseCode, &'static str)> {
         const MINE_STANDS: (CloseCode, &str) =
             (CloseCode::Duplicate, "this peer's own dial stands");
@@ -463,7 +470,8 @@ impl Inner {
             }
             slot.dial.as_ref().map(|dial| dial.outcome.clone())
         };
-        // A dial that leads nowhere, to where the peer was before a restart, must not keep it out.
+        // Our dial may target the peer's address from before a restart, and must not lock the peer
+        // out.
         let Some(mut dial) = dial else { return Ok(()) };
         match rt::timeout(DIAL_GRACE, dial.wait_for(Option::is_some)).await {
             Ok(Ok(outcome)) if matches!(&*outcome, Some(Ok(c)) if c.is_open()) => Err(MINE_STANDS),

@@ -14,12 +14,12 @@ use crate::id::PeerAddr;
 /// How an endpoint is reached from outside its local network. Default: not at all.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reach {
-    /// Whether to use public services: relays, unless others are given, and the look-up of addresses by DNS. The router is
-    /// asked to forward a port, too.
+    /// Whether to use DNS address lookup, router port mapping and, unless `relays` is set, the
+    /// public relays.
     pub(crate) outside: bool,
-    /// The relays to use in place of the public ones; none of them at all if it is empty.
+    /// Relays to use instead of the public relays. An empty list disables relays.
     pub(crate) relays: Option<Vec<RelayUrl>>,
-    /// Addresses of the endpoint that no interface of this machine has, such as that of a published port.
+    /// Addresses that belong to no local interface, such as a container's published port.
     pub(crate) external: BTreeSet<SocketAddr>,
 }
 
@@ -49,8 +49,8 @@ impl Reach {
         builder.portmapper_config(self.port_mapping(bind))
     }
 
-    /// Whether the router is asked to forward a port. Nobody needs one that leads to loopback. An empty list of relays turns
-    /// everything off that helps nodes behind NATs.
+    /// Configures router port mapping. Mapping is useless for loopback sockets, and an empty relay
+    /// list disables all NAT traversal.
     fn port_mapping(&self, bind: &[SocketAddr]) -> PortmapperConfig {
         let is_local = !bind.is_empty() && bind.iter().all(|addr| addr.ip().is_loopback());
         let has_relays = self.relays.as_ref().is_none_or(|relays| !relays.is_empty());
@@ -77,14 +77,13 @@ impl Reach {
     }
 }
 
-/// Asks the machine's DNS servers only. By default iroh asks public ones where those do not answer.
+/// Uses only the system's DNS servers. By default, iroh falls back to public servers.
 fn local_resolver() -> DnsResolver {
     let resolver = DnsResolver::builder().with_system_defaults();
     resolver.disable_fallback().build()
 }
 
-/// What the look-up by DNS says of an endpoint: its relay, and the external addresses. It names no other address, because
-/// anybody can read it.
+/// Publishes only the relay and the external addresses, because the DNS record is public.
 fn published(external: BTreeSet<SocketAddr>) -> AddrFilter {
     AddrFilter::new(move |addrs| {
         let is_told = |addr: &&TransportAddr| match addr {
@@ -102,7 +101,7 @@ fn relay_mode(relays: &[RelayUrl]) -> RelayMode {
     }
 }
 
-/// Reads the URL of a relay. One with a comma is none: commas separate the addresses of a peer.
+/// Parses a relay URL. Commas are rejected, because they separate the addresses of a peer.
 pub(crate) fn parse_relay(text: &str) -> Option<RelayUrl> {
     let url: RelayUrl = text.parse().ok()?;
     let is_relay = matches!(url.scheme(), "http" | "https") && !url.as_str().contains(',');

@@ -1,4 +1,4 @@
-//! What holds on both carriers: framing, admission, close codes, one connection a pair.
+//! Tests for both carriers: framing, admission, close codes and connection pooling.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
     wire,
 };
 
-/// Far above what any step here takes.
+/// Much longer than any step in these tests.
 const DEADLINE: Duration = Duration::from_secs(20);
 const LIMIT: usize = 1024;
 
@@ -31,7 +31,7 @@ impl Node {
     }
 }
 
-/// A node that accepts nothing by itself.
+/// Binds a node without an accept loop.
 async fn bound(
     carrier: CarrierConfig,
     network: &str,
@@ -54,7 +54,7 @@ async fn bound(
     (node, connections)
 }
 
-/// Starts a node that accepts for ever.
+/// Binds a node and starts its accept loop.
 async fn node(
     carrier: CarrierConfig,
     network: &str,
@@ -65,7 +65,7 @@ async fn node(
     (node, connections)
 }
 
-/// Hands what others open to `node` to `pools`, for ever.
+/// Spawns a loop that passes the incoming connections of `node` to `pools`.
 fn accept(node: &Node, pools: Vec<Pool>) {
     let (accepting, tasks) = (node.endpoint.clone(), node.tasks.clone());
     node.tasks.spawn(async move {
@@ -91,7 +91,7 @@ fn carriers() -> [CarrierConfig; 2] {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("in time")
+    rt::timeout(DEADLINE, future).await.expect("test deadline exceeded")
 }
 
 /// A raw stream from `a` to `b`, both ends.
@@ -369,7 +369,7 @@ async fn what_a_peer_does_not_serve_is_refused() {
     }
 }
 
-/// An address of `peer` at which nobody answers: the socket must live as long as that is to be so.
+/// An address for `peer` that never responds, as long as the returned socket is kept alive.
 fn nowhere(peer: PeerId) -> (PeerAddr, std::net::UdpSocket) {
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = socket.local_addr().unwrap();
@@ -430,7 +430,7 @@ async fn two_ways_to_a_peer_leave_one_connection() {
                 first.as_ref().unwrap().stable_id(),
                 second.unwrap().stable_id()
             );
-            // Both ends hold the same: it carries something there and back.
+            // A round trip shows that both ends kept the same connection.
             let mut near = Link::<u64, u64>::open(&first.unwrap(), LIMIT)
                 .await
                 .unwrap();
@@ -453,7 +453,7 @@ async fn who_waits_for_its_turn_has_proved_nothing_yet() {
     let (addr, turn) = (b.addr().await, tokio::sync::Mutex::new(()));
     let held = turn.lock().await;
     let mut dial = std::pin::pin!(a.endpoint.connect(&addr, Alpn::Streams, &turn));
-    // The clock stands still while anything else can run, so this waits until nothing does.
+    // Paused time advances only when all tasks are idle, so this waits for quiescence.
     let waits = rt::timeout(Duration::from_secs(1), dial.as_mut()).await;
     assert!(waits.is_err() && b.pool.connections().is_empty());
     drop(held);
@@ -468,7 +468,7 @@ async fn a_connection_is_not_used_before_its_subsystem_can_be_told() {
     let (b, _fresh_b) = node(carrier, "n", None).await;
     let (addr, peer) = (b.addr().await, b.endpoint.peer());
     let mut told = Vec::new();
-    // As many as may wait to be served.
+    // Fill the backlog.
     while told.len() < fresh.max_capacity() {
         let connection = within(a.pool.connect(&addr)).await.unwrap();
         told.push(connection.stable_id());
@@ -478,7 +478,7 @@ async fn a_connection_is_not_used_before_its_subsystem_can_be_told() {
             .iter()
             .for_each(|c| c.close(CloseCode::Done, ""));
     }
-    // The clock stands still while anything else can run, so this waits until nothing does.
+    // Paused time advances only when all tasks are idle, so this waits for quiescence.
     let waits = rt::timeout(Duration::from_secs(1), a.pool.connect(&addr)).await;
     assert!(waits.is_err() && a.pool.get(&peer).is_none());
     assert_eq!(within(fresh.recv()).await.unwrap().stable_id(), told[0]);

@@ -1,33 +1,34 @@
-//! What a way between two hosts does to what is sent on it.
+//! Latency, loss and bandwidth of a simulated route between two hosts.
 
 use std::time::Duration;
 
 use rand::{RngExt as _, rngs::StdRng};
 
-/// Bytes of a packet.
+/// Packet size in bytes.
 const PACKET: usize = 1200;
-/// Shortest time after which a packet that is not acknowledged is sent again.
+/// Minimum retransmission timeout.
 const MIN_RETRANSMIT: Duration = Duration::from_millis(20);
-/// Times that a packet is lost at most before it passes: beyond, a way with so much loss is as good as cut.
+/// Maximum number of times that one packet is lost. A route with more loss is effectively cut.
 const MAX_LOSSES: u32 = 8;
-/// A packet that is overtaken is this many times the latency late, at most.
+/// Maximum extra delay of a reordered packet, as a multiple of the latency.
 const OVERTAKEN: u32 = 4;
 
-/// What a way between two hosts does to what is sent on it, in one direction.
+/// The network conditions between two hosts, in one direction.
 ///
-/// The default passes everything on at once. Virtual time has a resolution of one millisecond.
+/// By default, all packets arrive immediately. Virtual time has a resolution of one millisecond.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Conditions {
-    /// How long a packet takes. Default: nothing.
+    /// The one-way delay of a packet. Default: zero.
     pub latency: Duration,
-    /// By how much more, at most, it takes; drawn anew for each packet. Default: nothing.
+    /// The maximum extra delay, sampled for each packet. Default: zero.
     pub jitter: Duration,
-    /// The share of packets that are lost, from 0 to 1. What carries the streams sends them again, so that
-    /// they arrive later, and what follows on their stream with them. At 1 nothing passes. Default: 0.
+    /// The fraction of packets lost, from 0 to 1. Lost packets are retransmitted, which also delays
+    /// later data on their stream. At 1, nothing is delivered. Default: 0.
     pub loss: f64,
-    /// The share of packets that arrive so late that others overtake them, from 0 to 1. Default: 0.
+    /// The fraction of packets delayed so that later packets overtake them, from 0 to 1. Default:
+    /// 0.
     pub reordering: f64,
-    /// Bytes a second that pass; what is more queues up. Default: as many as there are.
+    /// Throughput in bytes per second. Excess data is queued. Default: unlimited.
     pub bandwidth: Option<u64>,
 }
 
@@ -53,7 +54,7 @@ impl Conditions {
         }
     }
 
-    /// Machines on two continents: 40 to 50 milliseconds, a packet in a thousand lost, 12.5 MB/s.
+    /// An intercontinental route: 40 to 50 milliseconds, 0.1% loss, 12.5 MB/s.
     pub fn wan() -> Self {
         Self {
             latency: Duration::from_millis(40),
@@ -64,7 +65,7 @@ impl Conditions {
         }
     }
 
-    /// A way that works, but badly: 20 to 120 milliseconds, a packet in ten lost, one in ten overtaken.
+    /// A poor route: 20 to 120 milliseconds, 10% loss, 10% reordering.
     pub fn bad() -> Self {
         Self {
             latency: Duration::from_millis(20),
@@ -75,12 +76,11 @@ impl Conditions {
         }
     }
 
-    /// Whether nothing passes.
     pub(super) fn is_cut(&self) -> bool {
         self.loss >= 1.0
     }
 
-    /// How long `len` bytes occupy the way.
+    /// The transmission time of `len` bytes at this bandwidth.
     pub(super) fn occupied(&self, len: usize) -> Duration {
         match self.bandwidth {
             Some(bandwidth) => Duration::from_secs_f64(len as f64 / bandwidth.max(1) as f64),
@@ -88,7 +88,7 @@ impl Conditions {
         }
     }
 
-    /// How long `len` bytes are under way, what is lost of them sent again.
+    /// Samples how long `len` bytes are in flight, including retransmissions.
     pub(super) fn delay(&self, len: usize, random: &mut StdRng) -> Duration {
         let mut delay = self.latency;
         if !self.jitter.is_zero() {
@@ -100,7 +100,7 @@ impl Conditions {
         }
         if self.loss > 0.0 {
             let packets = i32::try_from(len.div_ceil(PACKET).max(1)).unwrap_or(i32::MAX);
-            // That any of the packets is lost; after that, only those are sent again.
+            // The probability that any packet is lost. Later rounds resend only the lost packets.
             let mut lost = 1.0 - (1.0 - self.loss.clamp(0.0, 1.0)).powi(packets);
             let mut retransmit = MIN_RETRANSMIT.max(self.latency * 3);
             for _ in 0..MAX_LOSSES {

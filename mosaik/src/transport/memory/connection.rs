@@ -22,7 +22,7 @@ use crate::{
     transport::{Alpn, CONNECTION_IDLE, CloseCode, Closed, LinkError, connection},
 };
 
-/// Streams that wait to be accepted.
+/// Maximum number of streams waiting to be accepted.
 const BACKLOG: usize = 4096;
 
 /// One end of an in-memory connection; dropping the last clone closes it.
@@ -31,7 +31,7 @@ pub(crate) struct Connection {
     end: Arc<Held>,
 }
 
-/// An end that is in somebody's hands.
+/// Closes one end of the connection on drop.
 #[derive(Debug)]
 struct Held {
     wire: Arc<Wire>,
@@ -44,14 +44,14 @@ impl Drop for Held {
     }
 }
 
-/// What joins the two ends.
+/// The state shared by both ends of a connection.
 #[derive(Debug)]
 pub(super) struct Wire {
     itself: Weak<Wire>,
     fabric: Fabric,
     alpn: Alpn,
     keying: [u8; 32],
-    /// The dialer's and the acceptor's.
+    /// The dialer's end, then the acceptor's end.
     pub(super) ends: [End; 2],
 }
 
@@ -59,15 +59,15 @@ pub(super) struct Wire {
 pub(super) struct End {
     pub(super) peer: PeerId,
     pub(super) socket: SocketAddr,
-    /// Since when and why it is closed.
+    /// When and why this end was closed.
     closed: watch::Sender<Option<(Instant, Closed)>>,
-    /// Whether what it sends passes.
+    /// The state of the outgoing route.
     out: watch::Sender<Passage>,
-    /// Whether it hears the other.
+    /// Whether packets from the other end are arriving.
     hears: watch::Sender<bool>,
-    /// Stands in for the number of packets that it has received.
+    /// Simulates a count of received packets.
     activity: AtomicU64,
-    /// Whether its host crashed.
+    /// Whether this end's host crashed.
     dead: AtomicBool,
     /// Streams that the other end opened.
     opened: mpsc::Sender<Halves>,
@@ -94,7 +94,7 @@ impl End {
         self.closed.borrow().is_some()
     }
 
-    /// Whether it can be heard of at all.
+    /// Whether this end has stopped sending packets.
     fn is_silent(&self) -> bool {
         self.dead.load(Ordering::Relaxed) || self.is_closed()
     }
@@ -127,7 +127,7 @@ impl Wire {
         })
     }
 
-    /// Takes in how things stand between the two hosts.
+    /// Applies the current cuts, pauses and crashes to both ends.
     pub(super) fn refresh(&self) {
         for (me, other) in [(0, 1), (1, 0)] {
             let (from, to) = (&self.ends[me], &self.ends[other]);
@@ -154,7 +154,7 @@ impl Wire {
         }
     }
 
-    /// Gives up an end that hears nothing from the other for long.
+    /// Starts the idle timer, which closes the end unless packets resume within `CONNECTION_IDLE`.
     fn watch(&self, me: usize) {
         let (wire, mut hears) = (self.itself.clone(), self.ends[me].hears.subscribe());
         rt::outside(async move {
@@ -164,13 +164,13 @@ impl Wire {
             }
             if let Some(wire) = wire.upgrade() {
                 wire.ends[me].end(CloseCode::TimedOut, "the peer went silent");
-                // It says nothing any more either.
+                // The closed end now stops sending too.
                 wire.refresh();
             }
         });
     }
 
-    /// Closes an end, and tells the other if that can be told.
+    /// Closes an end, and notifies the other end if it is reachable.
     fn close(&self, me: usize, code: CloseCode, reason: &str) {
         let (end, other) = (&self.ends[me], 1 - me);
         if end.is_closed() {
@@ -201,7 +201,6 @@ impl Wire {
         self.refresh();
     }
 
-    /// Closes the end that is at a socket.
     pub(super) fn close_at(&self, socket: SocketAddr, code: CloseCode, reason: &str) {
         for me in [0, 1] {
             if self.ends[me].socket == socket {
@@ -210,7 +209,7 @@ impl Wire {
         }
     }
 
-    /// Takes away the ends at a host that crashed.
+    /// Closes the ends on a crashed host without notifying their peers.
     pub(super) fn die(&self, host: IpAddr) {
         for end in &self.ends {
             if end.socket.ip() == host {

@@ -11,9 +11,9 @@ use crate::{
     transport::{Alpn, BindError, CloseCode, ConnectError},
 };
 
-/// Connections that wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: usize = 1024;
-/// Time between attempts of a dial that nobody answers.
+/// Retry interval of an unanswered dial.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// An endpoint on a [`Fabric`].
@@ -47,7 +47,7 @@ impl Endpoint {
         self.addr.subscribe()
     }
 
-    /// Tries until somebody answers: the caller's deadline ends it.
+    /// Retries until the peer responds. The caller must apply a timeout.
     pub(in crate::transport) async fn connect(
         &self,
         addr: &PeerAddr,
@@ -66,7 +66,8 @@ impl Endpoint {
         }
     }
 
-    /// Sends a first packet; if somebody is there to answer, waits for the answer.
+    /// Sends an initial packet and waits for the response. Returns `None` if no endpoint receives
+    /// the packet.
     async fn attempt(
         &self,
         peer: PeerId,
@@ -87,7 +88,7 @@ impl Endpoint {
             return if other { Err(refused()) } else { Ok(None) };
         };
         if accept.try_send(theirs).is_err() {
-            // Nobody takes the packet.
+            // The accept queue is full or closed, so the packet is dropped.
             return Ok(None);
         }
         mine.answered().await;

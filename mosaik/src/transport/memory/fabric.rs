@@ -1,4 +1,4 @@
-//! The network itself: hosts, the ways between them, and what is wrong with those.
+//! The simulated network: hosts, the routes between them, and injected faults.
 
 use std::{
     cell::RefCell,
@@ -22,9 +22,9 @@ use crate::{
     transport::{Alpn, BindError},
 };
 
-/// The first port that is given to who asks for any.
+/// The first ephemeral port.
 const FIRST_PORT: u16 = 49_152;
-/// Longest time after a cut is healed until what was lost meanwhile has been sent again.
+/// Maximum delay between healing a cut and retransmitting the lost data.
 const RECOVERY: Duration = Duration::from_millis(500);
 
 thread_local! {
@@ -48,7 +48,7 @@ struct State {
     hosts: BTreeMap<PeerId, IpAddr>,
     conditions: Conditions,
     ways: BTreeMap<(IpAddr, IpAddr), Way>,
-    /// Hosts that stand still, and so say nothing.
+    /// Suspended hosts, which send no packets.
     paused: BTreeSet<IpAddr>,
     wires: Vec<Weak<Wire>>,
 }
@@ -63,12 +63,12 @@ pub(super) struct Bound {
 struct Way {
     conditions: Option<Conditions>,
     cut: bool,
-    /// Until when what was sent before occupies it.
+    /// When the route finishes transmitting its queued data.
     occupied: Option<Instant>,
 }
 
 impl Fabric {
-    /// An empty network whose chances come from `seed`.
+    /// Creates an empty network whose randomness comes from `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         let state = State {
             began: rt::now(),
@@ -92,30 +92,30 @@ impl Fabric {
         AMBIENT.with_borrow(Clone::clone)
     }
 
-    /// Makes this the network of the world that runs on this thread, or ends that; returns the one before.
+    /// Sets or clears the network of this thread's simulated world. Returns the previous network.
     pub(crate) fn set_ambient(fabric: Option<Self>) -> Option<Self> {
         AMBIENT.replace(fabric)
     }
 
-    /// What passes between hosts for which nothing else is said.
+    /// Sets the default conditions for all routes.
     pub(crate) fn set_conditions(&self, conditions: Conditions) {
         self.state().conditions = conditions;
         self.refresh();
     }
 
-    /// What passes from one host to another; `None` for what is said for all.
+    /// Overrides the conditions from one host to another. `None` restores the default.
     pub(crate) fn set_way(&self, from: IpAddr, to: IpAddr, conditions: Option<Conditions>) {
         self.state().ways.entry((from, to)).or_default().conditions = conditions;
         self.refresh();
     }
 
-    /// Lets nothing pass from one host to another, or everything again.
+    /// Cuts or heals the route in one direction.
     pub(crate) fn set_cut(&self, from: IpAddr, to: IpAddr, cut: bool) {
         self.state().ways.entry((from, to)).or_default().cut = cut;
         self.refresh();
     }
 
-    /// A host that stands still says nothing, not even that it is there.
+    /// A paused host sends no packets, not even keep-alives.
     pub(crate) fn set_paused(&self, host: IpAddr, paused: bool) {
         if paused {
             self.state().paused.insert(host);
@@ -125,9 +125,9 @@ impl Fabric {
         self.refresh();
     }
 
-    /// Takes a host's endpoints and connections away without a word to anybody.
+    /// Removes a host's endpoints and connections without notifying its peers.
     pub(crate) fn crash(&self, host: IpAddr) {
-        // Dropped without the lock: destructors of what waits in them want to say things.
+        // Drop these outside the lock, because queued connections send a close when dropped.
         let _endpoints: Vec<_> = {
             let mut state = self.state();
             let here = |socket: &SocketAddr, _: &mut Bound| socket.ip() == host;
@@ -139,12 +139,13 @@ impl Fabric {
         self.refresh();
     }
 
-    /// A digest of everything that was sent until now, when, and between whom.
+    /// A digest of all traffic so far, including times, senders and receivers.
     pub(crate) fn trace(&self) -> [u8; 32] {
         *self.state().trace.finalize().as_bytes()
     }
 
-    /// Gives a peer an endpoint on the simulated machine that this runs on, else on a host of its own.
+    /// Binds an endpoint on the current simulated machine, or else on a dedicated host for the
+    /// peer.
     pub(super) fn bind(
         &self,
         peer: PeerId,
@@ -177,7 +178,6 @@ impl Fabric {
         Ok(socket)
     }
 
-    /// Takes an endpoint away.
     pub(super) fn unbind(&self, socket: SocketAddr) {
         let _bound = self.state().endpoints.remove(&socket);
     }
@@ -189,19 +189,20 @@ impl Fabric {
         wires
     }
 
-    /// Whether something that is sent now from one host to another passes, and the answer too.
+    /// Whether packets currently pass in both directions.
     pub(super) fn is_open(&self, from: IpAddr, to: IpAddr) -> bool {
         let state = self.state();
         let passes = |from, to| !state.is_cut(from, to) && !state.paused.contains(&from);
         passes(from, to) && passes(to, from)
     }
 
-    /// Who is at an address, if anybody.
+    /// The peer bound to `socket`, if any.
     pub(super) fn at(&self, socket: &SocketAddr) -> Option<PeerId> {
         self.state().endpoints.get(socket).map(|bound| bound.peer)
     }
 
-    /// Joins a peer to who is at an address, if that is `addr.peer`. The second connection is for `accept`.
+    /// Connects two endpoints if the expected peer is bound at `to`. Returns the dialer's end, the
+    /// acceptor's end, and the queue that accepts the latter.
     pub(super) fn join(
         &self,
         from: (PeerId, SocketAddr),
@@ -222,7 +223,7 @@ impl Fabric {
         Some((dialer, acceptor, accept))
     }
 
-    /// Tells every connection how things stand.
+    /// Applies the current faults to every connection.
     fn refresh(&self) {
         for wire in self.wires() {
             wire.refresh();
@@ -237,7 +238,8 @@ impl Fabric {
             .collect()
     }
 
-    /// Whether one end can be heard by another: whether the way there is open and it says anything.
+    /// Returns whether the route is open, and whether packets arrive (open and the sender is not
+    /// paused).
     pub(super) fn reaches(&self, from: &End, to: &End) -> (bool, bool) {
         let state = self.state();
         let (from, to) = (from.socket.ip(), to.socket.ip());
@@ -245,7 +247,7 @@ impl Fabric {
         (open, open && !state.paused.contains(&from))
     }
 
-    /// How long it takes at most until what a cut held back has been sent again.
+    /// Samples the delay until data blocked by a cut is retransmitted.
     pub(super) fn recovery(&self) -> Duration {
         let mut state = self.state();
         if state.conditions == Conditions::default() {
@@ -267,7 +269,7 @@ impl Fabric {
     }
 }
 
-/// For tests that have peers, not hosts.
+/// Helpers for tests that address peers instead of hosts.
 #[cfg(test)]
 impl Fabric {
     /// Delays everything sent from now on by `latency`, one way.
@@ -283,18 +285,18 @@ impl Fabric {
         self.set_between(a, b, true);
     }
 
-    /// Joins two peers again.
+    /// Undoes `cut`.
     pub(crate) fn heal(&self, a: PeerId, b: PeerId) {
         self.set_between(a, b, false);
     }
 
-    /// Takes a peer's endpoint away without a word to anybody.
+    /// Removes a peer's endpoint without notifying other peers.
     pub(crate) fn crash_peer(&self, peer: PeerId) {
         let host = self.state().host_of(peer);
         self.crash(host);
     }
 
-    /// Delays what one peer sends to another from now on.
+    /// Sets the latency from one peer to another.
     pub(crate) fn delay(&self, from: PeerId, to: PeerId, latency: Duration) {
         let (from, to) = self.hosts_of(from, to);
         let late = Conditions {
@@ -304,7 +306,7 @@ impl Fabric {
         self.set_way(from, to, Some(late));
     }
 
-    /// Lets nothing pass from one peer to another, while the other way stays as it is.
+    /// Cuts the route between two peers in one direction only.
     pub(crate) fn cut_way(&self, from: PeerId, to: PeerId) {
         let (from, to) = self.hosts_of(from, to);
         self.set_cut(from, to, true);
@@ -329,7 +331,7 @@ impl State {
         *self.hosts.entry(peer).or_insert(ip.into())
     }
 
-    /// A port that was not given before, so that a restarted peer is somewhere else.
+    /// Allocates a previously unused port, so that a restarted peer gets a new address.
     fn free_port(&mut self, host: IpAddr) -> SocketAddr {
         let next = self.next_port.entry(host).or_insert(FIRST_PORT);
         loop {
@@ -364,10 +366,10 @@ impl State {
         self.trace.update(bytes);
     }
 
-    /// When something that is sent now arrives.
+    /// Returns the arrival time of data sent now.
     fn send(&mut self, from: IpAddr, to: IpAddr, bytes: &[u8]) -> Instant {
         let now = rt::now();
-        // What is dropped while the world stands still is no part of its history.
+        // Data sent by destructors while the world is not running is excluded from the trace.
         if Fabric::ambient().is_some() {
             self.note(now, from, to, bytes);
         }
@@ -395,7 +397,7 @@ impl Default for Fabric {
     }
 }
 
-/// From one host to another.
+/// A handle to the route from one host to another.
 #[derive(Clone, Debug)]
 pub(super) struct Direction {
     fabric: Fabric,
@@ -404,12 +406,12 @@ pub(super) struct Direction {
 }
 
 impl Direction {
-    /// Sends something now, and says when it is due if nothing holds it back.
+    /// Sends data now. Returns its arrival time, assuming that the route is not cut.
     pub(super) fn send(&self, bytes: &[u8]) -> Instant {
         self.fabric.state().send(self.from, self.to, bytes)
     }
 
-    /// How long the way back takes.
+    /// The mean latency of the reverse route.
     pub(super) fn latency_back(&self) -> Duration {
         let state = self.fabric.state();
         if self.from == self.to {
@@ -419,7 +421,6 @@ impl Direction {
         conditions.latency + conditions.jitter / 2
     }
 
-    /// How long there and back takes.
     pub(super) fn round_trip(&self) -> Duration {
         let back = Self {
             fabric: self.fabric.clone(),

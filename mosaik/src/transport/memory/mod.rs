@@ -1,10 +1,14 @@
 //! The in-memory carrier: endpoints of one process, joined by a simulated network.
 //!
-//! A [`Fabric`] is a network of its own. Its endpoints sit on hosts, each with an address; between two
-//! hosts there is a way in each direction, with [`Conditions`] of its own, that can be cut. It behaves as
-//! QUIC over such ways does: what is lost is sent again and arrives later, a stream's bytes stay in order
-//! while streams overtake each other, a peer that is not heard of for long is given up, a dial goes on
-//! trying, and the news that a connection was closed may never arrive.
+//! A [`Fabric`] is an isolated network of hosts, each with an address and any number of endpoints.
+//! Each pair of hosts has one route per direction, which has its own [`Conditions`] and can be cut.
+//! Connections behave like QUIC:
+//!
+//! - Lost data is retransmitted and arrives later.
+//! - Bytes stay ordered within a stream, but streams can overtake each other.
+//! - A connection to a silent peer times out.
+//! - A dial keeps retrying.
+//! - A close notification may never arrive.
 //!
 //! Every wait goes through tokio's clock, so it runs in virtual time when that is paused.
 

@@ -1,18 +1,17 @@
-//! Whether what one end of a connection sends reaches the other, and when.
+//! Decides whether and when data reaches the other end of a connection.
 
 use crate::rt::{self, Instant, watch};
 
-/// When things that are sent one way arrive, as cuts and heals come and go.
+/// Tracks when one direction of a connection was cut and healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Passage {
-    /// When it was closed last.
+    /// When the route was last cut.
     closed_at: Option<Instant>,
-    /// Since when it is open, if it is; it may be a moment to come.
+    /// When the route opened, or `None` while it is cut. May be in the future.
     open_since: Option<Instant>,
 }
 
 impl Passage {
-    /// One that is open.
     pub(super) fn open(now: Instant) -> Self {
         Self {
             closed_at: None,
@@ -20,7 +19,6 @@ impl Passage {
         }
     }
 
-    /// Lets nothing pass from now on.
     pub(super) fn close(&mut self, now: Instant) {
         if let Some(since) = self.open_since.take()
             && since <= now
@@ -29,17 +27,16 @@ impl Passage {
         }
     }
 
-    /// Lets everything pass from `since` on, what was held back first.
+    /// Resumes delivery at `since`, starting with the blocked data.
     pub(super) fn reopen(&mut self, since: Instant) {
         self.open_since.get_or_insert(since);
     }
 
-    /// Whether anything passes.
     pub(super) fn is_open(&self) -> bool {
         self.open_since.is_some()
     }
 
-    /// When something arrives that is due at `due`; nothing if it is held back.
+    /// The actual arrival time of data due at `due`, or `None` while a cut blocks it.
     pub(super) fn arrival(&self, due: Instant) -> Option<Instant> {
         if self.closed_at.is_some_and(|closed| due <= closed) {
             return Some(due);
@@ -48,7 +45,7 @@ impl Passage {
     }
 }
 
-/// Waits until something has arrived that is due at `due`. For ever, if the way is gone for good.
+/// Waits until data due at `due` has arrived. Never completes if the route is permanently gone.
 pub(super) async fn arrived(passage: &mut watch::Receiver<Passage>, due: Instant) {
     loop {
         let arrival = passage.borrow_and_update().arrival(due);
@@ -87,13 +84,13 @@ mod tests {
         assert_eq!(passage.arrival(at(1)), Some(at(1)));
         passage.close(at(2));
         assert!(!passage.is_open());
-        assert_eq!(passage.arrival(at(1)), Some(at(1)), "was there before");
+        assert_eq!(passage.arrival(at(1)), Some(at(1)), "arrived before the cut");
         assert_eq!(passage.arrival(at(3)), None);
         passage.reopen(at(5));
         assert_eq!(passage.arrival(at(3)), Some(at(5)));
         assert_eq!(passage.arrival(at(6)), Some(at(6)));
         assert_eq!(passage.arrival(at(1)), Some(at(1)));
-        // Closed again before it was open: nothing came through in between.
+        // The route is cut again before it reopens, so nothing is delivered in between.
         passage.close(at(4));
         assert_eq!(passage.arrival(at(3)), None);
     }

@@ -26,16 +26,16 @@ struct Pipe {
 
 #[derive(Debug, Default)]
 struct Flow {
-    /// When each is due, and its bytes.
+    /// Unread segments with their arrival times.
     segments: VecDeque<(Instant, Bytes)>,
     buffered: usize,
-    /// When the last that was written is due.
+    /// Arrival time of the last written segment.
     last: Option<Instant>,
-    /// When the news is due that nothing follows.
+    /// Arrival time of the end of the stream.
     end: Option<Instant>,
-    /// When the news is due that the sender gave up.
+    /// Arrival time and code of the sender's reset.
     reset: Option<(Instant, CloseCode)>,
-    /// When the news is due that the receiver wants no more.
+    /// Arrival time and code of the receiver's stop request.
     stopped: Option<(Instant, CloseCode)>,
 }
 
@@ -45,20 +45,20 @@ impl Pipe {
     }
 }
 
-/// What both halves at one end know of their connection.
+/// The connection state shared by both stream halves at one end.
 #[derive(Clone, Debug)]
 pub(super) struct Side {
-    /// Since when and why this end is closed.
+    /// When and why this end was closed.
     pub(super) closed: watch::Receiver<Option<(Instant, Closed)>>,
-    /// The way out.
+    /// The outgoing route.
     pub(super) out: watch::Receiver<Passage>,
-    /// The way in.
+    /// The incoming route.
     pub(super) back: watch::Receiver<Passage>,
     /// The direction in which this end sends.
     pub(super) direction: Direction,
 }
 
-/// The halves of a stream, at the end that opens it and at the other.
+/// Both halves of a stream at one end.
 pub(super) type Halves = (SendHalf, RecvHalf);
 
 /// A new stream; the other end gets its halves through `accept` with the first bytes.
@@ -79,7 +79,7 @@ pub(super) fn open(near: &Side, far: &Side, accept: mpsc::Sender<Halves>) -> Hal
     (send, receiver(&back, near))
 }
 
-/// A stream that the other end has not heard of.
+/// A stream that the other end has not been notified of yet.
 #[derive(Debug)]
 struct Unannounced {
     accept: mpsc::Sender<Halves>,
@@ -132,7 +132,7 @@ impl SendHalf {
         Ok(())
     }
 
-    /// Lets the other end have the stream with what is due at `due`.
+    /// Delivers the stream to the other end together with its first data, due at `due`.
     fn announce(&mut self, due: Instant) {
         let Some(unannounced) = self.unannounced.take() else {
             return;
@@ -141,7 +141,7 @@ impl SendHalf {
         if due <= rt::now() && self.side.out.borrow().arrival(due) == Some(due) {
             return deliver(&accept, halves);
         }
-        // What is under way arrives although this end is closed meanwhile, but not once the other end is.
+        // Data in flight still arrives if this end closes, but not if the other end closes.
         let (mut out, mut closed) = (self.side.out.clone(), halves.1.side.closed.clone());
         rt::outside(async move {
             tokio::select! {
@@ -152,7 +152,7 @@ impl SendHalf {
         });
     }
 
-    /// Says that nothing follows, and waits until the other end's transport has acknowledged everything.
+    /// Ends the stream, and waits until the other end's transport has acknowledged all data.
     pub(in crate::transport) async fn finish(&mut self) -> Result<(), LinkError> {
         let end = self.end();
         self.announce(end);
@@ -174,7 +174,7 @@ impl SendHalf {
         }
     }
 
-    /// Marks the end, and says when that is known at the other end.
+    /// Marks the end of the stream. Returns when the marker reaches the receiver.
     fn end(&self) -> Instant {
         let due = self.side.direction.send(&[]);
         let mut flow = self.pipe.flow();
@@ -195,7 +195,7 @@ impl SendHalf {
 
 fn deliver(accept: &mpsc::Sender<Halves>, halves: Halves) {
     if accept.try_send(halves).is_err() {
-        tracing::debug!("a stream arrived at an end that takes no more");
+        tracing::debug!("dropping stream: accept queue is full or closed");
     }
 }
 
@@ -219,7 +219,7 @@ impl RecvHalf {
     ) -> Result<usize, LinkError> {
         let Self { pipe, side } = self;
         let (back, closed) = (side.back.clone(), side.closed.clone());
-        // What arrived before the connection was closed can still be read.
+        // Data that arrived before the connection closed can still be read.
         let here = |due| {
             let arrival = back.borrow().arrival(due);
             let until = closed.borrow().as_ref().map_or_else(rt::now, |(at, _)| *at);
@@ -258,10 +258,10 @@ impl Drop for RecvHalf {
 }
 
 impl Flow {
-    /// Takes in bytes that were sent now; says when they are due.
+    /// Queues bytes sent now, and returns their arrival time.
     fn push(&mut self, direction: &Direction, bytes: Bytes) -> Instant {
         let due = direction.send(&bytes);
-        // What follows on a stream does not overtake.
+        // Segments of one stream arrive in order.
         let due = due.max(self.last.unwrap_or(due));
         self.last = Some(due);
         self.buffered += bytes.len();
@@ -269,7 +269,7 @@ impl Flow {
         due
     }
 
-    /// Moves bytes of the first segment to `buffer`, and says how many.
+    /// Moves bytes from the first segment to `buffer`, and returns their count.
     fn take(&mut self, buffer: &mut BytesMut) -> usize {
         let Some((_, segment)) = self.segments.front_mut() else {
             return 0;
@@ -286,18 +286,17 @@ impl Flow {
     }
 }
 
-/// What becomes of an attempt at a pipe.
+/// The result of trying an operation on a pipe.
 enum Step<T> {
-    /// It succeeded.
     Done(T),
-    /// Something must change first.
+    /// Retry when the pipe changes.
     Wait,
-    /// Something that is due then must arrive first; then this is the outcome, or it is tried again.
+    /// Wait for the data due at this time. Then return the value, or retry if it is `None`.
     Due(Instant, Option<T>),
 }
 
 impl Side {
-    /// That this end is not closed.
+    /// Returns an error if this end is closed.
     fn open(&self) -> Result<(), LinkError> {
         match &*self.closed.borrow() {
             Some((_, closed)) => Err(LinkError::Connection(closed.clone())),
@@ -305,8 +304,8 @@ impl Side {
         }
     }
 
-    /// Runs `act` until it is done, each time the pipe changes or what it waits for arrives, or the
-    /// connection closes.
+    /// Retries `act` whenever the pipe changes or awaited data arrives, until `act` completes or
+    /// the connection closes.
     async fn step<T>(
         &mut self,
         pipe: &Pipe,
