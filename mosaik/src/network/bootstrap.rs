@@ -1,20 +1,19 @@
-//! The forms in which a peer to start from can be given.
+//! The accepted formats of a bootstrap peer.
 
 use std::{net::SocketAddr, str::FromStr};
 
 use crate::id::{ParseAddrError, PeerAddr, PeerId, Ticket, unquoted};
 
-/// A peer to start from: an id, an address, a ticket, or any of them as text. Text may also be a host name and a port, such
-/// as `node-0.mosaik:4000`.
+/// A bootstrap peer: an id, an address, a ticket, or any of these as a string. A string may also be
+/// a host name and port, such as `node-0.mosaik:4000`.
 ///
-/// Text that is none of them fails [`Builder::build`](super::Builder::build).
+/// An invalid string makes [`Builder::build`](super::Builder::build) fail.
 #[derive(Clone, Debug)]
 pub struct Bootstrap(pub(super) Result<Start, ParseAddrError>);
 
-/// Where to start from.
+/// A parsed bootstrap argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// A peer.
     Peer(PeerAddr),
     /// The peers at a host, given as `name:port`.
     Host(String),

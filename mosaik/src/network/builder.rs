@@ -1,4 +1,4 @@
-//! Options of a node, and how it is put together from them.
+//! Node configuration and startup.
 
 use std::{
     collections::BTreeSet,
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// Options of a node: from [`Network::builder`].
+/// Configures and starts a node. Created by [`Network::builder`].
 #[derive(Clone, Debug)]
 #[must_use = "call `build` to start the node"]
 pub struct Builder {
@@ -81,106 +81,118 @@ impl Builder {
         }
     }
 
-    /// The key that makes this peer who it is. Default: that of the data directory, else a fresh one.
+    /// Sets the secret key that identifies this peer. Default: the key in the data directory, or
+    /// else a new random key.
     pub fn secret_key(mut self, key: SecretKey) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// A directory that keeps this peer's secret key, its ports, the peers that it knew last and the logs of its groups
-    /// across restarts, for one process at a time and for this network only. Default: none, everything is volatile.
+    /// Sets the directory that persists the secret key, bound ports, last known peers and group
+    /// logs across restarts. Default: none, so all state is volatile.
+    ///
+    /// A directory belongs to one network, and only one process can use it at a time.
     pub fn data_dir(mut self, dir: impl AsRef<Path>) -> Self {
         self.data_dir = Some(dir.as_ref().to_path_buf());
         self
     }
 
-    /// Peers to start from: ids, addresses, tickets (`mosaik1…`), `id@ip:port`, or a host's name and port, such as
-    /// `node-0.mosaik:4000`. Calls add up.
+    /// Adds bootstrap peers: ids, addresses, tickets (`mosaik1…`), `id@ip:port`, or a host name and
+    /// port such as `node-0.mosaik:4000`.
     ///
-    /// The name of a host is resolved again and again. The host is asked on its TCP port of that number which peer it is. It
-    /// answers if it calls [`bind`](Self::bind).
+    /// Host names are resolved repeatedly. The node asks each host for its peer id over TCP, on the
+    /// given port. To answer, a host must call [`bind`](Self::bind) and have a host name among its
+    /// own bootstrap peers.
     pub fn bootstrap<B: Into<Bootstrap>>(mut self, peers: impl IntoIterator<Item = B>) -> Self {
         self.bootstrap.extend(peers.into_iter().map(Into::into));
         self
     }
 
-    /// Tags that say what this peer is for. Calls add up.
+    /// Adds tags that describe this peer's role.
     pub fn tags<T: Into<String>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         self.tags.extend(tags.into_iter().map(Into::into));
         self
     }
 
-    /// A ticket that this peer carries from the start, for topics and groups that ask for it. Calls add up. More are
-    /// added later with [`Discovery::add_ticket`](crate::Discovery::add_ticket). See [`tickets`](crate::tickets).
+    /// Adds a ticket that this peer carries from startup, for topics and groups that require one.
+    /// Use [`Discovery::add_ticket`](crate::Discovery::add_ticket) to add tickets later. See
+    /// [`tickets`](crate::tickets).
     pub fn access_ticket(mut self, ticket: AccessTicket) -> Self {
         self.access_tickets.push(ticket);
         self
     }
 
-    /// A secret that peers must prove to know before they may connect at all. Default: none; then the
-    /// network id is all that it takes. An empty one fails [`build`](Self::build): a variable that is not set
-    /// must not open the network.
+    /// Sets a secret that peers must prove they know before they can connect. Default: none, so the
+    /// network id is enough to join.
+    ///
+    /// An empty secret makes [`build`](Self::build) fail, so that an unset environment variable
+    /// cannot open the network.
     pub fn shared_secret(mut self, secret: impl Into<String>) -> Self {
         self.shared_secret = Some(secret.into());
         self
     }
 
-    /// A secret that peers may prove in place of the [`shared_secret`](Self::shared_secret). Calls add up. Default: none.
+    /// Adds a secret that peers may use instead of the [`shared_secret`](Self::shared_secret).
+    /// Default: none.
     ///
-    /// With it a secret is replaced while the network runs. Restart all nodes, one after the other, in three rounds:
+    /// Use this to rotate the secret of a running network, with three rounds of rolling restarts:
     ///
     /// 1. `.shared_secret(old).also_accept_secret(new)`
     /// 2. `.shared_secret(new).also_accept_secret(old)`
     /// 3. `.shared_secret(new)`
     ///
-    /// A round begins when every node has been through the one before. Nodes that are one round apart find and accept each
-    /// other.
+    /// Start a round only after every node has completed the previous round. Nodes that are one
+    /// round apart find and accept each other.
     pub fn also_accept_secret(mut self, secret: impl Into<String>) -> Self {
         self.also_accepted.push(secret.into());
         self
     }
 
-    /// Uses nothing outside the local networks: no relays, no look-up of addresses by DNS, no DHT, no port that the router
-    /// forwards. Default: all are used when they can be reached, and never waited for. An option that asks for one of them
-    /// counts more, whether it is called before or after this.
+    /// Disables all services outside the local networks: relays, DNS address lookup, the DHT and
+    /// router port mapping.
+    ///
+    /// By default these services are used when reachable, and the node never waits for them. An
+    /// option that explicitly enables a service takes precedence, regardless of call order.
     pub fn offline(mut self) -> Self {
         self.offline = true;
         self
     }
 
-    /// Socket addresses to bind; port 0 for any free one. Calls add up. Default: any port on all
+    /// Adds a socket address to bind. Port 0 selects a free port. Default: any port on all
     /// interfaces.
     ///
-    /// `0.0.0.0` stands for all IPv4 addresses and for no IPv6 address. To use both, bind `[::]` too.
+    /// `0.0.0.0` covers IPv4 only. To use IPv6 as well, also bind `[::]`.
     ///
-    /// The TCP port of the same number is bound as well, if it is free. There the node tells other members of its network which
-    /// peer it is, so that they can [`bootstrap`](Self::bootstrap) by its host name.
+    /// If a bootstrap peer is given by host name, the node also binds the same TCP port, provided
+    /// that it is free. Other nodes of the network query the peer id there when they
+    /// [`bootstrap`](Self::bootstrap) by host name.
     pub fn bind(mut self, addr: SocketAddr) -> Self {
         self.bind.push(addr);
         self
     }
 
-    /// URLs of the [iroh relays](https://docs.rs/iroh-relay) to use in place of the public ones, such as
-    /// `https://relay.example`. Calls add up. An empty list turns relays off.
+    /// Adds URLs of [iroh relays](https://docs.rs/iroh-relay) to use instead of the public relays,
+    /// such as `https://relay.example`. An empty list disables relays.
     ///
-    /// With [`offline`](Self::offline), these relays are used all the same, and no others. Otherwise a peer that uses another
-    /// relay is dialed through that one.
+    /// With [`offline`](Self::offline), only these relays are used. Otherwise a peer that uses a
+    /// different relay is dialed through its own relay.
     ///
-    /// A relay helps two nodes behind NATs to a direct connection, and carries their encrypted packets until they have one.
-    /// The public relays are those of the iroh project. They are meant for development: rate-limited, and without promises.
+    /// A relay helps two nodes behind NATs establish a direct connection, and forwards their
+    /// encrypted packets until then. The iroh project runs the public relays. They are meant for
+    /// development: they are rate-limited and come with no guarantees.
     ///
-    /// Text that is no URL of a relay fails [`build`](Self::build).
+    /// An invalid relay URL makes [`build`](Self::build) fail.
     pub fn relays<T: ToString>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         let urls = urls.into_iter().map(|url| url.to_string());
         self.relays.get_or_insert_default().extend(urls);
         self
     }
 
-    /// An address at which others reach this node, and which no interface of this machine has: that of a published port of a
-    /// container, an elastic IP, or a port that a router forwards. Calls add up.
+    /// Adds an address that reaches this node but belongs to no local interface. Examples are a
+    /// container's published port, an elastic IP, or a port forwarded by a router.
     ///
-    /// The node tells others this address beside those that it finds out. Port 0, and an address that stands for no single
-    /// host, fail [`build`](Self::build).
+    /// The node advertises this address in addition to the addresses it discovers. Port 0, or an
+    /// unspecified, multicast or broadcast address, makes [`build`](Self::build) fail.
     pub fn external_addr(mut self, addr: SocketAddr) -> Self {
         self.external.insert(addr);
         self
@@ -193,9 +205,11 @@ impl Builder {
         self
     }
 
-    /// The directory in which processes of this machine find each other. Default: both `/run/user/<user>/mosaik`, while
-    /// the user is logged in, and `mosaik-<user>` among the temporary files; or only `$XDG_RUNTIME_DIR/mosaik`, if that
-    /// variable is set to anything but `/run/user/<user>`.
+    /// Sets the directory through which processes on this machine find each other.
+    ///
+    /// Default: both `/run/user/<user>/mosaik` (while the user is logged in) and `mosaik-<user>` in
+    /// the temporary directory. If `$XDG_RUNTIME_DIR` is set to anything but `/run/user/<user>`,
+    /// the default is only `$XDG_RUNTIME_DIR/mosaik`.
     pub fn rendezvous_dir(mut self, dir: impl AsRef<Path>) -> Self {
         self.rendezvous_dir = Some(dir.as_ref().to_path_buf());
         self
@@ -204,16 +218,17 @@ impl Builder {
     /// Whether nodes find each other through the Mainline DHT of BitTorrent, wherever they are. Default: yes, unless
     /// [`offline`](Self::offline) is called.
     ///
-    /// Without a [`shared_secret`](Self::shared_secret), whoever knows the network's name finds this node and may join.
-    /// What the node publishes is sealed: others see neither the network's id nor who is in it.
+    /// Without a [`shared_secret`](Self::shared_secret), the network name is enough to find this
+    /// node and join. Published records are encrypted, so outsiders see neither the network id nor
+    /// its peers.
     #[cfg(feature = "dht")]
     pub fn dht(mut self, on: bool) -> Self {
         self.dht = Some(on);
         self
     }
 
-    /// Nodes of a DHT of your own to start from, as `host:port`, in place of the public ones. Calls add up. The DHT is on
-    /// then, also with [`offline`](Self::offline), unless `dht(false)` is called.
+    /// Adds bootstrap nodes (`host:port`) of a private DHT, to use instead of the public nodes.
+    /// This enables the DHT even with [`offline`](Self::offline), unless `dht(false)` is called.
     #[cfg(feature = "dht")]
     pub fn dht_bootstrap<T: ToString>(mut self, nodes: impl IntoIterator<Item = T>) -> Self {
         let nodes = nodes.into_iter().map(|node| node.to_string());
@@ -221,34 +236,38 @@ impl Builder {
         self
     }
 
-    /// Whether nodes of one local network find each other by multicast DNS. Default: yes, unless [`offline`](Self::offline)
-    /// is called or only addresses of loopback are bound.
+    /// Whether nodes on the same local network find each other by multicast DNS. Default: yes,
+    /// unless [`offline`](Self::offline) is called or only loopback addresses are bound.
     ///
-    /// What the node announces is sealed: others on the LAN see that there is a node, and neither its network nor its id.
+    /// Announcements are encrypted. Outsiders on the LAN see that a node exists, but not its
+    /// network or peer id.
     #[cfg(feature = "lan")]
     pub fn lan(mut self, on: bool) -> Self {
         self.lan = Some(on);
         self
     }
 
-    /// How many members found a group together that does not say so itself. Default: 1, *development mode*, in
-    /// which one node founds a group once it has looked for others, for at most 5 seconds. Say 3 in production: nothing that
-    /// is acknowledged is lost then, whatever single machine fails.
+    /// Sets the number of founding members for groups that do not specify their own.
+    ///
+    /// Default: 1 (*development mode*), where a single node founds a group after searching for
+    /// other members for up to 5 seconds. Use 3 in production, so that acknowledged writes survive
+    /// the failure of any one machine.
     pub fn founders(mut self, founders: usize) -> Self {
         self.founders = founders;
         self
     }
 
-    /// Starts the node. Waits for nothing outside this machine.
+    /// Starts the node, without waiting for any other machine.
     ///
     /// # Errors
-    /// When an option is bad, two declarations of this binary contradict each other, or a socket or file
-    /// is not to be had; the error says which and what to do.
+    /// Fails if an option is invalid, two declarations in this binary conflict, or a socket or file
+    /// is unavailable. The error names the cause and the remedy.
     pub async fn build(self) -> Result<Network, BuildError> {
         self.boxed().await
     }
 
-    /// All that a node does is compiled here, and not by every crate that awaits it.
+    /// Boxes the future, so that the node is compiled here instead of in every crate that awaits
+    /// it.
     fn boxed(self) -> BoxFuture<'static, Result<Network, BuildError>> {
         Box::pin(self.bind_and_start())
     }
@@ -283,7 +302,7 @@ impl Builder {
         span.in_scope(|| self.start(endpoint, bootstrap, data_dir, simulated, tasks))
     }
 
-    /// Starts everything on an endpoint.
+    /// Starts all subsystems on a bound endpoint.
     fn start(
         self,
         endpoint: Endpoint,
@@ -353,7 +372,7 @@ impl Builder {
         }))
     }
 
-    /// The peers to start from whose ids are given.
+    /// The bootstrap peers that were given with a peer id.
     fn peers(&self) -> Result<Vec<PeerAddr>, ParseAddrError> {
         let given = self.bootstrap.iter().map(|bootstrap| bootstrap.0.clone());
         let peers = given.filter_map(|start| match start {
@@ -364,7 +383,8 @@ impl Builder {
         peers.collect()
     }
 
-    /// The hosts to start from. A node says which peer it is if it names hosts itself: others may use the TCP port.
+    /// Configures bootstrap by host name. A node answers peer id queries only if it uses host names
+    /// itself, because another program may need the TCP port.
     fn hosts(&self) -> discovery::hosts::Config {
         let names = self.bootstrap.iter().filter_map(|start| match &start.0 {
             Ok(Start::Host(name)) => Some(name.clone()),
@@ -389,7 +409,7 @@ impl Builder {
         }
     }
 
-    /// Whether strangers who guess the network's name find this node, through the DHT or on the LAN, and may join.
+    /// Whether guessing the network name is enough to find this node (by DHT or LAN) and join.
     fn is_public(&self) -> bool {
         let sources: &[bool] = &[
             #[cfg(feature = "dht")]
@@ -400,7 +420,7 @@ impl Builder {
         sources.contains(&true) && self.shared_secret.is_none() && self.network.is_named()
     }
 
-    /// How the DHT is used, if it is.
+    /// Returns `None` if the DHT is disabled.
     #[cfg(feature = "dht")]
     fn dht_config(&self) -> Option<discovery::dht::Config> {
         let is_on = self
@@ -415,7 +435,7 @@ impl Builder {
         })
     }
 
-    /// Whether nodes of other machines look for this one, unless told otherwise: not if it is offline, or bound to loopback.
+    /// Whether DHT and LAN discovery default to on. False if offline or bound only to loopback.
     #[cfg(any(feature = "dht", feature = "lan"))]
     fn is_open(&self) -> bool {
         let is_bound = |addr: &SocketAddr| !addr.ip().is_loopback();
@@ -423,7 +443,7 @@ impl Builder {
         !self.offline && is_reached
     }
 
-    /// What seals and opens the announcements on the LAN, if there are any.
+    /// The encryption keys for LAN announcements, or `None` if LAN discovery is disabled.
     #[cfg(feature = "lan")]
     fn lan_keys(&self) -> Option<discovery::lan::Keys> {
         let is_on = self.lan.unwrap_or(self.is_open());
@@ -463,7 +483,7 @@ impl Builder {
     }
 }
 
-/// Binds an endpoint: to the ports that the node had in its last run, if they are free.
+/// Binds an endpoint, preferring the ports of the node's previous run.
 async fn bind(
     identity: Arc<Identity>,
     carrier: CarrierConfig,
@@ -486,12 +506,13 @@ async fn bind(
         });
         match bound.await {
             Err(error) if choices.len() > 0 => {
-                tracing::debug!(%error, "the ports of the node's last run are not free");
+                tracing::debug!(%error, "the previous run's ports are unavailable");
             }
             bound => break bound?,
         }
     };
-    // A port that the user chose may be another program's once it is not in the options any more.
+    // Do not save explicitly configured ports. If the user removes the option, another program may
+    // need the port.
     let is_ours = wanted.iter().all(|addr| addr.port() == 0);
     let kept = if is_ours {
         endpoint.sockets()
@@ -502,14 +523,15 @@ async fn bind(
     Ok(endpoint)
 }
 
-/// Whether an address is that of a socket which can be dialed.
+/// Whether the address can be dialed: a unicast IP with a non-zero port.
 fn is_of_one_host(addr: &SocketAddr) -> bool {
     let ip = addr.ip();
     let is_many = ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST;
     addr.port() != 0 && !is_many
 }
 
-/// Says that all addresses of one IP version are bound, and none of the other.
+/// Returns a warning if the wildcard address of one IP version is bound and the other version is
+/// not bound at all.
 fn unbound(bind: &[SocketAddr]) -> Option<String> {
     let any = bind.iter().find(|addr| addr.ip().is_unspecified())?;
     let is_same = |addr: &SocketAddr| addr.is_ipv4() == any.is_ipv4();
@@ -526,19 +548,20 @@ fn unbound(bind: &[SocketAddr]) -> Option<String> {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// Two declarations contradict each other; the text names both places.
+    /// Two declarations conflict. The message names both source locations.
     #[error(transparent)]
     Declarations(#[from] ConflictError),
-    /// A bootstrap peer is not given in any form that is understood.
+    /// A bootstrap peer could not be parsed.
     #[error("bad bootstrap peer: {0}")]
     Bootstrap(#[from] ParseAddrError),
-    /// The shared secret is empty, which is none. Give one, or do not call `shared_secret`.
+    /// The shared secret is empty. Provide a secret, or do not call `shared_secret`.
     #[error("the shared secret is empty; give one, or leave `shared_secret` out")]
     EmptySecret,
-    /// A relay is not given as a URL. Give one with `https://`, or with `http://` if it has no certificate.
+    /// A relay URL is invalid. Use `https://`, or `http://` for a relay without a certificate.
     #[error("`{0}` is not the URL of a relay: give one such as `https://relay.example`")]
     Relay(String),
-    /// Nobody can dial the external address. Give the IP address and the port that others reach the node at.
+    /// The external address cannot be dialed. Use the IP address and port at which peers reach the
+    /// node.
     #[error(
         "`{0}` is no external address: give the IP address and port at which others reach the node"
     )]
@@ -548,13 +571,13 @@ pub enum BuildError {
     DataDir {
         /// The file or directory.
         path: PathBuf,
-        /// What kind of failure it was.
+        /// The kind of I/O error.
         kind: io::ErrorKind,
-        /// What the operating system said.
+        /// The operating system's error message.
         reason: String,
     },
-    /// Another node, of this process or another, uses the data directory. Stop it, or give each a directory
-    /// of its own.
+    /// Another node, in this or another process, is using the data directory. Stop that node, or
+    /// give each node its own directory.
     #[error("{path} is in use by another node; stop it, or give each a data directory of its own")]
     DataDirInUse {
         /// The directory.
@@ -569,7 +592,7 @@ pub enum BuildError {
     /// No socket could be bound.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// What this peer is to say of itself breaks a limit, such as too many tags.
+    /// This peer's catalog entry exceeds a limit, for example by having too many tags.
     #[error(transparent)]
     Entry(#[from] EntryError),
 }
@@ -595,7 +618,7 @@ mod tests {
         assert_eq!(nodes(add(builder()).offline()), own);
         assert_eq!(nodes(add(builder().offline())), own);
         assert_eq!(nodes(add(builder()).dht(false)), None);
-        // A list that is empty by mistake does not lead to the public nodes.
+        // An accidentally empty list must not fall back to the public nodes.
         let empty = builder().dht_bootstrap(Vec::<String>::new());
         assert_eq!(nodes(empty), Some(Some(Vec::new())));
     }
@@ -655,7 +678,7 @@ mod tests {
         assert_eq!(relays(add(builder())), (true, own.clone()));
         assert_eq!(relays(add(builder()).offline()), (false, own.clone()));
         assert_eq!(relays(add(builder().offline())), (false, own));
-        // A list that is empty by mistake does not lead to the public relays.
+        // An accidentally empty list must not fall back to the public relays.
         let none = builder().relays(Vec::<String>::new());
         assert_eq!(relays(none), (true, Some(Vec::new())));
     }

@@ -1,4 +1,4 @@
-//! A data directory: held by one process at a time, and of one network.
+//! The data directory, which belongs to one network and is locked by one process at a time.
 //!
 //! The file `lock` is locked for as long as the node lives; the operating system unlocks it when the process
 //! dies. The file `network` holds a digest of the network id, which is a capability and is never written down.
@@ -17,12 +17,12 @@ use crate::{
     rt::{self, fs},
 };
 
-/// The file whose lock says that the directory is in use.
+/// The file that is locked while the directory is in use.
 const LOCK: &str = "lock";
-/// The file that says which network the directory belongs to.
+/// The file that identifies the directory's network.
 const NETWORK: &str = "network";
 
-/// A directory that is held by this node. Clones share it; the last that is dropped releases it.
+/// A locked data directory. Dropping the last clone releases the lock.
 #[derive(Clone, Debug)]
 pub(super) struct DataDir {
     path: PathBuf,
@@ -34,7 +34,8 @@ pub(super) struct DataDir {
 struct Lock(File);
 
 impl Drop for Lock {
-    /// Unlocks it, rather than only close it: a process that was forked a moment ago may still have it open.
+    /// Unlocks explicitly. Closing is not enough, because a newly forked process may still have the
+    /// file open.
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
             tracing::warn!(%error, "a data directory stays locked until its file is closed");
@@ -43,7 +44,7 @@ impl Drop for Lock {
 }
 
 impl DataDir {
-    /// Makes the directory if need be, locks it, and checks that it belongs to `network`.
+    /// Creates the directory if needed, locks it, and checks that it belongs to `network`.
     pub(super) async fn open(path: &Path, network: NetworkId) -> Result<Self, BuildError> {
         let path = path.to_path_buf();
         rt::blocking(move || Self::open_blocking(path, network)).await
@@ -57,7 +58,7 @@ impl DataDir {
         Ok(Self { path, lock })
     }
 
-    /// The directory's secret key, made if there is none.
+    /// Loads the secret key, creating it if needed.
     pub(super) async fn key(&self) -> Result<SecretKey, BuildError> {
         let path = self.path.clone();
         rt::blocking(move || keyfile::load_or_create(&path))
@@ -65,37 +66,36 @@ impl DataDir {
             .map_err(|(path, error)| unusable(&path, &error))
     }
 
-    /// Where the node was bound when it ran last.
+    /// The addresses that the node bound in its previous run.
     pub(super) async fn sockets(&self) -> Vec<SocketAddr> {
         let path = self.path.clone();
         rt::blocking(move || sockets::load(&path)).await
     }
 
-    /// Keeps where the node is bound.
+    /// Saves the bound addresses for the next run.
     pub(super) async fn keep_sockets(&self, bound: Vec<SocketAddr>) {
         let path = self.path.clone();
         rt::blocking(move || sockets::store(&path, &bound)).await;
     }
 
-    /// Where discovery remembers peers.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where groups keep their logs and snapshots.
+    /// The directory for group logs and snapshots.
     pub(super) fn groups(&self) -> PathBuf {
         self.path.join("groups")
     }
 
-    /// Lets another process have the directory.
+    /// Releases the lock, even if clones still exist.
     pub(super) fn release(&self) {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         drop(lock.take());
     }
 }
 
-/// Locks the directory against other processes. A simulated disk belongs to one machine, whose processes run one after the
-/// other.
+/// Locks the directory against other processes. A simulated disk needs no lock, because its machine
+/// runs one process at a time.
 fn lock(dir: &Path) -> Result<Option<Lock>, BuildError> {
     #[cfg(any(test, feature = "sim"))]
     if rt::machine::Machine::current().is_some() {
@@ -116,7 +116,7 @@ fn lock(dir: &Path) -> Result<Option<Lock>, BuildError> {
     }
 }
 
-/// Checks that the directory belongs to `network`. One that belongs to none becomes its.
+/// Checks that the directory belongs to `network`, and claims it if it is unclaimed.
 fn belong(dir: &Path, network: NetworkId) -> Result<(), BuildError> {
     let digest = blake3::derive_key("mosaik/data-directory/1", network.as_bytes());
     let digest = data_encoding::HEXLOWER.encode(&digest);
@@ -159,7 +159,7 @@ mod tests {
         let other = first.clone();
         first.release();
         let again = open(dir.path(), "n").unwrap();
-        // The lock goes with the last handle, too; a handle that released holds nothing.
+        // Dropping released handles does not affect the new lock. Dropping the new handle does.
         drop((first, other));
         assert!(open(dir.path(), "n").is_err());
         drop(again);
@@ -170,7 +170,7 @@ mod tests {
     fn released_directory_is_free_though_its_file_is_open() {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path(), "n").unwrap();
-        // As a process has it that is being started.
+        // Simulate the descriptor that a forked process inherits.
         let inherited = {
             let lock = first.lock.lock().unwrap();
             lock.as_ref().unwrap().0.try_clone().unwrap()

@@ -29,22 +29,23 @@ use crate::{
     transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
 };
 
-/// How long dropping the last handle waits for consumers to have what was sent.
+/// How long dropping the last handle waits for consumers to receive buffered datums.
 const LINGER: Duration = Duration::from_millis(250);
-/// How long dropping the last handle waits besides, for peers to hear good-bye and for sockets to close.
+/// Additional time that dropping the last handle allows for notifying peers and closing sockets.
 const PARTING: Duration = Duration::from_millis(750);
-/// How long a graceful shutdown waits for the same.
+/// How long a graceful shutdown waits for consumers to receive buffered datums.
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long dropping the last handle waits for peers to confirm that their connections are closed.
 const CLOSE: Duration = Duration::from_millis(500);
-/// How long a graceful shutdown waits for the same: longer than it takes to give up those that do not answer.
+/// Like `CLOSE`, for a graceful shutdown. Longer than the timeout for unresponsive peers.
 const GRACEFUL_CLOSE: Duration = Duration::from_secs(4);
 
 /// A node of a network. Clones share it.
 ///
-/// Dropping the last handle stops the node: on a multi-thread runtime it waits up to 250 ms for connected
-/// consumers to have what was sent, and up to 750 ms for the good-bye, usually much less. Elsewhere the node
-/// stops in the background. [`shutdown`](Self::shutdown) waits longer for consumers; call it where you can.
+/// Dropping the last handle stops the node. On a multi-thread runtime, the drop waits up to 250 ms
+/// for connected consumers to receive buffered datums. Notifying peers takes up to 750 ms more,
+/// usually much less. On other runtimes the node stops in the background. Prefer
+/// [`shutdown`](Self::shutdown), which waits longer for consumers.
 #[derive(Clone, Debug)]
 pub struct Network {
     inner: Arc<Inner>,
@@ -53,17 +54,17 @@ pub struct Network {
 #[derive(Debug)]
 struct Inner {
     parts: Parts,
-    /// Held by whoever stops the node; others wait for it.
+    /// Serializes concurrent `shutdown` calls.
     stopping: Mutex<()>,
-    /// Nothing is left to stop.
+    /// Set once shutdown has completed.
     stopped: AtomicBool,
 }
 
-/// What a node is made of.
+/// The subsystems and resources of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Parts {
     pub(super) id: NetworkId,
-    /// Whether strangers who guess the network's name find this node and may join.
+    /// Whether guessing the network name is enough to find this node and join.
     pub(super) is_public: bool,
     pub(super) endpoint: Endpoint,
     pub(super) pools: [Pool; 3],
@@ -78,12 +79,12 @@ impl Network {
     /// Joins the network with this id, with default options.
     ///
     /// # Errors
-    /// As [`Builder::build`].
+    /// See [`Builder::build`].
     pub async fn new(id: NetworkId) -> Result<Self, BuildError> {
         Self::builder(id).build().await
     }
 
-    /// Options for joining the network with this id, or of this name.
+    /// Returns a builder for a node of the network with this id or name.
     pub fn builder(id: impl Into<NetworkId>) -> Builder {
         Builder::new(id.into())
     }
@@ -113,29 +114,29 @@ impl Network {
         self.inner.parts.id
     }
 
-    /// This peer.
+    /// Returns the identity and address of the local peer.
     pub fn local(&self) -> Local {
         Local {
             endpoint: self.inner.parts.endpoint.clone(),
         }
     }
 
-    /// Who else is there.
+    /// Returns the discovery handle, which lists the live peers.
     pub fn discovery(&self) -> &Discovery {
         &self.inner.parts.discovery
     }
 
-    /// Producers and consumers.
+    /// Returns the handle for creating producers and consumers.
     pub fn streams(&self) -> &Streams {
         &self.inner.parts.streams
     }
 
-    /// Groups that agree on one state.
+    /// Returns the handle for joining replicated groups.
     pub fn groups(&self) -> &Groups {
         &self.inner.parts.groups
     }
 
-    /// What is online, what waits, and for what.
+    /// Reports which parts of the node are online, which are waiting, and why.
     pub fn explain(&self) -> Explanation {
         let parts = &self.inner.parts;
         Explanation {
@@ -149,16 +150,18 @@ impl Network {
         }
     }
 
-    /// Stops the node gracefully: hands over the groups that it leads, sends nothing new, waits up to five seconds until connected consumers
-    /// have what was sent, says good-bye to the peers, and frees sockets, files and tasks. Every handle of
-    /// this node, and of its producers and consumers, is closed then. Further calls wait for the first.
+    /// Stops the node gracefully.
     ///
-    /// A peer that does not confirm the end of its connection, because it was killed, say, holds this up for
-    /// three to four seconds, and never for more than five; should that not be enough, the socket is freed in the
-    /// background.
+    /// The node hands over the groups that it leads and stops accepting datums. Connected consumers
+    /// get up to five seconds to receive buffered datums. The node then notifies its peers and
+    /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
+    /// consumers are closed. Further calls wait for the first call.
     ///
-    /// When the future is dropped before it completes, the node may be stopped in part; call again, or drop
-    /// the last handle, to complete it.
+    /// A peer that does not confirm the close (for example, a killed peer) delays shutdown by three
+    /// to four seconds, five at most. After that, the socket is freed in the background.
+    ///
+    /// If the future is dropped early, the node may be partly stopped. To finish, call `shutdown`
+    /// again or drop the last handle.
     pub async fn shutdown(&self) {
         let _turn = self.inner.stopping.lock().await;
         if self.inner.stopped.load(Ordering::Acquire) {
@@ -169,7 +172,7 @@ impl Network {
     }
 }
 
-/// What collections are opened with.
+/// Allows opening collections with a `Network`.
 impl AsRef<Groups> for Network {
     fn as_ref(&self) -> &Groups {
         self.groups()
@@ -177,18 +180,17 @@ impl AsRef<Groups> for Network {
 }
 
 impl Parts {
-    /// Stops gracefully. Compiled here, and not by every crate that awaits it.
+    /// Stops gracefully. Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.stop(DRAIN, GRACEFUL_CLOSE))
     }
 
-    /// Lets consumers have what was sent, at most for `limit`, and producers hear what has arrived here, says
-    /// good-bye, and ends everything, waiting at most for `close` until the peers confirm it. Each step may be
-    /// repeated.
+    /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
+    /// stops all tasks. Waits at most `close` for peers to confirm. Every step is idempotent.
     async fn stop(&self, limit: Duration, close: Duration) {
         self.groups.stop().await;
         if !self.streams.drain(limit).await {
-            warn!("a consumer did not take everything before the node stopped");
+            warn!("the node stopped before a consumer received all datums");
         }
         self.discovery.shutdown().await;
         for connection in self.pools.iter().flat_map(Pool::connections) {
@@ -212,7 +214,7 @@ impl Drop for Inner {
         self.parts.streams.close();
         let (done, stopped) = std::sync::mpsc::channel::<()>();
         let parts = self.parts.clone();
-        // A runtime that is gone, or is being shut down, drops this at once, and `done` with it.
+        // If the runtime is gone or shutting down, it drops this task and `done` immediately.
         let stopping = self.parts.tasks.spawn_uncancelled(async move {
             parts.stop(LINGER, CLOSE).await;
             drop(done);
@@ -221,12 +223,12 @@ impl Drop for Inner {
         if !may_block() {
             if !idle {
                 warn!(
-                    "what was sent last may be lost: call `shutdown` before dropping the network"
+                    "buffered datums may be lost: call `shutdown` before dropping the network"
                 );
             }
             return;
         }
-        // Waits on the thread, not on the runtime: its timers stand still while it shuts down.
+        // Use a blocking timeout, because the runtime's timers do not fire while it shuts down.
         let wait = || stopped.recv_timeout(LINGER + PARTING);
         let waited = match Handle::try_current() {
             // Inside a `LocalSet` tokio panics here; the node then stops in the background too.
@@ -235,12 +237,12 @@ impl Drop for Inner {
             Err(_) => wait(),
         };
         if waited == Err(RecvTimeoutError::Timeout) {
-            debug!("the node goes on stopping in the background");
+            debug!("shutdown continues in the background");
         }
     }
 }
 
-/// Whether this thread may wait while other threads go on running tasks.
+/// Whether this thread can block while other threads continue to run tasks.
 fn may_block() -> bool {
     match Handle::try_current() {
         Ok(runtime) => {
@@ -267,24 +269,24 @@ async fn accept(endpoint: Endpoint, pools: [Pool; 3], discovery: Discovery, task
     }
 }
 
-/// This peer as others see it.
+/// The identity and address of the local peer.
 #[derive(Clone, Debug)]
 pub struct Local {
     endpoint: Endpoint,
 }
 
 impl Local {
-    /// Its id.
+    /// Returns the peer id, which is the public key of this node.
     pub fn id(&self) -> PeerId {
         self.endpoint.peer()
     }
 
-    /// Where it can be reached, as far as it knows by now.
+    /// Returns the currently known addresses of this node.
     pub fn addr(&self) -> PeerAddr {
         self.endpoint.addr().borrow().clone()
     }
 
-    /// Its address as a printable word, for another node's `bootstrap`.
+    /// Returns the address as a printable ticket, to pass to another node's `bootstrap`.
     pub fn ticket(&self) -> Ticket {
         Ticket(self.addr())
     }

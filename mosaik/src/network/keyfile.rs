@@ -13,7 +13,7 @@ use crate::{
 /// The file's name inside the data directory.
 const FILE: &str = "secret.key";
 
-/// Reads the key of `dir`, or makes one and stores it so that it survives a crash.
+/// Reads the key in `dir`, or generates a key and stores it durably.
 pub(super) fn load_or_create(dir: &Path) -> Result<SecretKey, (PathBuf, io::Error)> {
     let path = dir.join(FILE);
     match fs::read(&path) {

@@ -1,4 +1,4 @@
-//! A node of a network: puts transport, discovery and streams together.
+//! A network node, which combines transport, discovery, streams and groups.
 //!
 //! This is the only module that knows all subsystems.
 

@@ -1,7 +1,7 @@
-//! The sockets of a node, in its data directory.
+//! Persists a node's bound addresses in its data directory.
 //!
-//! A node that starts again takes the ports that it had, if they are free. So whoever remembers its address finds it, also
-//! when all nodes of a network were down at the same time.
+//! A restarted node reuses its previous ports if they are free. Peers can then find it at its
+//! remembered address, even after all nodes were down at once.
 
 use std::{
     io,
@@ -11,14 +11,14 @@ use std::{
 
 use crate::rt::fs;
 
-/// The file's name inside the data directory. It has one socket address a line.
+/// The file in the data directory, with one socket address per line.
 const FILE: &str = "sockets";
 
-/// Reads where the node was bound last. Lines that are damaged are left out.
+/// Reads the addresses of the previous run, skipping damaged lines.
 pub(super) fn load(dir: &Path) -> Vec<SocketAddr> {
     let found = fs::read(&dir.join(FILE)).unwrap_or_else(|error| {
         if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(%error, "the ports of the node's last run are not known");
+            tracing::warn!(%error, "failed to read the previous run's ports");
         }
         Vec::new()
     });
@@ -26,18 +26,19 @@ pub(super) fn load(dir: &Path) -> Vec<SocketAddr> {
     text.lines().filter_map(|line| line.parse().ok()).collect()
 }
 
-/// Writes where the node is bound, unless that is known.
+/// Saves the bound addresses if they changed.
 pub(super) fn store(dir: &Path, sockets: &[SocketAddr]) {
     if sockets == load(dir) {
         return;
     }
     let lines: String = sockets.iter().map(|addr| format!("{addr}\n")).collect();
     if let Err(error) = fs::store(dir, &dir.join(FILE), lines.as_bytes()) {
-        tracing::warn!(%error, "the node's ports are not kept, and will be others after a restart");
+        tracing::warn!(%error, "failed to save the bound ports; they will change after a restart");
     }
 }
 
-/// What to bind, one choice after the other, for a node that is to be bound to `bind` and was bound to `last`.
+/// The sets of addresses to try, in order. `bind` holds the configured addresses and `last` the
+/// addresses of the previous run.
 pub(super) fn choices(bind: &[SocketAddr], last: &[SocketAddr]) -> Vec<Vec<SocketAddr>> {
     let again = |addr: SocketAddr| {
         let is_same = |other: &&SocketAddr| other.ip() == addr.ip();
@@ -49,7 +50,7 @@ pub(super) fn choices(bind: &[SocketAddr], last: &[SocketAddr]) -> Vec<Vec<Socke
         let v4 = again((Ipv4Addr::UNSPECIFIED, 0).into());
         let v6 = again((Ipv6Addr::UNSPECIFIED, 0).into());
         if (v4.port(), v6.port()) != (0, 0) {
-            // The port may be taken for one version only, and a machine may have no IPv6.
+            // The port may be in use for one IP version only, and the machine may lack IPv6.
             let any_v6 = (Ipv6Addr::UNSPECIFIED, 0).into();
             choices.extend([vec![v4, v6], vec![v4, any_v6], vec![v4]]);
         }

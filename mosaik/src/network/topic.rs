@@ -6,19 +6,19 @@ use crate::{
     streams::{Consumer, ConsumerBuilder, Producer},
 };
 
-/// What `#[mosaik::stream]` gives to a type: `Price::producer(&network)` and the like.
+/// Constructors such as `Price::producer(&network)`, for types declared with `#[mosaik::stream]`.
 pub trait Topic: Declared + Sized {
-    /// A producer of the topic on this node.
+    /// Creates a producer of the topic on this node.
     fn producer(network: &Network) -> Producer<Self> {
         network.streams().declared_producer()
     }
 
-    /// A consumer of the topic, from all its producers.
+    /// Creates a consumer that subscribes to all producers of the topic.
     fn consumer(network: &Network) -> Consumer<Self> {
         Self::consumer_builder(network).build()
     }
 
-    /// A consumer of the topic, with options.
+    /// Returns a builder for a consumer with custom options.
     fn consumer_builder(network: &Network) -> ConsumerBuilder<Self> {
         network.streams().declared_consumer()
     }
