@@ -1,4 +1,4 @@
-//! What a peer was found to have a right to, and for how long.
+//! Tracks whether a peer's tickets authorize it, and until when.
 
 use std::{
     future::pending,
@@ -12,34 +12,34 @@ use crate::{
     rt,
 };
 
-/// How long a peer that asks for something is waited for in the catalog.
+/// How long to wait for a requesting peer to appear in the catalog.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The longest and shortest times after which tickets are looked at again: the wall clock may be set.
+/// Bounds on the delay before rechecking tickets, because the wall clock may be adjusted.
 const LONGEST: Duration = Duration::from_secs(30);
 const SHORTEST: Duration = Duration::from_millis(10);
 
-/// A right that a peer has by the tickets that it carries.
+/// The result of a successful check of a peer's tickets.
 #[derive(Clone, Debug)]
 pub(crate) struct Authorization {
     required: RequiredTickets,
-    /// What it was found in.
+    /// The catalog entry that was checked.
     entry: Entry,
     until: Option<SystemTime>,
 }
 
-/// Why a peer has none.
+/// Why a peer is not authorized.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotAdmitted {
-    /// The catalog does not show yet what it carries.
+    /// The peer is not in the catalog yet, so its tickets are unknown.
     #[error("what it carries is not known yet")]
     Unknown,
-    /// It carries no valid ticket.
+    /// The peer carries no valid ticket.
     #[error("{0}")]
     Denied(Denial),
 }
 
 impl Authorization {
-    /// That of a peer, by what the catalog shows of it now.
+    /// Checks the tickets in the peer's current catalog entry.
     pub(crate) fn of(
         peer: &PeerId,
         required: &RequiredTickets,
@@ -55,7 +55,7 @@ impl Authorization {
         })
     }
 
-    /// The same, once the catalog shows the peer, for which it waits a moment.
+    /// Like `of`, but waits up to `CATALOG_TIMEOUT` for the peer to appear in the catalog.
     pub(crate) async fn soon(
         peer: &PeerId,
         required: &RequiredTickets,
@@ -78,13 +78,13 @@ impl Authorization {
         known.unwrap_or(Err(NotAdmitted::Unknown))
     }
 
-    /// When it ends, if it does.
+    /// The expiry time, or `None` if unlimited.
     pub(crate) fn until(&self) -> Option<SystemTime> {
         self.until
     }
 
-    /// Looks at it again, if its time is over or the holder's entry is another one now. Of a holder that is gone its
-    /// connection tells.
+    /// Rechecks the tickets if they expired or the holder's entry changed. If `entry` is `None`,
+    /// the previous entry is used, because a departed holder is detected by its connection.
     pub(crate) fn review(&mut self, entry: Option<&Entry>) -> Result<(), Denial> {
         let entry = entry.unwrap_or(&self.entry);
         let ended = self.until.is_some_and(|end| until(end).is_zero());
@@ -95,7 +95,7 @@ impl Authorization {
         Ok(())
     }
 
-    /// Waits until it is lost.
+    /// Waits until the peer no longer has valid tickets.
     pub(crate) async fn lost(mut self, discovery: Discovery) -> Denial {
         let mut catalogs = discovery.snapshots();
         loop {
@@ -107,7 +107,7 @@ impl Authorization {
                 biased;
                 changed = catalogs.changed() => {
                     if changed.is_err() {
-                        // The node stops.
+                        // The node is shutting down.
                         return pending().await;
                     }
                 }
@@ -117,7 +117,8 @@ impl Authorization {
     }
 }
 
-/// Waits until tickets are to be looked at again of which the first ends or begins then.
+/// Sleeps until tickets should be rechecked. `then` is the next time that a ticket expires or
+/// becomes valid.
 pub(crate) async fn look_at(then: Option<SystemTime>) {
     match then {
         Some(then) => rt::sleep(until(then).clamp(SHORTEST, LONGEST)).await,

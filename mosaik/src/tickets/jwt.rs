@@ -1,7 +1,7 @@
 //! JSON Web Tokens ([RFC 7519](https://www.rfc-editor.org/rfc/rfc7519)) as tickets.
 //!
-//! Signatures come from the crates of RustCrypto. The crate `jsonwebtoken` would do more of the work, but it has one
-//! back end for the whole process, and that choice is the program's.
+//! Signatures use the RustCrypto crates. `jsonwebtoken` would do more of the work, but its crypto
+//! backend is process-wide, and that choice belongs to the application.
 
 mod algorithm;
 mod key;
@@ -23,17 +23,20 @@ use self::{key::Key, token::Fault};
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
 use crate::{discovery::Entry, id::PeerId, rt};
 
-/// What tickets are called that no other class was given.
+/// The default ticket class.
 const CLASS: &str = "jwt";
-/// By how much clocks may differ, unless it was said.
+/// The default tolerance for clock skew.
 const LEEWAY: Duration = Duration::from_secs(5);
 
 /// Checks tickets that are JSON Web Tokens.
 ///
-/// A token has to be signed by the key; its claim `sub` has to be the holder's [`PeerId`], as it is printed: a token
-/// is seen by the whole network, and only so nobody can use another's. It has to say when it ends (`exp`), unless
-/// [`unlimited`](Self::unlimited) says otherwise, and begins with `nbf` if it says so. What else is asked for
-/// is said with [`issuer`](Self::issuer), [`audience`](Self::audience) and [`claim`](Self::claim).
+/// A token must be signed with the key, and its `sub` claim must be the holder's [`PeerId`] in
+/// display form. Tokens are visible to the whole network, so this check stops a peer from using
+/// another peer's token.
+///
+/// The `exp` claim is required unless [`unlimited`](Self::unlimited) is set, and `nbf` is enforced
+/// if present. Add further requirements with [`issuer`](Self::issuer), [`audience`](Self::audience)
+/// and [`claim`](Self::claim).
 #[derive(Clone)]
 pub struct Jwt {
     class: String,
@@ -45,7 +48,7 @@ pub struct Jwt {
     unlimited: bool,
 }
 
-/// What tickets are looked at for.
+/// The payload of a token.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Claims {
     #[serde(default)]
@@ -58,14 +61,11 @@ struct Claims {
     more: BTreeMap<String, Value>,
 }
 
-/// The claims that name somebody.
+/// The claims that identify the holder, issuer and audience.
 #[derive(Deserialize)]
 struct Parties {
-    /// The holder.
     sub: Option<String>,
-    /// The issuer.
     iss: Option<Value>,
-    /// Those for whom the token was made.
     aud: Option<Value>,
 }
 
@@ -73,15 +73,15 @@ impl Jwt {
     /// Checks tokens that are signed with a secret.
     ///
     /// # Errors
-    /// When the secret is empty, or the algorithm takes no secret.
+    /// Fails if the secret is empty or the algorithm is not an HMAC.
     pub fn secret(algorithm: Algorithm, secret: impl AsRef<[u8]>) -> Result<Self, JwtError> {
         Ok(Self::new(Key::secret(algorithm, secret.as_ref())?))
     }
 
-    /// Checks tokens that are signed with the private key to this public key, in PEM.
+    /// Verifies tokens with a PEM-encoded public key.
     ///
     /// # Errors
-    /// When the key is none of the algorithm's.
+    /// Fails if the key is invalid or does not match the algorithm.
     pub fn public_key(algorithm: Algorithm, pem: impl AsRef<[u8]>) -> Result<Self, JwtError> {
         Ok(Self::new(Key::public(algorithm, pem.as_ref())?))
     }
@@ -104,43 +104,46 @@ impl Jwt {
         self
     }
 
-    /// Accepts tokens that are signed with the key of `other` too, while keys are replaced. Nothing else of it counts.
+    /// Also accepts tokens signed with the keys of `other`, for key rotation. All other settings of
+    /// `other` are ignored.
     pub fn or_key_of(mut self, other: Self) -> Self {
         self.keys.extend(other.keys);
         self
     }
 
-    /// Asks for this issuer, the claim `iss`. Default: any.
+    /// Requires this issuer in the `iss` claim. Default: any issuer.
     pub fn issuer(mut self, issuer: impl Into<String>) -> Self {
         self.issuer = Some(issuer.into());
         self
     }
 
-    /// Asks for a token that was made for this audience, by the claim `aud`. Default: for one that names none.
+    /// Requires this audience in the `aud` claim. Default: only tokens without an audience are
+    /// accepted.
     pub fn audience(mut self, audience: impl Into<String>) -> Self {
         self.audience = Some(audience.into());
         self
     }
 
-    /// Asks for a claim of this value, such as `("role", "trader")`. Several add up.
+    /// Adds a required claim and value, such as `("role", "trader")`.
     pub fn claim(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         self.claims.insert(name.into(), value.into());
         self
     }
 
-    /// By how much the clocks of issuer and checkers may differ. Default 5 s.
+    /// Sets the tolerated clock skew between issuer and validators. Default: 5 s.
     pub fn leeway(mut self, leeway: Duration) -> Self {
         self.leeway = leeway;
         self
     }
 
-    /// Accepts tokens that have no end. Default: they are rejected, as they can never be taken back.
+    /// Accepts tokens without `exp`. By default such tokens are rejected, because they cannot be
+    /// revoked.
     pub fn unlimited(mut self) -> Self {
         self.unlimited = true;
         self
     }
 
-    /// What the token says, if it is signed with one of the keys.
+    /// Returns the claims if the token is valid for any of the keys.
     fn read(&self, token: &[u8], holder: PeerId) -> Result<Claims, Rejection> {
         let mut why = "it has no key".to_owned();
         for key in &self.keys {
@@ -163,7 +166,7 @@ impl Jwt {
 }
 
 impl Parties {
-    /// Checks that the token is the holder's, and has the issuer and the audience that are asked for.
+    /// Checks that the token belongs to `holder` and has the required issuer and audience.
     fn check(
         &self,
         holder: PeerId,
@@ -181,7 +184,7 @@ impl Parties {
         }
         match &self.aud {
             _ if !is_for => Err(Fault::Audience),
-            // A token that names its audience is for nobody else.
+            // A token with an audience is valid only for that audience.
             Some(named) if audience.is_none() => match names(named) {
                 Some(_) => Err(Fault::Audience),
                 None => Err(Fault::UnknownAudience),
@@ -191,7 +194,8 @@ impl Parties {
     }
 }
 
-/// Whether the claim names what is asked for, if anything is; `None` when it names nothing.
+/// Whether the claim contains the required name, if any. `None` if a required claim is missing or
+/// malformed.
 fn is_asked(claim: Option<&Value>, asked: Option<&str>) -> Option<bool> {
     match asked {
         Some(asked) => Some(names(claim?)?.contains(&asked)),
@@ -199,7 +203,7 @@ fn is_asked(claim: Option<&Value>, asked: Option<&str>) -> Option<bool> {
     }
 }
 
-/// The names in a claim that is a text or a list of texts.
+/// The values of a claim that is a string or an array of strings.
 fn names(claim: &Value) -> Option<Vec<&str>> {
     match claim {
         Value::String(name) => Some(vec![name.as_str()]),
@@ -236,7 +240,7 @@ impl TicketValidator for Jwt {
         match claims.exp {
             None if self.unlimited => Ok(Validity::Unlimited),
             None => Err(Rejection::Invalid("it has no end (`exp`)".into())),
-            // What is beyond the clock does not end.
+            // An expiry beyond the range of `SystemTime` counts as unlimited.
             Some(end) => match time(end).and_then(|end| end.checked_add(self.leeway)) {
                 None => Ok(Validity::Unlimited),
                 Some(end) if end <= now => Err(Rejection::Expired(end)),
@@ -247,7 +251,7 @@ impl TicketValidator for Jwt {
 }
 
 impl fmt::Debug for Jwt {
-    /// Without the keys.
+    /// Omits the keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jwt")
             .field("class", &self.class)
@@ -258,7 +262,8 @@ impl fmt::Debug for Jwt {
     }
 }
 
-/// Makes tickets that [`Jwt`] accepts: for tools, tests, and whoever has no other issuer of tokens.
+/// Issues tickets that [`Jwt`] accepts. Meant for tools, tests and deployments without another
+/// token issuer.
 #[derive(Clone)]
 pub struct JwtIssuer {
     class: String,
@@ -270,15 +275,15 @@ impl JwtIssuer {
     /// Signs with a secret.
     ///
     /// # Errors
-    /// When the secret is empty, or the algorithm takes no secret.
+    /// Fails if the secret is empty or the algorithm is not an HMAC.
     pub fn secret(algorithm: Algorithm, secret: impl AsRef<[u8]>) -> Result<Self, JwtError> {
         Ok(Self::new(Key::secret(algorithm, secret.as_ref())?))
     }
 
-    /// Signs with a private key, in PEM.
+    /// Signs with a PEM-encoded private key.
     ///
     /// # Errors
-    /// When the key is none of the algorithm's.
+    /// Fails if the key is invalid or does not match the algorithm.
     pub fn private_key(algorithm: Algorithm, pem: impl AsRef<[u8]>) -> Result<Self, JwtError> {
         Ok(Self::new(Key::private(algorithm, pem.as_ref())?))
     }
@@ -297,26 +302,26 @@ impl JwtIssuer {
         self
     }
 
-    /// Who issues them, the claim `iss`. Default: it is not said.
+    /// Sets the `iss` claim. Default: omitted.
     pub fn issuer(self, issuer: impl Into<String>) -> Self {
         self.claim("iss", issuer.into())
     }
 
-    /// Whom they are for, the claim `aud`. Default: it is not said.
+    /// Sets the `aud` claim. Default: omitted.
     pub fn audience(self, audience: impl Into<String>) -> Self {
         self.claim("aud", audience.into())
     }
 
-    /// Another claim. Several add up; those that this makes itself (`sub`, `exp`) are not replaced.
+    /// Adds a claim. The `sub` and `exp` claims are set by `issue` and cannot be overridden.
     pub fn claim(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         self.claims.insert(name.into(), value.into());
         self
     }
 
-    /// A ticket for this peer that is valid for so long from now on.
+    /// Issues a ticket for `holder` that expires `valid_for` from now.
     ///
     /// # Errors
-    /// When it cannot be signed.
+    /// Fails if the token cannot be signed.
     pub fn issue(&self, holder: PeerId, valid_for: Duration) -> Result<AccessTicket, JwtError> {
         let now = Duration::from_millis(rt::unix_millis());
         let mut more = self.claims.clone();
@@ -337,7 +342,7 @@ impl JwtIssuer {
 }
 
 impl fmt::Debug for JwtIssuer {
-    /// Without the key.
+    /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JwtIssuer")
             .field("class", &self.class)
@@ -346,7 +351,7 @@ impl fmt::Debug for JwtIssuer {
     }
 }
 
-/// A time in seconds since 1970, `None` beyond what the clock has. What is before it is 1970.
+/// Converts Unix seconds, clamping negative values to zero. Returns `None` on overflow.
 fn time(seconds: f64) -> Option<SystemTime> {
     let since = Duration::try_from_secs_f64(seconds.max(0.0)).ok()?;
     UNIX_EPOCH.checked_add(since)

@@ -1,10 +1,11 @@
-//! Tickets: proofs of some right that peers carry, and those who check them.
+//! Access tickets, the credentials that peers carry, and their validators.
 //!
-//! A peer carries [`AccessTicket`]s in its catalog entry, from the start
+//! A peer carries [`AccessTicket`]s in its catalog entry, added at startup
 //! ([`Builder::access_ticket`](crate::Builder::access_ticket)) or later
-//! ([`Discovery::add_ticket`](crate::Discovery::add_ticket)). Topics and groups that are declared with
-//! `ticket = validator()` let only those take part who carry a valid one, on both sides. [`Jwt`] checks JSON Web Tokens;
-//! anything else, such as the attestation of a machine, implements [`TicketValidator`].
+//! ([`Discovery::add_ticket`](crate::Discovery::add_ticket)). Topics and groups declared with
+//! `ticket = validator()` admit only peers with a valid ticket, and both sides check each other.
+//! [`Jwt`] validates JSON Web Tokens. For other credentials, such as machine attestation, implement
+//! [`TicketValidator`].
 //!
 //! ```
 //! use mosaik::{tickets::{Algorithm, Jwt}, *};
@@ -24,12 +25,13 @@
 //! }
 //! ```
 //!
-//! A ticket is checked when its holder asks to take part, again whenever its entry changes, and when its validity ends.
-//! Whoever has none that is valid any more is cut off at once, with [`CloseCode::TicketExpired`]; whoever carries a new one
-//! is let in again, without a restart. Renew a ticket by adding the next one before the last has ended.
+//! A ticket is checked when its holder asks to join, whenever the holder's entry changes, and when
+//! the ticket expires. A peer without a valid ticket is disconnected immediately with
+//! [`CloseCode::TicketExpired`]. Once the peer adds a new ticket, it is readmitted without a
+//! restart. To renew a ticket, add the new ticket before the old ticket expires.
 //!
-//! Entries are seen by the whole network, and so are tickets: a validator has to make sure that a ticket is its holder's,
-//! as [`Jwt`] does by the claim `sub`.
+//! Entries and their tickets are visible to the whole network. A validator must therefore check
+//! that a ticket belongs to its holder, as [`Jwt`] does with the `sub` claim.
 //!
 //! [`CloseCode::TicketExpired`]: crate::CloseCode::TicketExpired
 
@@ -49,21 +51,21 @@ use crate::discovery::Entry;
 
 /// Checks tickets of one class.
 ///
-/// It is asked under a lock, so it must not wait for anything; what it needs from elsewhere is fetched by a task of its own.
-/// A validator that panics rejects the ticket.
+/// The validator is called under a lock, so it must not block. Fetch any external data in a
+/// separate task. If the validator panics, the ticket is rejected.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` checks no tickets",
     label = "this is no `mosaik::tickets::TicketValidator`",
     note = "`mosaik::tickets::Jwt` is one, for JSON Web Tokens"
 )]
 pub trait TicketValidator: Send + Sync + 'static {
-    /// The class of the tickets that it checks: it is shown no others.
+    /// The ticket class to check. Only tickets of this class are passed to `validate`.
     fn class(&self) -> &str;
 
-    /// How long the ticket gives its holder the right, at the time `now`.
+    /// Checks the ticket for `holder` at time `now`, and returns how long it stays valid.
     ///
     /// # Errors
-    /// Why it does not.
+    /// Returns the reason if the ticket is not valid.
     fn validate(
         &self,
         ticket: &AccessTicket,
@@ -75,23 +77,23 @@ pub trait TicketValidator: Send + Sync + 'static {
 /// How long a ticket is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validity {
-    /// Up to this time; whoever carries no other one then is cut off.
+    /// Valid until this time. The holder is then disconnected unless it has another valid ticket.
     Until(SystemTime),
-    /// For as long as the holder carries it.
+    /// Valid for as long as the holder carries the ticket.
     Unlimited,
 }
 
-/// Why a ticket gives no right.
+/// Why a ticket was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Rejection {
-    /// It was valid up to this time. Give its holder a new one.
+    /// The ticket expired at this time. Issue a new ticket to its holder.
     #[error("it ended at {} (Unix time)", required::unix(.0))]
     Expired(SystemTime),
-    /// It is valid from this time on, when it is looked at again.
+    /// The ticket becomes valid at this time, and is checked again then.
     #[error("it begins at {} (Unix time)", required::unix(.0))]
     NotYet(SystemTime),
-    /// It is not what is asked for; the text says what is wrong.
+    /// The ticket does not meet the requirements, for the given reason.
     #[error("{0}")]
     Invalid(String),
 }

@@ -10,37 +10,36 @@ use std::{
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
 use crate::{discovery::Entry, rt};
 
-/// The validators of a topic or group: a peer has to carry a valid ticket for each. Default: none, everybody may take
-/// part.
+/// The validators of a topic or group. A peer needs a valid ticket for each validator. Default: no
+/// validators, so all peers are admitted.
 ///
-/// Two of them are equal if they ask for the same classes in the same order: that is what the options of two
-/// declarations are compared by.
+/// Two values are equal if they require the same classes in the same order. This equality is used
+/// to compare the options of two declarations.
 #[derive(Clone, Default)]
 pub struct RequiredTickets(Vec<Arc<dyn TicketValidator>>);
 
 /// Why a peer may not take part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Denial {
-    /// The class of the tickets of which it carries no valid one.
+    /// The class for which the peer has no valid ticket.
     pub(crate) class: String,
-    /// Why it is not valid.
     pub(crate) why: String,
-    /// When that may be otherwise with what it carries.
+    /// The earliest time at which one of the peer's tickets becomes valid.
     pub(crate) again: Option<SystemTime>,
 }
 
 impl RequiredTickets {
-    /// None.
+    /// Creates an empty set of requirements, which admits all peers.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Requires a ticket that `validator` accepts, besides those that are required already.
+    /// Adds the requirement of a ticket that `validator` accepts.
     pub fn require(&mut self, validator: impl TicketValidator) {
         self.0.push(Arc::new(validator));
     }
 
-    /// Whether none is.
+    /// Whether no ticket is required.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -50,7 +49,8 @@ impl RequiredTickets {
         self.0.iter().map(|validator| validator.class())
     }
 
-    /// Until when the holder of this entry may take part, as of `now`; `None` is without an end.
+    /// Checks the holder's tickets at time `now`. Returns the earliest expiry across classes, or
+    /// `None` if unlimited.
     pub(crate) fn check(
         &self,
         holder: &Entry,
@@ -64,13 +64,12 @@ impl RequiredTickets {
         Ok(end)
     }
 
-    /// The same, as of now.
     pub(crate) fn check_now(&self, holder: &Entry) -> Result<Option<SystemTime>, Denial> {
         self.check(holder, now())
     }
 }
 
-/// Of the tickets of one class the one that is valid longest counts.
+/// Checks one class. If several tickets are valid, the latest expiry applies.
 fn check_one(
     validator: &dyn TicketValidator,
     holder: &Entry,
@@ -118,7 +117,7 @@ fn now() -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(rt::unix_millis())
 }
 
-/// How long it is until then by the wall clock, nothing if that has passed.
+/// The wall-clock time remaining until `then`, or zero if it has passed.
 pub(crate) fn until(then: SystemTime) -> Duration {
     then.duration_since(now()).unwrap_or_default()
 }
@@ -156,7 +155,7 @@ mod tests {
     use super::*;
     use crate::id::SecretKey;
 
-    /// Takes the number in a ticket for the second at which it ends; 0 never ends.
+    /// Parses a ticket as its expiry in Unix seconds. Zero means unlimited.
     struct Seconds(&'static str);
 
     impl TicketValidator for Seconds {
@@ -238,7 +237,7 @@ mod tests {
     fn what_has_ended_or_not_begun_is_told_with_its_time() {
         let one = required(&["a"]);
         let check = |tickets: &[(&str, &str)], now| one.check(&holder(tickets), at(now));
-        // To the second: what ends then has ended.
+        // A ticket is already invalid at its exact expiry time.
         let ended = check(&[("a", "100")], 100).unwrap_err();
         assert_eq!(ended.why, "it ended at 100 (Unix time)");
         assert_eq!(ended.again, None);

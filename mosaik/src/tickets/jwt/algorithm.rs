@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Algorithm {
-    /// HMAC with SHA-256: a secret that all share who check tickets, any of whom could issue some too.
+    /// HMAC with SHA-256. All validators share the secret, so any validator can also issue tickets.
     Hs256,
     /// HMAC with SHA-384.
     Hs384,
@@ -41,7 +41,6 @@ impl Algorithm {
         }
     }
 
-    /// The kind of key.
     pub(super) fn family(self) -> Family {
         match self {
             Self::Hs256 | Self::Hs384 | Self::Hs512 => Family::Secret,

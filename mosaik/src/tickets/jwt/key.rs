@@ -1,7 +1,7 @@
-//! Signs and checks signatures, each key with the one algorithm that it was made for.
+//! Signing and verification, with each key bound to one algorithm.
 //!
-//! A token never chooses how it is checked. Otherwise a public key, which everybody knows, would pass as the secret of
-//! an HMAC.
+//! The token never selects the algorithm. Otherwise a forger could use a public key as an HMAC
+//! secret.
 
 use ed25519_dalek::{Signer as _, Verifier as _};
 use hmac::{Hmac, KeyInit, Mac};
@@ -15,11 +15,11 @@ use super::{
     pem::{self, BadKey, Half},
 };
 
-/// Why a key cannot be used, or a token not be made.
+/// An error from loading a key or signing a token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JwtError {
-    /// The algorithm takes a key of another kind: the HMAC ones a secret, all others a key in PEM.
+    /// The algorithm needs a different kind of key: a secret for HMAC, and a PEM key otherwise.
     #[error("{:?} takes {}", .0, .0.takes())]
     Kind(Algorithm),
     /// The key cannot be read; the text says why.
@@ -30,7 +30,7 @@ pub enum JwtError {
     Signing(String),
 }
 
-/// A secret, or one half of a pair of keys, with its algorithm. The memory is cleared when the key is dropped.
+/// A secret, private key or public key, with its algorithm. The memory is zeroed on drop.
 #[derive(Clone)]
 pub(super) struct Key {
     algorithm: Algorithm,
@@ -50,12 +50,10 @@ impl Key {
         Ok(Self { algorithm, bytes })
     }
 
-    /// A key that signs.
     pub(super) fn private(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
         Self::half(algorithm, pem, Half::Private)
     }
 
-    /// A key that checks signatures.
     pub(super) fn public(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
         Self::half(algorithm, pem, Half::Public)
     }
@@ -109,10 +107,10 @@ impl Key {
         }
     }
 
-    /// Whether the secret, or the private key to this public key, has signed the message.
+    /// Verifies a signature with a secret or a public key.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> Result<bool, BadKey> {
         let key = self.bytes.as_slice();
-        // An RSA key that cannot be read has signed nothing.
+        // An unparsable RSA key fails every verification.
         let rsa = |check: fn(&rsa::PublicKey, &[u8], &[u8]) -> rsa::Result<()>| {
             let key = rsa::PublicKey::from_pkcs1_der(key);
             key.is_ok_and(|key| check(&key, message, signature).is_ok())
@@ -151,24 +149,24 @@ impl Key {
     }
 }
 
-/// The code that authenticates the message.
+/// Computes the HMAC tag of the message.
 fn code<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Result<Vec<u8>, BadKey> {
     Ok(mac::<M>(secret, message)?.finalize().into_bytes().to_vec())
 }
 
-/// Whether this is the code that authenticates the message. The answer takes the same time wherever two codes differ.
+/// Verifies an HMAC tag in constant time.
 fn is_code<M: Mac + KeyInit>(secret: &[u8], message: &[u8], code: &[u8]) -> Result<bool, BadKey> {
     Ok(mac::<M>(secret, message)?.verify_slice(code).is_ok())
 }
 
-/// An HMAC that has taken in the message. It takes secrets of any length.
+/// The HMAC state after processing the message. Secrets of any length are accepted.
 fn mac<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Result<M, BadKey> {
     let mut mac = M::new_from_slice(secret).map_err(|_| BadKey::Format)?;
     mac.update(message);
     Ok(mac)
 }
 
-/// Drops the reason why a private key signs nothing: it could give away something of the key.
+/// Discards the cause of a signing error, which could leak information about the private key.
 fn failed<E>(_: E) -> BadKey {
     BadKey::Signing
 }

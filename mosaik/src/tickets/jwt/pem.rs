@@ -1,4 +1,4 @@
-//! Finds the key in a PEM file: PKCS#1, PKCS#8, a public key, or the certificate of one.
+//! Extracts the key from a PEM file: PKCS#1, PKCS#8, a public key, or a certificate.
 
 use p256::pkcs8::{
     ObjectIdentifier,
@@ -18,33 +18,32 @@ const ALGORITHMS: [(ObjectIdentifier, Family); 3] = [
 /// Why a key cannot be used. Users see the texts in rejections and in [`JwtError`](super::JwtError).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadKey {
-    /// The text is no PEM, or holds the key of another kind of algorithm.
+    /// The input is not PEM, or holds a key of another algorithm family.
     #[error("InvalidKeyFormat")]
     Format,
-    /// The key is not one of the curve that the ECDSA algorithm uses.
+    /// The key is not valid for the ECDSA algorithm's curve.
     #[error("InvalidEcdsaKey")]
     Ecdsa,
-    /// The key is not one of Ed25519.
+    /// The key is not a valid Ed25519 key.
     #[error("InvalidEddsaKey")]
     Eddsa,
-    /// The key signs nothing: it is a public RSA key, a damaged one, or too small.
+    /// The key cannot sign, because it is a public RSA key, damaged, or too small.
     #[error("Signing failed: signature error")]
     Signing,
 }
 
-/// Which half of a pair of keys is asked for.
+/// The requested half of a key pair.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Half {
-    /// The half that signs.
     Private,
-    /// The half that checks signatures.
     Public,
 }
 
-/// The key in `file`, as the algorithms take it.
+/// Extracts the key from `file` in the format that the algorithm expects.
 ///
-/// That is PKCS#8 for the private half of an elliptic curve, the bare point for the public half, and PKCS#1 for RSA.
-/// The halves of an RSA key are not told apart here: a file with the wrong half fails when the key is used.
+/// The format is PKCS#8 for elliptic-curve private keys, the bare point for their public keys, and
+/// PKCS#1 for RSA. Private and public RSA keys are not distinguished here, so the wrong half fails
+/// only on use.
 pub(super) fn find(file: &[u8], family: Family, half: Half) -> Result<Zeroizing<Vec<u8>>, BadKey> {
     let file = ::pem::parse(file).map_err(|_| BadKey::Format)?;
     let label = file.tag().to_owned();
@@ -74,15 +73,15 @@ pub(super) fn find(file: &[u8], family: Family, half: Half) -> Result<Zeroizing<
     Ok(Zeroizing::new(key.to_vec()))
 }
 
-/// The elements of a file in their order. In place of a sequence there is what it holds; sets and tagged elements stay
-/// whole.
+/// The DER elements in order, with sequences flattened. Sets and tagged elements stay whole.
 fn elements(bytes: &[u8]) -> der::Result<Vec<AnyRef<'_>>> {
     let mut found = Vec::new();
     collect(&mut SliceReader::new(bytes)?, &mut found)?;
     Ok(found)
 }
 
-/// Adds the elements that `reader` has left. The reader fails where sequences are nested too deeply for the stack.
+/// Appends the remaining elements of `reader`. The reader limits nesting, which prevents a stack
+/// overflow.
 fn collect<'a>(reader: &mut SliceReader<'a>, found: &mut Vec<AnyRef<'a>>) -> der::Result<()> {
     while !reader.is_finished() {
         if Tag::peek(reader)? == Tag::Sequence {
@@ -94,7 +93,7 @@ fn collect<'a>(reader: &mut SliceReader<'a>, found: &mut Vec<AnyRef<'a>>) -> der
     Ok(())
 }
 
-/// The kind of algorithm that the element names, if it names one.
+/// The algorithm family, if the element is a known object identifier.
 fn algorithm(element: &AnyRef<'_>) -> Option<Family> {
     if element.tag() != Tag::ObjectIdentifier {
         return None;
@@ -104,11 +103,11 @@ fn algorithm(element: &AnyRef<'_>) -> Option<Family> {
     named.map(|(_, family)| *family)
 }
 
-/// The bytes that the element wraps, if it is a string of bits or bytes: the first one of a file is the key.
+/// The contents of a bit string or octet string. The first such element in a file is the key.
 fn content<'a>(element: &AnyRef<'a>) -> Option<&'a [u8]> {
     match element.tag() {
         Tag::OctetString => Some(element.value()),
-        // The first byte counts the unused bits of the last one.
+        // The first byte is the number of unused bits in the last byte.
         Tag::BitString => Some(element.value().get(1..).unwrap_or_default()),
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! Which tokens are valid, and what is said of the others.
+//! Tests of token validation and rejection messages.
 
 mod vectors;
 
@@ -157,7 +157,7 @@ fn a_token_is_valid_up_to_its_end() {
         check_at(&exact, &ticket, at(2000)),
         Err(Rejection::Expired(at(2000)))
     );
-    // Clocks differ.
+    // The default leeway tolerates clock skew.
     assert_eq!(
         check_at(&checker(), &ticket, at(996)),
         Ok(Validity::Until(at(2005)))
@@ -206,13 +206,13 @@ fn what_else_is_asked_for_must_be_there() {
     ] {
         assert_eq!(invalid(&asked, &issue(&other)), why);
     }
-    // What was made for somebody is for nobody else.
+    // A token with an audience is valid only for that audience.
     let addressed = issue(&issuer().audience("desk"));
     assert_eq!(
         invalid(&checker(), &addressed),
         "it is for another audience (`aud`)"
     );
-    // What the issuer says itself cannot be said otherwise.
+    // Custom claims cannot override `sub` and `exp`.
     let forged = issue(&issuer().claim("sub", "x").claim("exp", 1));
     assert!(check(&checker(), &forged).is_ok());
 }
@@ -240,7 +240,7 @@ fn garbage_is_rejected_in_words() {
     let mut cut = issuer().issue(key().peer(), MINUTE).unwrap();
     cut.data.truncate(cut.data.len() - 3);
     invalid(&checker(), &cut);
-    // No signature at all, and an algorithm that says so.
+    // An unsigned token with the algorithm `none`.
     invalid(&checker(), &ticket("eyJhbGciOiJub25lIn0.eyJzdWIiOiJ4In0."));
 }
 
@@ -256,7 +256,7 @@ fn public_key_as_hmac_secret_signs_nothing() {
     let forged = forger.issue(key().peer(), MINUTE).unwrap();
     let jwt = Jwt::public_key(Algorithm::Es256, EC[1]).unwrap();
     assert_eq!(invalid(&jwt, &forged), "it is signed by another algorithm");
-    // Nor does it beside a secret.
+    // The forgery also fails if the validator has an HMAC key too.
     let both = jwt.or_key_of(checker());
     assert_eq!(invalid(&both, &forged), "it is not signed with the key");
 }
@@ -281,7 +281,7 @@ fn key_that_does_not_fit_is_reported_when_it_is_used() {
         invalid(&jwt, &on_p256),
         "it is no token that can be read: InvalidEcdsaKey"
     );
-    // A file of Ed25519 with three bytes for a key.
+    // An Ed25519 file whose key is only three bytes long.
     let short = "-----BEGIN PUBLIC KEY-----\nMA0wBQYDK2VwAwQAAQID\n-----END PUBLIC KEY-----\n";
     let jwt = Jwt::public_key(Algorithm::EdDsa, short).unwrap();
     assert_eq!(
@@ -290,7 +290,7 @@ fn key_that_does_not_fit_is_reported_when_it_is_used() {
     );
     for (algorithm, pem, why) in [
         (Algorithm::Es256, P384[0], "InvalidEcdsaKey"),
-        // The public half signs nothing.
+        // A public key cannot sign.
         (Algorithm::Rs256, RSA[1], "Signing failed: signature error"),
     ] {
         let refused = issue(algorithm, pem).unwrap_err();
@@ -320,7 +320,7 @@ fn damaged_key_does_not_panic() {
         let issuer = JwtIssuer::private_key(algorithm, private).unwrap();
         let good = issuer.issue(key().peer(), MINUTE).unwrap();
         for at in 0..public.len() {
-            // Some damage does no harm, such as that of a line's end.
+            // Some corruption is harmless, for example at the end of a line.
             if let Ok(jwt) = Jwt::public_key(algorithm, damage(public, at)) {
                 drop(check(&jwt, &good));
             }
@@ -390,7 +390,7 @@ fn issuer_and_audience_in_lists_are_found() {
     ] {
         assert_eq!(invalid(&asked, &claims(iss, aud)), why);
     }
-    // Who asks for no audience accepts only what names none.
+    // A validator without an audience accepts only tokens without an audience.
     let nobody = "it is for another audience (`aud`)";
     let unknown = "it is no token that can be read: Invalid format for claim: aud";
     assert!(check(&checker(), &claims(1.into(), Value::Null)).is_ok());

@@ -13,45 +13,40 @@ use super::{
     pem::BadKey,
 };
 
-/// Why a token is rejected, in words for the peer that carries it.
+/// Why a token is rejected. The message is shown to the token's holder.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
-    /// The header names another algorithm than the key's.
+    /// The header's algorithm differs from the key's algorithm.
     #[error("it is signed by another algorithm")]
     Algorithm,
-    /// The signature is wrong.
     #[error("it is not signed with the key")]
     Signature,
-    /// The claim is not there, or is neither a text nor a list of texts.
+    /// The claim is absent, or is neither a string nor an array of strings.
     #[error("it has no claim `{0}`")]
     Missing(&'static str),
-    /// The token is another peer's.
     #[error("its subject (`sub`) is not the peer that carries it")]
     Subject,
-    /// The token comes from another issuer than the one that is asked for.
     #[error("its issuer (`iss`) is another")]
     Issuer,
-    /// The token is for others.
     #[error("it is for another audience (`aud`)")]
     Audience,
-    /// The audience is neither a text nor a list of texts.
+    /// The audience is neither a string nor an array of strings.
     #[error("it is no token that can be read: Invalid format for claim: aud")]
     UnknownAudience,
     /// The token does not have three parts, or its header asks for an extension.
     #[error("it is no token that can be read: InvalidToken")]
     Form,
-    /// A part is not in base64.
     #[error("it is no token that can be read: Base64 error: {0}")]
     Base64(#[from] base64::DecodeError),
-    /// The header or the claims are not the JSON that they should be.
+    /// The header or the claims failed to deserialize.
     #[error("it is no token that can be read: JSON error: {0}")]
     Json(#[from] serde_json::Error),
-    /// The validator's key checks no signatures.
+    /// The validator's own key is invalid.
     #[error("it is no token that can be read: {0}")]
     Key(#[from] BadKey),
 }
 
-/// The header of the tokens that are made here.
+/// The header of a locally issued token.
 #[derive(Serialize)]
 struct NewHeader {
     typ: &'static str,
@@ -129,7 +124,7 @@ impl Header {
     }
 }
 
-/// What is before the last point, and what is after it.
+/// Splits at the last `.`.
 fn split(text: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
     let point = text.iter().rposition(|byte| *byte == b'.');
     let point = point.ok_or(Fault::Form)?;

@@ -1,4 +1,4 @@
-//! Examples of the standards: signatures that others made, and those that have no randomness in them.
+//! RFC test vectors. All signatures are verified, and deterministic signatures are also reproduced.
 
 use data_encoding::{BASE64URL_NOPAD, HEXUPPER};
 
@@ -24,7 +24,7 @@ fn check_signature(key: &Key, message: &[u8], signature: &[u8]) {
     assert_eq!(key.verify(message, &other), Ok(false));
 }
 
-/// Checks a token of a standard, and that `signer` makes the same signature if there is one.
+/// Verifies an RFC token. If `signer` is given, it must produce the same signature.
 #[track_caller]
 fn check_token(signer: Option<&Key>, key: &Key, token: &str, claims: &str) {
     let opened = token::open(token.as_bytes(), key).unwrap();
@@ -71,7 +71,7 @@ fn rs256_token_of_the_standard_is_signed_and_read() {
     check_token(Some(&signer), &key, &token, TEXT);
 }
 
-/// RFC 7515, appendix A.3. Its signature was made with a random number.
+/// RFC 7515, appendix A.3. The signature is randomized, so it can only be verified.
 #[test]
 fn es256_token_of_the_standard_is_read() {
     let public = include_bytes!("../keys/rfc7515-a3.pub.pem");
@@ -99,7 +99,7 @@ fn eddsa_token_of_the_standard_is_signed_and_read() {
     check_token(Some(&signer), &key, token, "Example of Ed25519 signing");
 }
 
-/// RFC 6979, appendix A.2.6: ECDSA on P-384 with SHA-384, without a random number. RFC 7515 has no such token.
+/// RFC 6979, appendix A.2.6: deterministic ECDSA on P-384 with SHA-384. RFC 7515 has no such token.
 #[test]
 fn es384_signature_of_the_standard_is_made_and_accepted() {
     let signature = concat!(
