@@ -1,4 +1,4 @@
-//! What macro expansions call; no part of the public interface.
+//! Support code for macro expansions. Not part of the public API.
 
 use std::{
     any::{TypeId, type_name},
@@ -28,7 +28,7 @@ use crate::{
     tickets::TicketValidator,
 };
 
-/// The declaration of `T`.
+/// Builds the topic declaration of `T`.
 pub fn declaration<T: Declared>(
     name: &'static str,
     file: &'static str,
@@ -62,7 +62,7 @@ pub fn group_declaration<T: 'static>(
     }
 }
 
-/// Has commands and queries, or the program does not compile.
+/// Asserts at compile time that `T` declares commands and queries.
 pub const fn application<T: Application>() {}
 
 /// Traces the schema of `T`.
@@ -78,7 +78,8 @@ pub fn trace_store<D: Replicated>() -> Result<Schema, SchemaError> {
 /// The topic name of an instance of a generic declaration: `base` and the type's arguments, as in
 /// `oracle.price<u64>`.
 ///
-/// Each name is leaked once a type, of which a binary has finitely many.
+/// Each name is leaked once per type. The leak is bounded, because a binary has finitely many
+/// types.
 pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
     static NAMES: Mutex<BTreeMap<(&str, TypeId), &'static str>> = Mutex::new(BTreeMap::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -89,7 +90,7 @@ pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
     })
 }
 
-/// The options of a declaration, set one by one.
+/// A builder for the options of a topic declaration.
 #[derive(Debug)]
 pub struct Options(TopicOptions);
 
@@ -133,7 +134,7 @@ impl Options {
         self
     }
 
-    /// The options.
+    /// Returns the finished options.
     pub fn build(self) -> TopicOptions {
         self.0
     }

@@ -1,4 +1,4 @@
-//! Why something is not online: what every part of a node waits for, in words.
+//! A human-readable report of why parts of a node are not online.
 
 use std::fmt;
 
@@ -9,18 +9,18 @@ use crate::{
     streams::StreamsStatus,
 };
 
-/// What a node says whose network is public: in the log when it starts, and here.
+/// The warning about a public network. Logged at startup and included in the explanation.
 pub(crate) const PUBLIC: &str = "this network is open to everybody who knows its name: give it a shared secret, or an id \
                                  that nobody guesses, from `NetworkId::random()` or `mosaik beacon --new`";
 
-/// What is online, what waits, and for what: from [`Network::explain`](crate::Network::explain).
+/// A report on a node's state, returned by [`Network::explain`](crate::Network::explain).
 ///
-/// Prints as text for people: first what is waited for and why, one cause a line, then the state of each part. Its form
-/// may change.
+/// The `Display` output lists the reasons for waiting, one per line, followed by the state of each
+/// subsystem. The format is meant for humans and may change.
 #[derive(Clone, Debug)]
 pub struct Explanation {
     pub(crate) network: NetworkId,
-    /// Whether strangers who guess the network's name find this node and may join.
+    /// Whether guessing the network name is enough to find this node and join.
     pub(crate) is_public: bool,
     pub(crate) local: PeerAddr,
     pub(crate) stopped: bool,
@@ -54,7 +54,7 @@ impl fmt::Display for Explanation {
 }
 
 impl Explanation {
-    /// Why something waits, each cause once.
+    /// The reasons why groups and streams are waiting, without duplicates.
     fn causes(&self) -> Vec<String> {
         if self.stopped {
             return Vec::new();
@@ -100,7 +100,7 @@ impl Explanation {
                     dirs.join(" and ")
                 )?;
             }
-            // The line of the source says that.
+            // These states are printed with the discovery sources below.
             RendezvousStatus::Starting
             | RendezvousStatus::Taken(_)
             | RendezvousStatus::Failed(_) => {}
@@ -126,7 +126,6 @@ impl Explanation {
     }
 }
 
-/// How a bootstrap peer is doing, in words.
 fn describe(bootstrap: &BootstrapStatus) -> String {
     let failures = bootstrap.failures;
     match (&bootstrap.last_error, bootstrap.dialing) {

@@ -47,13 +47,15 @@
 //! # Where to look
 //!
 //! - [`Network`] is a node; its [`Builder`] holds the options.
-//! - [`stream`] declares a topic on a struct; [`Topic`] is what the struct gets from it.
-//! - [`streams`] are the producers and consumers, with what they guarantee.
+//! - [`stream`] declares a topic on a struct, which then implements [`Topic`].
+//! - [`streams`] documents producers, consumers and their guarantees.
 //! - [`group`](macro@group) declares a group on the state that its members agree on.
-//! - [`groups`] are such members, with what they promise; [`groups::StateMachine`] is a state written by hand.
-//! - [`replicated`] declares a store of [`collections`]: containers as in std, the same on every node.
-//! - [`discovery`] is who is there, what they are tagged with, and what they offer.
-//! - [`Network::explain`] says what waits, and for what.
+//! - [`groups`] documents groups and their guarantees. Implement [`groups::StateMachine`] to write
+//!   a state machine by hand.
+//! - [`replicated`] declares a store of [`collections`]: std-like containers with the same contents
+//!   on every node.
+//! - [`discovery`] lists the live peers with their tags, topics and groups.
+//! - [`Network::explain`] reports which parts of a node are waiting, and why.
 //!
 //! # Features
 //!
@@ -64,9 +66,9 @@
 //!
 //! # What it is not
 //!
-//! Peers are trusted: whoever knows the network id, and the shared secret if there is one, is honest. A
-//! peer may still be buggy, slow or half-dead; nothing it sends crashes a node or lets its memory grow
-//! without bound.
+//! Peers are trusted: any peer that knows the network id (and the shared secret, if set) is assumed
+//! to be honest. A peer may still be buggy, slow or unresponsive. No message from a peer can crash
+//! a node or make its memory grow without bound.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -109,8 +111,8 @@ pub use transport::{BindError, CloseCode, ConnectError};
 
 /// Names of the metrics that mosaik records through the facade of the `metrics` crate.
 ///
-/// Counters only grow, gauges show what is now, histograms how values are spread. Install a recorder to read them. The
-/// module is not called `metrics`, so that a program may use that crate and `mosaik::*` side by side.
+/// Install a recorder to read the counters, gauges and histograms. This module is not called
+/// `metrics`, so that `mosaik::*` does not conflict with the `metrics` crate.
 ///
 /// ```
 /// use mosaik::*;
