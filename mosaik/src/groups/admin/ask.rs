@@ -1,4 +1,4 @@
-//! Asks members, as an operator.
+//! The operator's side of report requests and admin requests.
 
 use std::time::Duration;
 
@@ -22,37 +22,38 @@ use crate::{
     transport::{CloseCode, Link, LinkError},
 };
 
-/// How long a node may take to answer, with connecting to it.
+/// Time limit for a node's response, including the time to connect.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Nodes that are asked of one group.
+/// Maximum number of nodes that are asked for one group report.
 const MAX_ASKED: usize = 64;
 
 /// Why a node gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unanswered {
-    /// Look at its id, or wait until discovery has found it.
+    /// The peer is not in the catalog. Check its id, or wait until discovery has found it.
     #[error("no such peer is known")]
     Unknown,
-    /// See to the way there; the text says what failed.
+    /// The connection to the peer failed; the text has the cause.
     #[error("it cannot be reached: {0}")]
     Unreachable(String),
-    /// It is overloaded or gone: try again.
+    /// The peer is overloaded or gone. Try again.
     #[error("no answer within {} s", TIMEOUT.as_secs())]
     TimedOut,
-    /// It takes part in the group no longer, or not yet, or is of a version that does not answer.
+    /// The peer has left the group, has not joined it yet, or runs a version that does not answer
+    /// such requests.
     #[error("it takes no part in the group, or is of a version that does not answer")]
     NoPart,
-    /// There are more of them than are asked at once.
+    /// The peer was skipped because the group has more nodes than one report asks.
     #[error("not asked: {MAX_ASKED} others were")]
     NotAsked,
-    /// The two are of different versions: update the older one.
+    /// The two nodes run different versions. Update the older one.
     #[error("it answers in format {found}, which this version does not know")]
     Format {
-        /// Its format.
+        /// The format number of the response.
         found: u16,
     },
-    /// It is faulty.
+    /// The peer is faulty: its response is invalid.
     #[error("it answers what cannot be read: {0}")]
     Malformed(String),
 }
@@ -79,14 +80,16 @@ impl From<OpenError> for Unanswered {
 }
 
 impl Groups {
-    /// What the members of the group of this name say of it, for whoever looks after it. This node need not take
-    /// part; no key is needed, as only nodes that were admitted to the network can ask.
+    /// Collects a status report from each member of the named group.
     ///
-    /// Asks up to 64 nodes that take part as far as the catalog knows, all at once, and waits 5 s at most: what does
-    /// not answer is in the report as well.
+    /// This node need not take part in the group. No key is needed, because only nodes that were
+    /// admitted to the network can ask.
+    ///
+    /// Asks up to 64 of the nodes that the catalog lists for the group, concurrently, and waits at
+    /// most 5 s. Nodes that do not answer are listed in the report too.
     ///
     /// # Errors
-    /// When nobody is known that takes part.
+    /// If no node is known to take part in the group.
     pub async fn report(&self, name: impl Into<String>) -> Result<GroupReport, ReportError> {
         let name = name.into();
         let id = GroupId::from_name(&name);
@@ -99,7 +102,7 @@ impl Groups {
                 Some((info.charter.is_none(), entry.peer(), info.writer))
             })
             .collect();
-        // Those that hold the state before those that do not.
+        // Nodes that hold the state come first.
         found.sort_unstable();
         let asking = found
             .iter()
@@ -129,7 +132,6 @@ impl Groups {
     }
 }
 
-/// Asks a node for its report.
 async fn ask(
     peer_table: &PeerTable,
     peer: PeerId,
@@ -151,7 +153,7 @@ async fn ask(
     asked.unwrap_or(Err(Unanswered::TimedOut))
 }
 
-/// What a node answers next, if it does so in time.
+/// Receives the next response, or fails after the given timeout.
 pub(super) async fn answer<S: Serialize>(
     link: &mut Link<S, AdminResponse>,
     patience: Duration,
@@ -162,8 +164,10 @@ pub(super) async fn answer<S: Serialize>(
     answer.ok_or(Unanswered::NoPart)
 }
 
-/// Orders a node to do something: returns its control stream, by which it is proved who answers, and where the answers
-/// come.
+/// Sends an admin request to a node.
+///
+/// Returns the connection, which is needed to verify the node's key proof, and the link for the
+/// responses.
 pub(super) async fn order(
     peer_table: &PeerTable,
     peer: PeerId,

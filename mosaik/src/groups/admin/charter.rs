@@ -1,4 +1,4 @@
-//! Ends one of several charters of a group, or has one go on that had ended, as an operator.
+//! Admin requests that end one of a group's charters, or resume an ended charter.
 
 use super::{
     ask::{self, Unanswered},
@@ -20,56 +20,61 @@ use crate::{
     rt,
 };
 
-/// Why an order about a charter was not carried out.
+/// Why a request to end or resume a charter failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CharterOrderError {
-    /// Look at the group's name, or wait until discovery has found a member.
+    /// No member is known. Check the group's name, or wait until discovery has found a member.
     #[error(transparent)]
     Report(#[from] ReportError),
-    /// Take the id of a charter that `report` lists.
+    /// No member of the charter answered. Use a charter id that `report` lists.
     #[error("no member of that charter answers")]
     NoMember,
-    /// See to what the text says. After a timeout the order may be carried out all the same: look before giving it again.
+    /// A member did not answer. After a timeout the request may still take effect, so check the
+    /// group before retrying.
     #[error("{}: {why}", .peer.short())]
     Unanswered {
-        /// The member.
+        /// The member that was asked.
         peer: PeerId,
-        /// What went wrong.
+        /// The cause of the failure.
         why: Unanswered,
     },
-    /// Give the key that the members were given.
+    /// A member refused the request. Pass the key that the members use.
     #[error("{} refuses: {why}", .peer.short())]
     Refused {
-        /// The member.
+        /// The member that refused.
         peer: PeerId,
-        /// Why.
+        /// The reason for the refusal.
         why: Refusal,
     },
-    /// Try again in a moment.
+    /// The member is at its limit of concurrent admin requests. Try again in a moment.
     #[error("{} carries out as many orders as it may at once; try again in a moment", .0.short())]
     Busy(PeerId),
-    /// The member says why the charter did not end, or does not go on.
+    /// The member could not end or resume the charter.
     #[error("{}: {why}", .peer.short())]
     Failed {
-        /// The member.
+        /// The member that was asked.
         peer: PeerId,
-        /// Why.
+        /// The error that the member reported.
         why: CharterError,
     },
 }
 
 impl Groups {
-    /// Ends a charter of the group of this name. [`report`](Self::report) lists the charters: more than one where a node
-    /// started on the disk of an earlier installation, or two parts of a network founded the group without seeing each
-    /// other.
+    /// Ends a charter of the named group.
     ///
-    /// A charter that has a quorum ends by an entry of its log, and only if another one that has a quorum and commands is
-    /// connected. Its members keep its state, which can be read and exported, and take no more commands. Nothing changes
-    /// where it has ended before.
+    /// [`report`](Self::report) lists the charters. A group has several if a node started on the
+    /// disk of an earlier installation, or if two network partitions each founded the group.
     ///
-    /// **Where a charter has no quorum, every member of it that answers erases its replica**, and joins another charter,
-    /// or founds the group anew if there is none. They refuse for the first seconds without one. [Export](Self::export) the state before if it is wanted.
+    /// A charter with a quorum ends through an entry in its log. This requires another connected
+    /// charter that has a quorum and has applied commands. The members of the ended charter accept
+    /// no more commands, but keep its state for reads and exports. If the charter has already
+    /// ended, nothing changes.
+    ///
+    /// **If the charter has no quorum, each of its members that answers erases its replica.** The
+    /// member then joins another charter, or founds the group again if there is none. Members
+    /// refuse the request during the first seconds after the quorum is lost. If you need the state,
+    /// [export](Self::export) it first.
     ///
     /// # Errors
     /// See [`CharterOrderError`].
@@ -83,8 +88,9 @@ impl Groups {
         self.order_charter(name.into(), order, charter, key).await
     }
 
-    /// Has a charter go on that had ended, with all that it acknowledged until then. In development mode it does not while
-    /// an older one is connected that has a quorum.
+    /// Resumes an ended charter, with all commands that it had acknowledged.
+    ///
+    /// In development mode, this fails while an older charter with a quorum is connected.
     ///
     /// # Errors
     /// See [`CharterOrderError`].
@@ -98,7 +104,7 @@ impl Groups {
         self.order_charter(name.into(), order, charter, key).await
     }
 
-    /// Gives an order to the members whom it concerns, one after the other.
+    /// Sends a charter request to each of its recipients in turn.
     async fn order_charter(
         &self,
         name: String,
@@ -164,7 +170,8 @@ impl Groups {
     }
 }
 
-/// The members who are told: the leader, if there is one. Without an online one a charter ends at each member.
+/// Selects the recipients of a request: the leader, if there is one. If no leader is online, a
+/// request to end the charter goes to every member.
 fn told(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
     let ends = order == CharterRequest::End;
     let mut leaders = members.iter().filter(|said| said.leads());

@@ -1,4 +1,4 @@
-//! The state of a member, on its way to an operator.
+//! Streams a member's state to an operator.
 
 use std::{fmt, io, time::Duration};
 
@@ -25,26 +25,28 @@ use crate::{
     transport::{Link, LinkError},
 };
 
-/// How long a member may take to have its state ready.
+/// Time limit for a member to prepare its state for export.
 const IMAGE: Duration = Duration::from_secs(600);
-/// How long an export may stand still.
+/// Time limit for receiving the next chunk.
 const PROGRESS: Duration = Duration::from_secs(30);
-/// How long it may take until members agree on who holds a state: some may have just been started.
+/// Time limit for the members to agree on which nodes hold the state. Some members may have just
+/// started.
 const SETTLED: Duration = Duration::from_secs(3);
-/// How often they are asked meanwhile.
+/// Interval between reports while the members do not agree.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum NoExport {
-    /// Wait until it has, or ask another member.
+    /// The member has no state yet. Wait, or ask another member.
     #[error("it holds no state yet")]
     NoState,
-    /// Ask a voter or a learner: see [`Groups::report`].
+    /// The node only follows the group. Ask a voter or a learner: see [`Groups::report`].
     #[error("it only follows the group; ask a voter or a learner")]
     Follower,
-    /// See to what the text says, or ask another member. Nothing happened to this one.
+    /// The member could not capture its state, and is unharmed. Fix the cause in the text, or ask
+    /// another member.
     #[error("its state cannot be had: {0}")]
     Image(String),
 }
@@ -53,20 +55,22 @@ pub enum NoExport {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExportError {
-    /// See to what the text says.
+    /// The member gave no valid answer.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
-    /// Give the key that the members were given.
+    /// The request was refused. Pass the key that the members use.
     #[error("the member refuses: {0}")]
     Refused(Refusal),
-    /// Try again in a moment, or ask another member.
+    /// The member is at its limit of concurrent admin requests. Try again in a moment, or ask
+    /// another member.
     #[error("the member carries out as many orders as it may at once; try again in a moment")]
     Busy,
-    /// See to what the text says.
+    /// The member cannot provide a state.
     #[error(transparent)]
     NoExport(#[from] NoExport),
-    /// No node that takes part in the group is known or answers, or no majority of those who answer agrees on who holds
-    /// its state. Look at the name, see [`Groups::report`] for who answers, and name the one whose state is wanted.
+    /// No node of the group is known or answers, or no majority of the answering nodes agrees on
+    /// which nodes hold the state. Check the name, or find an answering member with
+    /// [`Groups::report`] and name it explicitly.
     #[error(
         "nobody is known to hold the state of group `{name}`: no node that takes part in it answers, or no majority of \
          those who answer agrees on who holds it; look at the name, or name the member to ask"
@@ -75,23 +79,31 @@ pub enum ExportError {
         /// The group's name.
         name: String,
     },
-    /// It broke off: begin anew.
+    /// The transfer was interrupted. Start the export again.
     #[error("the export broke off: {0}")]
     Broken(String),
 }
 
 impl Groups {
-    /// Exports the state of the group of this name, as the member `at` has it: all that it has applied by now, also of
-    /// a charter that was superseded. Proves to know the group's key, if it has one, and has the member prove it.
+    /// Exports the state of the named group from the member `at`.
     ///
-    /// Without `at`, whoever is most up to date is asked of those whom a majority knows for members: of the nodes that
-    /// answer [`report`](Self::report) and hold the group's state more than half have to be of the same charter and
-    /// list the one that is asked, and so has a majority of the voters that it lists. One node that is mistaken about
-    /// the group is not asked, then; nor is anybody once the quorum is lost.
+    /// The export contains everything that the member has applied so far, even if its charter was
+    /// superseded. If the group has a key, both sides prove that they know it.
     ///
-    /// The member's commands wait as long for it as for any snapshot. Nothing is written to its disk, so that it can
-    /// be had where that is full, and nothing that fails does any harm to the member. While the state is read it is
-    /// kept as it was, and encoded up to nine times.
+    /// Without `at`, the export comes from the most up-to-date member that two majorities confirm.
+    /// A node confirms a member if it has the same charter and lists that member. The two
+    /// majorities are:
+    ///
+    /// - more than half of the nodes that answer [`report`](Self::report) and hold the group's
+    ///   state;
+    /// - more than half of the voters that the member itself lists.
+    ///
+    /// So a single node with a wrong view of the group is never chosen. If the quorum is lost, no
+    /// member is chosen.
+    ///
+    /// An export delays the member's commands as much as a snapshot does. The member writes nothing
+    /// to disk, so an export works on a full disk. A failed export does not harm the member. During
+    /// the export, the member keeps a frozen copy of the state and encodes it up to nine times.
     ///
     /// # Errors
     /// See [`ExportError`].
@@ -148,7 +160,7 @@ impl Groups {
         }
     }
 
-    /// Whom to ask for a group's state: who is online before who is not, and who has applied most.
+    /// Chooses the member to export from. Prefers online members, then the highest applied index.
     async fn exporter(&self, name: &str) -> Result<PeerId, ExportError> {
         let none = || ExportError::NoMember { name: name.into() };
         let deadline = rt::now() + SETTLED;
@@ -166,31 +178,29 @@ impl Groups {
         for part in &report.parts {
             if let Err(why) = &part.answer {
                 let peer = part.peer.short();
-                warn!(group = name, %peer, %why, "a node does not say whether it holds the group's state");
+                warn!(group = name, %peer, %why, "node did not report whether it holds the group's state");
             }
         }
         Err(none())
     }
 }
 
-/// A state that is being exported: from [`Groups::export`].
+/// An export in progress, returned by [`Groups::export`].
 pub struct Exporting {
     at: PeerId,
     header: ExportHeader,
     source: ExportSource,
-    /// Bytes that are still to come.
+    /// Bytes not yet received.
     left: u64,
 }
 
-/// Where a state comes from.
 enum ExportSource {
     Here(Chunks),
     There(Box<RemoteExport>),
 }
 
-/// The way from a member.
 struct RemoteExport {
-    /// Its control stream, which keeps the connection open.
+    /// Held to keep the connection open.
     _line: PeerConnection,
     link: Link<(), AdminResponse>,
 }
@@ -206,20 +216,20 @@ impl Exporting {
         }
     }
 
-    /// The member whose state it is.
+    /// The member that the state comes from.
     pub fn at(&self) -> PeerId {
         self.at
     }
 
-    /// What the export is of.
+    /// The header, which identifies the exported state.
     pub fn header(&self) -> &ExportHeader {
         &self.header
     }
 
-    /// The next bytes of the state, 256 KiB at most; `None` at its end.
+    /// Returns the next chunk of the state (at most 256 KiB), or `None` at the end.
     ///
     /// # Errors
-    /// When the member goes away, or nothing comes for 30 s.
+    /// If the member disconnects or sends nothing for 30 s.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ExportError> {
         let broken = |error: &dyn fmt::Display| ExportError::Broken(error.to_string());
         let chunk = match &mut self.source {
@@ -247,10 +257,10 @@ impl Exporting {
 }
 
 impl Exporting {
-    /// Reads all of it into memory, for [`Groups::import`] or to be decoded.
+    /// Reads the whole state into memory, for [`Groups::import`] or for decoding.
     ///
     /// # Errors
-    /// As for [`next`](Self::next), and when some of it was read before.
+    /// The same as [`next`](Self::next). Also fails if part of the state was already read.
     pub async fn collect(mut self) -> Result<Export, ExportError> {
         let mut state = Vec::new();
         while let Some(chunk) = self.next().await? {
@@ -276,7 +286,8 @@ impl fmt::Debug for Exporting {
     }
 }
 
-/// Sends the state of this member to an operator who may have it, for as long as what it is of runs here.
+/// Sends this member's state to an authorized operator. Stops early if the replica stops running on
+/// this node.
 pub(super) async fn send(
     local_member: &LocalMember,
     line: &PeerConnection,
@@ -306,9 +317,9 @@ pub(super) async fn send(
             match chunks.next().await {
                 Ok(Some(chunk)) => operator.tell(&AdminResponse::Chunk(chunk)).await?,
                 Ok(None) => return operator.finish().await,
-                // The operator sees that there is no end.
+                // The stream is not finished, so the operator notices the failure.
                 Err(error) => {
-                    tracing::warn!(%error, "a state cannot be read for an export");
+                    tracing::warn!(%error, "failed to read the state for an export");
                     return Ok(());
                 }
             }
@@ -321,12 +332,12 @@ pub(super) async fn send(
 #[derive(Debug)]
 struct Chunks {
     parts: Parts,
-    /// What is left of the part that was read last.
+    /// The unsent remainder of the last part that was read.
     rest: Bytes,
 }
 
 impl Chunks {
-    /// Takes the state of what runs here, as it is now.
+    /// Captures the current state of the local replica.
     async fn take(
         local_member: &LocalMember,
         replica: &Replica,

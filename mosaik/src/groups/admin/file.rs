@@ -1,7 +1,7 @@
-//! Exports: the state of a member in a file.
+//! The file format of an exported state.
 //!
-//! A file begins with eight bytes that say what it is, the length of the header as a little-endian `u32`, and the
-//! header; then comes the state, to the end.
+//! A file holds eight magic bytes, the header length as a little-endian `u32`, and the header. The
+//! state fills the rest of the file.
 
 use std::{
     fmt,
@@ -12,49 +12,47 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire;
 
-/// What a file begins with.
 const MAGIC: [u8; 8] = *b"mosaik-x";
-/// The format of files that this version writes and reads.
+/// The file format that this version writes and reads.
 const EXPORT_FORMAT: u16 = 1;
-/// What separates the digests of exports from all others.
+/// Domain separation for export digests.
 const DIGEST_CONTEXT: &str = "mosaik/group/export/1";
-/// Bytes of an encoded header at most.
+/// Maximum size of an encoded header, in bytes.
 const MAX_HEADER: usize = 4 * 1024;
 
-/// What an export is of.
+/// Identifies an exported state: its group, charter, version and layout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ExportHeader {
     /// The group's name.
     pub group: String,
-    /// The epoch of the charter whose log made the state.
+    /// The id of the charter whose log produced the state.
     pub charter: [u8; 16],
     /// The index of the last entry that the state has applied.
     pub version: u64,
     /// The fingerprint of the state's layout, as members compare it.
     pub layout: [u8; 32],
-    /// Bytes of the state.
+    /// The size of the encoded state, in bytes.
     pub length: u64,
 }
 
-/// The header of a file.
 #[derive(Serialize, Deserialize)]
 struct FileHeader {
     format: u16,
     header: ExportHeader,
-    /// The BLAKE3 digest of the above, as encoded, and the state.
+    /// The BLAKE3 digest of the encoded `header`, followed by the state.
     digest: [u8; 32],
 }
 
 impl ExportHeader {
-    /// What the digest of a file is made with: the state has to follow.
+    /// Starts the digest of a file. The caller must add the state.
     pub(crate) fn hasher(&self) -> io::Result<blake3::Hasher> {
         let mut hasher = blake3::Hasher::new_derive_key(DIGEST_CONTEXT);
         hasher.update(&wire::encode(self).map_err(io::Error::other)?);
         Ok(hasher)
     }
 
-    /// What a file begins with that has this digest: as long for any digest.
+    /// Encodes the part of a file that precedes the state. The length does not depend on `digest`.
     #[cfg(any(test, feature = "cli"))]
     pub(crate) fn encode(&self, digest: [u8; 32]) -> io::Result<Vec<u8>> {
         let header = FileHeader {
@@ -68,45 +66,45 @@ impl ExportHeader {
     }
 }
 
-/// The state of a member, as it was exported: `mosaik group export` writes it to a file.
+/// The exported state of a member. `mosaik group export` writes it to a file.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Export {
-    /// What it is of.
+    /// Identifies the state.
     pub header: ExportHeader,
     /// The state, encoded with [postcard](https://postcard.jamesmunns.com/wire-format): see [`decode`](Self::decode).
     pub state: Vec<u8>,
 }
 
-/// Why a file is no export that can be read.
+/// Why an export file could not be read or decoded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExportFileError {
-    /// See to the disk.
+    /// Reading failed. Check the disk.
     #[error("an export cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// Look whether it is the right file.
+    /// The file is not an export. Check that it is the right file.
     #[error("this is no export of a group")]
     Foreign,
-    /// A newer version wrote it: read it with that.
+    /// A newer version wrote the file. Read it with that version.
     #[error("an export has format {found}, this version knows {EXPORT_FORMAT}")]
     Format {
-        /// Its format.
+        /// The format number of the file.
         found: u16,
     },
-    /// It was not written to the end, or changed since: export anew.
+    /// The file is truncated or was modified. Export the state again.
     #[error("an export is damaged: {0}")]
     Damaged(&'static str),
-    /// The state is of another type: compare the layout in the header.
+    /// The state has a different type. Compare the layout in the header.
     #[error("the state of an export is not of this type: {0}")]
     Type(String),
 }
 
 impl Export {
-    /// Reads an export to its end, and verifies that it is what was written.
+    /// Reads a whole export and verifies its digest.
     ///
     /// # Errors
-    /// When it cannot be read, is something else, or is damaged.
+    /// If reading fails, or the data is damaged or not an export.
     pub fn read(mut from: impl io::Read) -> Result<Self, ExportFileError> {
         let mut start = [0; MAGIC.len() + 4];
         exact(&mut from, &mut start)?;
@@ -121,13 +119,13 @@ impl Export {
         let mut header = vec![0; len];
         exact(&mut from, &mut header)?;
         let unsound = |_| ExportFileError::Damaged("its header cannot be read");
-        // The format comes first in any version.
+        // The format number comes first in every version.
         let (found, _) = wire::decode_first::<u16>(&header).map_err(unsound)?;
         if found != EXPORT_FORMAT {
             return Err(ExportFileError::Format { found });
         }
         let FileHeader { header, digest, .. } = wire::decode(&header).map_err(unsound)?;
-        // It grows with what is there, whatever the header says.
+        // The length in the header is untrusted, so the buffer grows only as data arrives.
         let mut state = Vec::new();
         let limit = header.length.saturating_add(1);
         from.take(limit).read_to_end(&mut state)?;
@@ -142,10 +140,11 @@ impl Export {
         Ok(Self { header, state })
     }
 
-    /// The state as what it is: the snapshot type of the state machine, or the struct that `#[mosaik::group]` is on.
+    /// Decodes the state. `T` is the snapshot type of the state machine, or the struct marked with
+    /// `#[mosaik::group]`.
     ///
     /// # Errors
-    /// When it is not of that type.
+    /// If the state is not a `T`.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, ExportFileError> {
         wire::decode(&self.state).map_err(|error| ExportFileError::Type(error.to_string()))
     }

@@ -1,7 +1,8 @@
-//! The state of a file, on its way into a group.
+//! Imports an exported state into a group.
 //!
-//! An operator sends it to a member, whichever. That one looks whether it is a state of its machine at all before
-//! anything of it is in the log, and then takes the [steps](crate::groups::machine::Step) that bring it there.
+//! An operator sends the state to any member. Before any of the state enters the log, the member
+//! checks that its state machine can decode it. The member then submits the
+//! [steps](crate::groups::machine::Step) that replicate the state.
 
 use std::{collections::VecDeque, fmt, sync::Arc, time::Duration};
 
@@ -29,72 +30,74 @@ use crate::{
     transport::{CloseCode, Link, LinkError},
 };
 
-/// How long an import may stand still, on either side.
+/// Time limit for either side of an import to make progress.
 const PROGRESS: Duration = Duration::from_secs(30);
-/// How long a member waits for a leader, with every step.
+/// Time that a member waits for a leader, per step.
 const LEADER: Duration = Duration::from_secs(20);
-/// How long the member may take to look whether it is a state.
+/// Time limit for the member to validate the state.
 const CHECK: Duration = Duration::from_secs(600);
-/// How long to wait, give or take half, before a step is sent again.
+/// Delay before a step is retried, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(20);
-/// How long to wait for members that are online, and how often to look for them.
+/// Time limit for finding an online member.
 const FOUNDED: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Why a group does not take a state.
+/// Why a group did not accept an imported state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum NoImport {
-    /// Wait until the member holds a state, or name another one.
+    /// The member has no state yet. Wait, or name another member.
     #[error("the member holds no state yet, as the group is not founded there")]
     NotFounded,
-    /// Look whether it is the right file.
+    /// The export belongs to another group. Check that it is the right file.
     #[error("the file holds the state of group `{found}`")]
     Group {
-        /// Of which group it is.
+        /// The group that the export belongs to.
         found: String,
     },
-    /// Run a version of the program whose state and commands are those of the version that was exported from, both of
-    /// them debug or both release builds.
+    /// The state layouts differ. Run a program with the same state and commands as the exporting
+    /// program. Both must be debug builds, or both release builds.
     #[error(
         "the file was exported from another state machine, or from a debug build for a release build or the reverse"
     )]
     Layout,
-    /// The state is larger than 1 GiB: give the group commands that bring it there.
+    /// The state is larger than 1 GiB. Load it into the group with commands instead.
     #[error("a state of {length} bytes is over the limit of {MAX_IMPORT} for an import")]
     TooLarge {
-        /// Its bytes.
+        /// The size of the state, in bytes.
         length: u64,
     },
-    /// Say that what the group holds may be lost, if so.
+    /// The group has already applied commands. Pass `replace` if its current state may be lost.
     #[error(
         "the group holds what commands have made; import with `replace` if all of that may be lost"
     )]
     HasCommands,
-    /// Read the file again; if it is always so, export anew.
+    /// The state does not match its announced length or digest. Read the file again; if the error
+    /// persists, export again.
     #[error("what arrived is not what was announced")]
     Damaged,
-    /// It is no state of this machine: run the version of the program that it was exported from.
+    /// This state machine cannot decode the state. Run the version of the program that exported it.
     #[error("the state cannot be read: {0}")]
     Unreadable(String),
-    /// Import again, and nothing else meanwhile.
+    /// Another import replaced this one. Retry while no other import runs.
     #[error("another import took its place")]
     Replaced,
-    /// Import where the other charter lives.
+    /// The member's charter was superseded. Import through a member of the surviving charter.
     #[error("the group's charter was superseded by another")]
     Superseded,
-    /// See [`Groups::report`] for what the group lacks, then import again: nothing was changed.
+    /// No leader was reachable, and nothing was changed. Find the cause with [`Groups::report`],
+    /// then import again.
     #[error("the group has no leader that this member can reach; nothing was changed")]
     NoLeader,
-    /// Look at what the group holds before you import again.
+    /// The outcome of the last step is unknown. Check the group's state before you import again.
     #[error(
         "the group stopped answering at the very end; look whether it has the state before you import again"
     )]
     Outcome,
-    /// Update the members: one of them knows no imports.
+    /// A member does not support imports. Update the members.
     #[error("the leader cannot take the state; update all members")]
     Unsupported,
-    /// The member takes part no longer.
+    /// The member no longer takes part in the group.
     #[error("the member takes part in the group no longer")]
     Closed,
 }
@@ -103,19 +106,21 @@ pub enum NoImport {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImportError {
-    /// See to what the text says.
+    /// The member gave no valid answer.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
-    /// Give the key that the members were given.
+    /// The request was refused. Pass the key that the members use.
     #[error("the member refuses: {0}")]
     Refused(Refusal),
-    /// Try again in a moment, or ask another member.
+    /// The member is at its limit of concurrent admin requests. Try again in a moment, or ask
+    /// another member.
     #[error("the member carries out as many orders as it may at once; try again in a moment")]
     Busy,
-    /// See to what the text says.
+    /// The group did not accept the state.
     #[error(transparent)]
     NoImport(#[from] NoImport),
-    /// Start as many members as the group has founders, which found it without a state; or name the member to ask.
+    /// No member that a majority confirms is online. Start as many members as the group has
+    /// founders, so that they found it empty. Or name the member to ask.
     #[error(
         "no member of group `{name}` is online that a majority knows; start as many as it has founders, or name one"
     )]
@@ -123,24 +128,25 @@ pub enum ImportError {
         /// The group's name.
         name: String,
     },
-    /// Look at the group before you begin anew: its last steps may have been taken.
+    /// The transfer was interrupted, but the import may have completed. Check the group before you
+    /// retry.
     #[error("the import broke off: {0}")]
     Broken(String),
 }
 
-/// How far an import is.
+/// The progress of an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ImportStep {
-    /// So many bytes were sent to the member.
+    /// The number of bytes sent to the member so far.
     Sent(u64),
-    /// So many bytes stand in the log of the group, where a majority has them.
+    /// The number of bytes that a majority holds in the group's log so far.
     Replicated(u64),
-    /// The group has the state, as a majority has acknowledged: from this version on.
+    /// A majority has acknowledged the import. The group has the state from this version on.
     Imported(u64),
 }
 
-/// What an operator says of the state that follows.
+/// Describes the state that the operator is about to send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ImportOffer {
     header: ExportHeader,
@@ -160,15 +166,20 @@ impl ImportOffer {
 }
 
 impl Groups {
-    /// Has the group that an export is of take its state over, by way of the member `at`, or of any that a majority
-    /// knows for one. Proves to know the group's key, if it has one. Members have to run: this node only gives the
-    /// order, and without `at` waits up to 30 s until the group is founded.
+    /// Imports a state into the group that the export names.
     ///
-    /// The state goes through the group's log, and takes the place of the one that is there at one entry of it, on all
-    /// replicas. It is there once [`Importing::next`] says so: a majority has it then, on disk if the group is durable.
-    /// What was there is lost; so a group that has ever applied a command refuses, unless `replace` says that this is
-    /// meant. Sessions, versions and the charter are those of the group, and not of the one that was exported: a
-    /// command that was given to that one and not answered is not applied again.
+    /// The state is sent to the member `at`, or else to any member that a majority confirms. If the
+    /// group has a key, this node proves that it knows the key. This node only sends the request,
+    /// so the members must be running. Without `at`, the call waits up to 30 s for the group to be
+    /// founded.
+    ///
+    /// The state is replicated through the group's log and replaces the old state at the same entry
+    /// on all replicas. When [`Importing::next`] reports completion, a majority has the state, on
+    /// disk if the group is durable.
+    ///
+    /// The old state is lost, so a group that has ever applied a command refuses unless `replace`
+    /// is set. The group keeps its own sessions, versions and charter. A command that the exported
+    /// group received but did not answer is not applied again.
     ///
     /// # Errors
     /// See [`ImportError`].
@@ -228,7 +239,7 @@ impl Groups {
         Ok(Importing::new(at, ImportRoute::There(Box::new(there))))
     }
 
-    /// Whom to send a state to, once there is somebody.
+    /// Waits for an online member to send the state to.
     async fn importer(&self, name: &str) -> Result<PeerId, ImportError> {
         let founded = async {
             loop {
@@ -248,7 +259,7 @@ impl Groups {
     }
 }
 
-/// What an answer says that is not the one that was waited for.
+/// Converts an unexpected response into an error.
 fn refusal(answer: AdminResponse) -> ImportError {
     match answer {
         AdminResponse::Refused(why) => ImportError::Refused(why),
@@ -258,28 +269,27 @@ fn refusal(answer: AdminResponse) -> ImportError {
     }
 }
 
-/// A state that is being imported: from [`Groups::import`]. Dropped before its end, the group forgets what has come.
+/// An import in progress, returned by [`Groups::import`]. If it is dropped early, the group
+/// discards the partial state.
 pub struct Importing {
     at: PeerId,
     way: ImportRoute,
     ended: bool,
 }
 
-/// How a state comes into the group.
 enum ImportRoute {
     Here(Steps),
     There(Box<RemoteImport>),
 }
 
-/// The way to a member.
 struct RemoteImport {
-    /// Its control stream, which keeps the connection open.
+    /// Held to keep the connection open.
     _line: PeerConnection,
     link: Link<ImportFrame, AdminResponse>,
-    /// What is not sent yet.
+    /// The unsent remainder of the state.
     left: Bytes,
     sent: u64,
-    /// Whether it was said that this was all.
+    /// Whether `ImportFrame::End` was sent.
     all: bool,
 }
 
@@ -289,16 +299,16 @@ impl Importing {
         Self { at, way, ended }
     }
 
-    /// The member by way of which the state comes into the group.
+    /// The member that receives the state for the group.
     pub fn at(&self) -> PeerId {
         self.at
     }
 
-    /// Goes on: how far it is then, and `None` after [`ImportStep::Imported`].
+    /// Advances the import and returns its progress, or `None` after [`ImportStep::Imported`].
     ///
     /// # Errors
-    /// When the group does not take the state, or the member goes away. Either ends the import. It may have come to its
-    /// end then if nothing was heard any more: look at the group.
+    /// If the group rejects the state or the member disconnects. Either error ends the import. If
+    /// the member stopped answering, the import may still have completed, so check the group.
     pub async fn next(&mut self) -> Result<Option<ImportStep>, ImportError> {
         if self.ended {
             return Ok(None);
@@ -313,7 +323,7 @@ impl Importing {
 }
 
 impl RemoteImport {
-    /// Sends the next bytes, or hears how far the member is once all are sent.
+    /// Sends the next chunk. After the last chunk, receives the member's progress instead.
     async fn next(&mut self) -> Result<ImportStep, ImportError> {
         if !self.left.is_empty() {
             let len = self.left.len().min(CHUNK);
@@ -343,7 +353,7 @@ impl RemoteImport {
         let done = rt::timeout(PROGRESS, self.link.tx.send(sent)).await;
         match done.map_err(|_| late())? {
             Ok(()) => Ok(()),
-            // Whoever takes no more has said why.
+            // A member that stops reading has already sent its reason.
             Err(error) => match ask::answer(&mut self.link, ask::TIMEOUT).await {
                 Ok(answer) => Err(refusal(answer)),
                 Err(_) => Err(broken(&error)),
@@ -368,7 +378,7 @@ impl fmt::Debug for Importing {
     }
 }
 
-/// Takes a state from an operator who may give it, and brings it into the group.
+/// Receives a state from an authorized operator and imports it into the group.
 pub(super) async fn receive(
     local_member: &Arc<LocalMember>,
     line: &PeerConnection,
@@ -424,20 +434,20 @@ async fn take(
     }
 }
 
-/// Brings a state into the group, step by step. Given up unless it comes to its end.
+/// Replicates a state step by step. Dropping it before the end abandons the import.
 struct Steps {
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     id: ImportId,
     announced: ImportOffer,
-    /// What is not in the log yet.
+    /// Chunks that are not in the log yet.
     left: VecDeque<Bytes>,
     replicated: u64,
     ended: bool,
 }
 
 impl Steps {
-    /// Asks the group whether it takes this state.
+    /// Asks the group whether it accepts the offered state.
     async fn begin(
         local_member: &Arc<LocalMember>,
         announced: &ImportOffer,
@@ -470,7 +480,8 @@ impl Steps {
         Ok(steps)
     }
 
-    /// Looks whether it is the state that was announced, and one of this machine.
+    /// Checks that the state matches the announced digest and that this state machine can decode
+    /// it.
     async fn check(&mut self, state: Bytes) -> Result<(), NoImport> {
         let (replica, digest) = (self.replica.clone(), self.announced.digest);
         let state = rt::blocking(move || {
@@ -494,7 +505,7 @@ impl Steps {
         let Some(bytes) = self.left.pop_front() else {
             let (index, _) = self.step(Step::Finish { id }).await?;
             self.ended = true;
-            // What is acknowledged can be seen here.
+            // An acknowledged import must be visible on this member.
             self.local_member.shared().progress().reach(index).await;
             return Ok(ImportStep::Imported(index));
         };
@@ -510,7 +521,7 @@ impl Steps {
         }
     }
 
-    /// Takes a step, as often as it takes until it is answered.
+    /// Submits a step, and retries until it is answered or times out.
     async fn step(&mut self, step: Step) -> Result<(u64, Taken), NoImport> {
         let taken = rt::timeout(LEADER, submit(&self.local_member, &step)).await;
         let late = match step {
@@ -540,13 +551,13 @@ impl Drop for Steps {
             self.local_member.shared().tasks().spawn(async move {
                 let abandon = Step::Abandon { id };
                 let abandoned = rt::timeout(LEADER, submit(&local_member, &abandon)).await;
-                tracing::debug!(?abandoned, "an import was given up");
+                tracing::debug!(?abandoned, "import abandoned");
             });
         }
     }
 }
 
-/// Has a step applied, by whoever leads.
+/// Submits a step to the current leader.
 async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, Taken), NoImport> {
     let mut routes = local_member.shared().routes();
     loop {
@@ -556,14 +567,13 @@ async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, Taken),
             Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
                 return Err(NoImport::Unsupported);
             }
-            // A step that is taken twice does nothing the second time.
-            Err(failed) => tracing::debug!(?failed, "a step of an import is sent again"),
+            // Steps are idempotent, so a retry is safe.
+            Err(failed) => tracing::debug!(?failed, "retrying an import step"),
         }
         drop(rt::timeout(rt::jitter(RETRY), routes.changed()).await);
     }
 }
 
-/// The way to the leader, once there is one.
 async fn way(
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Result<LeaderRoute, NoImport> {

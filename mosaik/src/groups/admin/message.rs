@@ -1,4 +1,4 @@
-//! What an operator and a member say to each other.
+//! Messages between an operator and a member.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,12 +21,12 @@ use crate::{
     wire,
 };
 
-/// The format of reports that this version writes and reads.
+/// The report format that this version writes and reads.
 const REPORT_FORMAT: u16 = 1;
 /// Largest report, in bytes: 64 KiB.
 pub(super) const MAX_REPORT: usize = 64 * 1024;
 
-/// A report, in a format that may be another one than this version knows.
+/// An encoded report, tagged with a format that this version may not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReportResponse {
     format: u16,
@@ -34,7 +34,6 @@ pub(super) struct ReportResponse {
 }
 
 impl ReportResponse {
-    /// As it is sent.
     pub(super) fn new(report: &MemberReport) -> Result<Self, wire::EncodeError> {
         Ok(Self {
             format: REPORT_FORMAT,
@@ -42,7 +41,7 @@ impl ReportResponse {
         })
     }
 
-    /// What was sent, with nothing in it that a terminal obeys.
+    /// Decodes the report and escapes terminal control characters.
     pub(super) fn read(&self) -> Result<MemberReport, Unanswered> {
         if self.format != REPORT_FORMAT {
             return Err(Unanswered::Format { found: self.format });
@@ -53,37 +52,34 @@ impl ReportResponse {
     }
 }
 
-/// Largest order, in bytes.
+/// Largest admin request, in bytes.
 pub(super) const MAX_ORDER: usize = 1024;
-/// Largest answer to one, in bytes: a chunk of a state, and what else there is.
+/// Largest admin response, in bytes: a state chunk plus overhead.
 pub(super) const MAX_ANSWER: usize = CHUNK + 16 * 1024;
 
-/// What an operator has a member do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AdminRequest {
-    /// It.
     pub(super) what: AdminAction,
     /// Proves that the operator knows the group's key, in this session.
     pub(super) proof: [u8; 32],
 }
 
-/// What there is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AdminAction {
     /// Found a descendant charter after a quorum was lost.
     Recover,
     /// Send the state.
     Export,
-    /// Take the state that follows over.
+    /// Import the state that follows.
     Import,
-    /// End this charter, and have another one go on.
+    /// End this charter in favour of another one.
     EndCharter([u8; 16]),
-    /// Have this charter go on, which had ended.
+    /// Resume this ended charter.
     ResumeCharter([u8; 16]),
 }
 
 impl AdminAction {
-    /// Which end proves that it may ask for it.
+    /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {
             Self::Recover => End::Recovery,
@@ -94,54 +90,47 @@ impl AdminAction {
     }
 }
 
-/// What a member answers to an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum AdminResponse {
-    /// The proof is none of this group's key.
+    /// The operator is not authorized, for example because its proof does not match the group's
+    /// key.
     Refused(Refusal),
-    /// As many orders are carried out as may be at once.
+    /// The member is at its limit of concurrent admin requests.
     Busy,
-    /// What came of recovering.
     Recovered(Result<(), RecoverError>),
     /// The state follows.
     Exporting {
-        /// What it is of.
         header: ExportHeader,
         /// Proves that the member knows the group's key, in this session.
         proof: [u8; 32],
     },
-    /// A part of the state.
     Chunk(Bytes),
     /// There is no state to send.
     NoExport(NoExport),
-    /// The state may be sent.
+    /// The operator may now send the state.
     Importing {
         /// Proves that the member knows the group's key, in this session.
         proof: [u8; 32],
     },
-    /// So many bytes of it stand in the log of the group.
+    /// The number of bytes of the state that are in the group's log.
     Replicated(u64),
-    /// The group has it, from this version on.
+    /// The group has the imported state from this version on.
     Imported(u64),
-    /// The group does not take it.
+    /// The group rejected the state.
     NoImport(NoImport),
-    /// What came of an order about a charter.
+    /// The result of a request to end or resume a charter.
     Charter(Result<(), CharterError>),
 }
 
-/// What an operator sends of a state.
+/// The frames that an operator sends during an import: the offer, the chunks, then the end marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ImportFrame {
-    /// What it is.
     Announced(ImportOffer),
-    /// A part of it.
     Chunk(Bytes),
-    /// That was all.
     End,
 }
 
 impl AdminRequest {
-    /// An order with its proof.
     pub(super) fn new(
         what: AdminAction,
         line: &PeerConnection,

@@ -1,12 +1,13 @@
-//! Operations: what those ask of members who look after a group, without taking part in it.
+//! Administration of a group by operators, whose nodes need not take part in it.
 //!
-//! An operator opens a stream of its own, on a connection that bonds may use as well, and needs neither a bond nor the
-//! group's state machine. Looking is for any node that was admitted to the network; an order has to
-//! prove that who gives it knows the group's key.
+//! An operator opens its own stream, on a connection that peer sessions may share. The operator
+//! needs neither a peer session nor the group's state machine. Any node that was admitted to the
+//! network may ask for a report. An admin request must prove knowledge of the group's key.
 //!
-//! [`report`] is what a member says of a group, [`ask`] asks for it, [`recover`] has a member recover, [`export`]
-//! carries its state to the operator, [`import`] one from there into the group, [`file`] is the state in a file, and
-//! [`serve`] is what a member does for all that.
+//! - [`report`] defines the reports of members, and [`ask`] collects them.
+//! - [`recover`] asks a member to recover from a lost quorum.
+//! - [`export`] and [`import`] transfer a state, and [`file`] stores it in a file.
+//! - [`serve`] is the member's side of all these requests.
 
 mod ask;
 mod charter;

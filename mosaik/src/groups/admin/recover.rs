@@ -1,4 +1,4 @@
-//! Has a member recover from a lost quorum, as an operator.
+//! The admin request that makes a member recover from a lost quorum.
 
 use super::{
     ask::{self, Unanswered},
@@ -17,30 +17,33 @@ use crate::{
     rt,
 };
 
-/// Why a member that was asked to recover did not.
+/// Why a request to recover failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoverAtError {
-    /// See to what the text says. After a timeout it may recover all the same: look before asking again.
+    /// The member did not answer. After a timeout it may still recover, so check the group before
+    /// retrying.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
-    /// Give the key that the members were given.
+    /// The request was refused. Pass the key that the members use.
     #[error("the member refuses: {0}")]
     Refused(Refusal),
-    /// Try again in a moment.
+    /// The member is at its limit of concurrent admin requests. Try again in a moment.
     #[error("the member carries out as many orders as it may at once; try again in a moment")]
     Busy,
-    /// The member says why no descendant was founded.
+    /// The member could not found a descendant charter.
     #[error(transparent)]
     Failed(#[from] RecoverError),
 }
 
 impl Groups {
-    /// Has a node that takes part in the group of this name do what [`Group::recover`](crate::Group::recover) does:
-    /// found the group anew from its replica after the quorum is lost. Proves to know the group's key, if it has one.
+    /// Runs [`Group::recover`](crate::Group::recover) for the named group on the node `at`.
     ///
-    /// **A majority that is merely out of reach may go on, and loses what it acknowledges from then on.** Be sure that
-    /// it is gone.
+    /// After the quorum is lost, that node founds the group again from its replica. If the group
+    /// has a key, this node proves that it knows the key.
+    ///
+    /// **A majority that is only unreachable may keep running, and loses every command that it
+    /// acknowledges from then on.** Make sure that the majority is gone.
     ///
     /// # Errors
     /// See [`RecoverAtError`].

@@ -1,4 +1,4 @@
-//! What the members of a group say of it, for people and programs that look after it.
+//! Status reports from the members of a group, for operators and their tools.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -7,99 +7,102 @@ use serde::{Deserialize, Serialize};
 use super::ask::Unanswered;
 use crate::id::{GroupId, PeerId};
 
-/// A group as its members say that it is: from [`Groups::report`](crate::Groups::report).
+/// The status of a group as its members report it, returned by
+/// [`Groups::report`](crate::Groups::report).
 ///
-/// Prints as text; its form may change.
+/// The `Display` format may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupReport {
     /// The group's name.
     pub name: String,
-    /// Its id.
+    /// The group's id, which is derived from its name.
     pub id: GroupId,
-    /// The nodes that take part, by their ids.
+    /// The nodes that take part, sorted by peer id.
     pub parts: Vec<Part>,
 }
 
-/// A node that takes part in a group, and what it says.
+/// A node that takes part in a group, with its report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Part {
-    /// The node.
+    /// The node's peer id.
     pub peer: PeerId,
-    /// Whether it may vote, as the catalog has it; else it only observes.
+    /// Whether the node may vote, according to the catalog. Otherwise it only observes.
     pub writer: bool,
-    /// What it answers, or why it does not.
+    /// The node's report, or the reason why it is missing.
     pub answer: Result<MemberReport, Unanswered>,
 }
 
-/// What a member says of a group: what it knows, which may be old if it is cut off.
+/// One member's view of a group. The view may be stale if the member is cut off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberReport {
-    /// Who says it.
+    /// The reporting member.
     pub peer: PeerId,
-    /// Which boot of it in the group: a member that lost its log is another.
+    /// The member's incarnation. A member that lost its log gets a new incarnation.
     pub boot: u64,
-    /// What it is.
+    /// The member's current role.
     pub role: MemberRole,
-    /// Whether commands can be applied and queries answered from there.
+    /// Whether the member can apply commands and answer queries.
     pub online: bool,
-    /// Who leads, if it knows.
+    /// The leader, if the member knows it.
     pub leader: Option<PeerId>,
-    /// The term, where it runs Raft.
+    /// The current term, if the member runs Raft.
     pub term: Option<u64>,
-    /// The epoch of the charter whose log it has, if it has one. Members whose epochs differ do not agree on one log.
+    /// The id of the charter whose log the member holds, if any. Members with different charter ids
+    /// do not share a log.
     pub charter: Option<[u8; 16]>,
-    /// The index of the entry that it has applied last.
+    /// The index of the last entry that the member has applied.
     pub version: Option<u64>,
-    /// Entries that it knows to be committed and has not applied.
+    /// The number of entries that the member knows to be committed but has not applied.
     pub behind: u64,
-    /// Whether its log is on disk; else it is in memory.
+    /// Whether the member's log is on disk rather than in memory.
     pub durable: bool,
-    /// Whether one founder is enough: a development mode.
+    /// Whether the group is in development mode, in which one founder is enough.
     pub development: bool,
-    /// Whether the group rests, as it has nothing to do.
+    /// Whether the group is quiesced because it is idle.
     pub resting: bool,
-    /// Voters and learners, as it knows them; at most 64.
+    /// The voters and learners that the member knows; at most 64.
     pub members: Vec<Place>,
-    /// What is wrong, waited for or noteworthy, in words; at most 32.
+    /// Human-readable notes on faults, waits and other notable facts; at most 32.
     pub notes: Vec<String>,
 }
 
-/// A member's place in a group.
+/// One entry in a reported membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Place {
-    /// The member.
+    /// The member's peer id.
     pub peer: PeerId,
-    /// Which boot of it.
+    /// The member's incarnation.
     pub boot: u64,
-    /// Whether it votes; else it learns.
+    /// Whether the member is a voter rather than a learner.
     pub voter: bool,
-    /// Committed entries that it is not known to have. Only the leader says so.
+    /// The number of committed entries that the member is not known to have. Only the leader
+    /// reports this.
     pub behind: Option<u64>,
 }
 
-/// What a member is.
+/// A member's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MemberRole {
-    /// It opens its log.
+    /// The member is opening its log.
     Opening,
-    /// It knows of no charter yet.
+    /// The member knows no charter yet.
     Founding,
-    /// It follows the log of another member, outside the membership.
+    /// The node follows another member's log from outside the membership.
     Follower,
-    /// It votes.
+    /// The member receives the log and votes.
     Voter,
-    /// It gets the log and does not vote.
+    /// The member receives the log but does not vote.
     Learner,
-    /// Its disk went back to an older image, and it waits to be taken in anew.
+    /// The member's disk was rolled back to an older image. The member waits to be admitted again.
     RolledBack,
-    /// Another charter lives on; the state here can be read.
+    /// Another charter has superseded the member's charter. The state can still be read.
     Superseded,
-    /// It takes part no longer.
+    /// The node no longer takes part in the group.
     Ended,
 }
 
@@ -122,7 +125,8 @@ impl fmt::Display for MemberRole {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReportError {
-    /// Look at the name, or wait until discovery has found those who take part.
+    /// No node of the group is known. Check the name, or wait until discovery has found the group's
+    /// nodes.
     #[error("no node that takes part in group `{name}` is known")]
     NotFound {
         /// The group's name.
@@ -131,12 +135,12 @@ pub enum ReportError {
 }
 
 impl MemberReport {
-    /// Whether it says that it leads.
+    /// Whether the member reports itself as the leader.
     pub fn leads(&self) -> bool {
         self.leader == Some(self.peer)
     }
 
-    /// The same, with nothing in it that a terminal obeys.
+    /// Escapes terminal control characters in the notes.
     pub(super) fn printable(mut self) -> Self {
         for note in &mut self.notes {
             if note.contains(char::is_control) {
@@ -148,15 +152,15 @@ impl MemberReport {
 }
 
 impl GroupReport {
-    /// What was answered.
+    /// The reports of the nodes that answered.
     pub fn answers(&self) -> impl Iterator<Item = &MemberReport> {
         self.parts
             .iter()
             .filter_map(|part| part.answer.as_ref().ok())
     }
 
-    /// The answer that tells most of the group: of the leader of the latest term, else of who is online, else of who
-    /// has applied most.
+    /// The most authoritative report. Prefers the leader of the latest term, then an online member,
+    /// then the highest applied index.
     pub fn best(&self) -> Option<&MemberReport> {
         let weight = |report: &&MemberReport| {
             let term = report.term.filter(|_| report.leads());
@@ -165,7 +169,8 @@ impl GroupReport {
         self.answers().max_by_key(weight)
     }
 
-    /// Committed entries that a node is not known to have, by what the leader says, else by what it says itself.
+    /// The number of committed entries that a node is not known to have. Uses the leader's figure
+    /// if there is one, otherwise the node's own.
     pub fn behind(&self, peer: &PeerId) -> Option<u64> {
         let leader = self.best().filter(|best| best.leads());
         let place = leader.and_then(|leader| leader.members.iter().find(|p| p.peer == *peer));
@@ -174,8 +179,11 @@ impl GroupReport {
         place.and_then(|place| place.behind).or(own)
     }
 
-    /// The voters and learners that a majority knows: more than half of the nodes that hold a state which lives on are
-    /// of the same charter and list them, and so is and does a majority of the voters that they list themselves.
+    /// The voters and learners that two majorities confirm.
+    ///
+    /// A node confirms a member if it has the same charter and lists that member. One majority is
+    /// of the nodes that hold a live charter. The other is of the voters that the member itself
+    /// lists.
     pub(super) fn agreed(&self) -> impl Iterator<Item = &MemberReport> {
         let living = |said: &&MemberReport| {
             let role = said.role;
@@ -206,14 +214,16 @@ impl GroupReport {
         members.filter(is_agreed)
     }
 
-    /// The epochs of the charters whose logs the members have: more than one say that they do not agree.
+    /// The ids of the charters whose logs the members hold. More than one id means that the members
+    /// disagree.
     pub fn charters(&self) -> BTreeSet<[u8; 16]> {
         let lives = |report: &&MemberReport| report.role != MemberRole::Superseded;
         let living = self.answers().filter(lives);
         living.filter_map(|report| report.charter).collect()
     }
 
-    /// The id of the charter that a member holds, as text, if there are several: an operator names it by that.
+    /// Formats a member's charter id if the group has several charters. Operators name a charter by
+    /// this text.
     pub(crate) fn charter_of(&self, member: &MemberReport) -> Option<String> {
         let held: BTreeSet<_> = self.answers().filter_map(|said| said.charter).collect();
         let charter = member.charter.filter(|_| held.len() > 1)?;
@@ -267,7 +277,7 @@ impl fmt::Display for GroupReport {
 }
 
 impl MemberReport {
-    /// Writes what it says of the group.
+    /// Writes the part of the report that describes the group.
     fn group(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(leader) = self.leader {
             write!(f, "\n  leader: {}", leader.short())?;
@@ -289,7 +299,7 @@ impl MemberReport {
         Ok(())
     }
 
-    /// Writes what it says of itself.
+    /// Writes the part of the report that describes the member.
     fn member(&self, f: &mut fmt::Formatter<'_>, behind: Option<u64>) -> fmt::Result {
         write!(f, "{}", self.role)?;
         if self.leads() {
@@ -311,7 +321,7 @@ impl MemberReport {
     }
 }
 
-/// An epoch, as logs have it.
+/// Displays a charter id as it appears in logs.
 struct Hex([u8; 16]);
 
 impl fmt::Display for Hex {
@@ -331,7 +341,7 @@ mod tests {
         PeerId::from_bytes([n; 32])
     }
 
-    /// What a node says that lists these voters.
+    /// The report of a node that lists these voters.
     fn says(n: u8, role: MemberRole, charter: [u8; 16], voters: &[u8]) -> MemberReport {
         let place = |n: &u8| Place {
             peer: peer(*n),
@@ -383,10 +393,11 @@ mod tests {
         assert_eq!(agreed(vec![voter(1), voter(2)], &[3]), all[..2]);
         // The quorum is lost.
         assert_eq!(agreed(vec![voter(1)], &[2, 3]), []);
-        // A follower knows them, and is none.
+        // A follower confirms members, but is not a member itself.
         let follower = says(4, Follower, C, &[1, 2, 3]);
         assert_eq!(agreed(vec![voter(1), voter(2), follower], &[3]), all[..2]);
-        // One that is mistaken: alone, in another charter, under another boot, or left out by the others.
+        // A node with a wrong view: alone, in another charter, with another incarnation, or not
+        // listed by the others.
         for odd in [
             says(9, Voter, D, &[9]),
             says(9, Voter, C, &[9]),
@@ -401,14 +412,15 @@ mod tests {
             agreed(vec![voter(1), boot, voter(3)], &[]),
             [peer(1), peer(3)]
         );
-        // A group of one, and one with somebody who says the same of himself.
+        // A group of one, then the same group with a second node that also claims to be the only
+        // voter.
         let alone = says(1, Voter, C, &[1]);
         assert_eq!(agreed(vec![alone.clone()], &[]), all[..1]);
         assert_eq!(
             agreed(vec![alone.clone(), says(9, Voter, D, &[9])], &[]),
             []
         );
-        // What was superseded has no say.
+        // A superseded member does not count.
         let lost = says(9, Superseded, D, &[9]);
         assert_eq!(agreed(vec![alone, lost], &[]), all[..1]);
     }

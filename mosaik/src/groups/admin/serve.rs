@@ -1,4 +1,4 @@
-//! What a member does for operators.
+//! The member's side of report requests and admin requests.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -31,20 +31,21 @@ use crate::{
     transport::{CloseCode, Halves, Link, LinkError},
 };
 
-/// Members that a report lists.
+/// Maximum number of members in a report.
 const MAX_PLACES: usize = 64;
-/// Lines that a report has at most.
+/// Maximum number of notes in a report.
 const MAX_NOTES: usize = 32;
-/// Bytes of a line.
+/// Maximum length of a note, in bytes.
 const MAX_NOTE: usize = 512;
-/// How long an operator may take to give its order.
+/// Time limit for an operator to send its request.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Orders that a member carries out at once: each may keep a state as it was, and may take long.
+/// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
+/// time.
 const MAX_ORDERS: usize = 2;
-/// How long an operator may take nothing of what it is sent.
+/// Time that a send may wait for the operator to read.
 const PROGRESS: Duration = Duration::from_secs(30);
 
-/// The places for the orders that a member carries out.
+/// Limits the number of concurrent admin requests on a member.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminPermits(Arc<Semaphore>);
 
@@ -55,45 +56,42 @@ impl Default for AdminPermits {
 }
 
 impl AdminPermits {
-    /// One of them, if any is free.
     fn place(&self) -> Option<OwnedSemaphorePermit> {
         self.0.clone().try_acquire_owned().ok()
     }
 }
 
-/// The way to an operator, for whom nobody waits longer than he may take.
+/// A link to an operator, with a timeout on every operation.
 pub(super) struct Operator<R> {
     link: Link<AdminResponse, R>,
 }
 
 impl<R: DeserializeOwned> Operator<R> {
-    /// Goes on with an operator on the stream of another.
+    /// Takes over the stream of an earlier link.
     fn resume(halves: Halves) -> Self {
         let link = Link::resume(halves, MAX_ANSWER);
         Self { link }
     }
 
-    /// The next that he sends.
     pub(super) async fn hear(&mut self, patience: Duration) -> Result<R, LinkError> {
         let heard = rt::timeout(patience, self.link.rx.recv()).await;
         let heard = heard.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
         heard.ok_or(LinkError::Truncated)
     }
 
-    /// Sends an answer.
     pub(super) async fn tell(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
         let sent = rt::timeout(PROGRESS, self.link.tx.send(answer)).await;
         sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
     }
 
-    /// Says that this was all, and waits until it was taken.
+    /// Finishes the stream and waits until the operator has received everything.
     pub(super) async fn finish(self) -> Result<(), LinkError> {
         let finished = rt::timeout(PROGRESS, self.link.tx.finish()).await;
         finished.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
     }
 }
 
-/// Answers an operator that opened a stream for it. Whoever was admitted to the network may ask.
+/// Serves a report request. Any node that was admitted to the network may ask.
 pub(in crate::groups) async fn report(
     local_member: &LocalMember,
     halves: Halves,
@@ -104,7 +102,7 @@ pub(in crate::groups) async fn report(
     link.tx.finish().await
 }
 
-/// Does what an operator orders that opened a stream for it, if it proves to know the group's key.
+/// Executes an admin request if the operator proves that it knows the group's key.
 pub(in crate::groups) async fn obey(
     local_member: &Arc<LocalMember>,
     line: &PeerConnection,
@@ -117,7 +115,7 @@ pub(in crate::groups) async fn obey(
     let halves = link.into_halves();
     let proof = line.proof_as(local_member.key(), order.what.end(), local_member.group());
     let answer = if order.proof != proof {
-        warn!(peer = %line.connection.peer().short(), "an order does not prove to know the key");
+        warn!(peer = %line.connection.peer().short(), "admin request has an invalid key proof");
         AdminResponse::Refused(Refusal::Key)
     } else if let Err(why) = line
         .admissions
@@ -155,7 +153,7 @@ pub(in crate::groups) async fn obey(
     operator.finish().await
 }
 
-/// Carries out an order about a charter.
+/// Executes a request to end or resume a charter.
 pub(super) async fn decide(
     local_member: &LocalMember,
     order: CharterRequest,
@@ -165,7 +163,7 @@ pub(super) async fn decide(
     orders.give(order, CharterId::from_bytes(charter)).await
 }
 
-/// What this node says of a group.
+/// Builds this node's report.
 pub(super) fn of(local_member: &LocalMember) -> MemberReport {
     let status = local_member.shared().status().borrow().clone();
     let replica = local_member.serving().borrow().clone();
@@ -194,11 +192,11 @@ pub(super) fn of(local_member: &LocalMember) -> MemberReport {
     }
 }
 
-/// What Raft knows of the log.
+/// Raft's view of the replication progress.
 #[derive(Debug, Default)]
 struct LogPosition {
     committed: Option<u64>,
-    /// If this member leads: what the others are known to have.
+    /// The match index of each other member. Only the leader has this.
     matched: Option<BTreeMap<MemberId, Option<u64>>>,
 }
 
@@ -213,14 +211,14 @@ impl LogPosition {
         })
     }
 
-    /// Committed entries that a member is not known to have.
+    /// The number of committed entries that a member is not known to have.
     fn behind(&self, member: &MemberId) -> Option<u64> {
         let matched = *self.matched.as_ref()?.get(member)?;
         Some(lag(self.committed?, matched))
     }
 }
 
-/// Entries up to index `upto` that who has those up to `held` does not have.
+/// The number of entries after index `held`, up to and including index `upto`.
 fn lag(upto: u64, held: Option<u64>) -> u64 {
     let next = |index: u64| index.saturating_add(1);
     next(upto).saturating_sub(held.map_or(0, next))
@@ -229,7 +227,7 @@ fn lag(upto: u64, held: Option<u64>) -> u64 {
 fn role(phase: &Phase) -> MemberRole {
     match phase {
         Phase::Opening => MemberRole::Opening,
-        // Those that hold no replica have no part that could be asked.
+        // Clients hold no replica, so they are never asked for a report.
         Phase::Founding(_) | Phase::Connecting | Phase::Client(_) => MemberRole::Founding,
         Phase::Following { .. } => MemberRole::Follower,
         Phase::Voter => MemberRole::Voter,
@@ -254,7 +252,7 @@ fn places(status: &GroupStatus, standing: &LogPosition) -> Vec<Place> {
     members.map(place).take(MAX_PLACES).collect()
 }
 
-/// What is wrong, or waited for.
+/// Describes the member's faults and waits.
 fn notes(status: &GroupStatus) -> Vec<String> {
     let mut notes = Vec::new();
     match &status.phase {
