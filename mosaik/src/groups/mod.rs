@@ -1,23 +1,28 @@
 //! Groups: members that agree on one log, and on the state that follows from it.
 //!
-//! A state machine is replicated to every member; a command is acknowledged once a majority of the voters has
-//! it, and is applied exactly once everywhere, in one order. The members find each other and agree on who founds
-//! the group by themselves; Raft takes it from there.
+//! A state machine is replicated to every member. A command is acknowledged once a majority of the
+//! voters has it. Every replica applies each command exactly once, in the same order. The members
+//! find each other and choose the group's founders automatically, and then run Raft.
 //!
 //! # What is promised
-//! With two founders or more: an acknowledged command is never lost, undone or applied twice; a query sees every
-//! command acknowledged before it; a minority never acknowledges anything, unless an operator says so by
-//! [`Group::recover`], or the group declares [`Options::recover_after`]. With one founder, the default, two nodes that
-//! do not see each other found two groups, and a group in memory whose quorum was gone for ten seconds goes on with
-//! what is left: that is for development, and a warning says so.
+//! With two or more founders:
+//!
+//! - An acknowledged command is never lost, undone or applied twice.
+//! - A query sees every command that was acknowledged before it.
+//! - A minority never acknowledges a command, unless an operator calls [`Group::recover`] or the
+//!   group declares [`Options::recover_after`].
+//!
+//! The default of one founder is meant for development, and logs a warning. In that mode, two nodes
+//! that cannot see each other found two groups. If an in-memory group loses its quorum for ten
+//! seconds, it continues with the remaining members.
 //!
 //! # Where to look
 //! - [`Groups`] are the groups of a node, from [`Network::groups`](crate::Network::groups); its
 //!   [`builder`](Groups::builder) holds the options.
 //! - [`macro@crate::group`] declares a group on its state; [`StateMachine`] is a state written by hand.
 //! - [`Group`] is a handle: commands, queries, conditions, events, and an explanation of what it waits for.
-//! - [`Groups::report`] asks the members of any group how it is doing, for whoever looks after it.
-//! - [`GroupClient`] is the same for a node that holds no replica.
+//! - [`GroupClient`] is the handle for a node that holds no replica.
+//! - [`Groups::report`] collects the status of any group from its members, for operators.
 
 mod admin;
 mod api;

@@ -1,4 +1,4 @@
-//! Commands and queries by name, as the handles that `#[mosaik::group]` makes send them.
+//! Named commands and queries, sent by the handles that `#[mosaik::group]` generates.
 
 use std::{fmt, marker::PhantomData};
 
@@ -16,7 +16,7 @@ use crate::{
     wire::Rules,
 };
 
-/// Commands to be applied together: the number of each and its arguments, one after the other.
+/// Commands to apply together. Each is encoded as its number, followed by its arguments.
 #[derive(Debug, Default)]
 struct Calls {
     count: u32,
@@ -59,7 +59,8 @@ impl Caller {
         self.call_if(number, arguments, &|_| Ok(()), decode_all)
     }
 
-    /// The same, if as many bytes of arguments may be sent; `finish` makes something of the answer.
+    /// Like `call`, but `may` can reject the encoded size of the arguments, and `finish` decodes
+    /// the output.
     fn call_if<A: Serialize, T: Send + 'static, F>(
         self,
         number: u64,
@@ -104,7 +105,7 @@ impl Caller {
     }
 }
 
-/// What the handles of both kinds send commands with.
+/// Implements the command methods that `Group` and `GroupClient` share.
 macro_rules! calls {
     ($handle:ident) => {
         impl<M: Send + Sync> $handle<M> {
@@ -118,8 +119,8 @@ macro_rules! calls {
                 self.caller().call(number, arguments)
             }
 
-            /// Applies one command many times, as one entry, which is encoded before this returns; nothing is sent
-            /// if it is empty.
+            /// Applies one command for each set of arguments, all in one entry. The commands are
+            /// encoded before this returns. If `arguments` is empty, nothing is sent.
             #[doc(hidden)]
             pub fn call_many<A: Serialize, T: DeserializeOwned + Send + 'static>(
                 &self,
@@ -139,8 +140,9 @@ macro_rules! calls {
 }
 
 impl Group<()> {
-    /// Applies one command, which is encoded before this returns, if as many bytes may be sent. Who is given its answer
-    /// is given what `finish` makes of it, be it late.
+    /// Applies one command, unless `may` rejects the encoded size of its arguments. The command is
+    /// encoded before this returns. `finish` decodes the output, even if it arrives after a
+    /// timeout.
     pub(crate) fn call_if<A: Serialize, T: Send + 'static, F>(
         &self,
         number: u64,
@@ -169,7 +171,7 @@ calls!(Group);
 calls!(GroupClient);
 
 impl<M: Send + Sync> GroupClient<M> {
-    /// Asks one query, which is encoded before this returns.
+    /// Sends one query, which is encoded before this returns.
     #[doc(hidden)]
     pub fn ask<A: Serialize, T: DeserializeOwned + Send + 'static>(
         &self,
@@ -182,7 +184,7 @@ impl<M: Send + Sync> GroupClient<M> {
     }
 }
 
-/// Commands that are gathered for one log entry, and the tuple of what they return.
+/// Commands collected for one log entry. `Outputs` is the tuple of their return types.
 pub struct Batch<'a, M, Outputs = ()> {
     caller: Caller,
     calls: Result<Calls, GroupError>,
@@ -243,7 +245,7 @@ impl<M, Outputs> fmt::Debug for Batch<'_, M, Outputs> {
     note = "send several batches, or use `_many` for many commands of one kind"
 )]
 pub trait BatchOfAtMostTwelve<T> {
-    /// The tuple with it.
+    /// The tuple with `T` appended.
     type Extended;
 }
 

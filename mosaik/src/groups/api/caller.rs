@@ -1,4 +1,4 @@
-//! Calls of a group, whether this node holds a replica or not.
+//! Runs commands and queries with a timeout, on nodes with or without a replica.
 
 use std::{
     any::type_name,
@@ -33,26 +33,25 @@ use crate::{
     wire::{self, Rules, Unwritable},
 };
 
-/// What became of a query.
 type QueryAnswer = Result<Result<Answer, Unanswered>, GroupError>;
 
-/// What sends the commands of one call.
+/// Sends the commands or the query of one call.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) shared: Arc<GroupInner>,
     /// How long to wait for an answer.
     pub(crate) timeout: Duration,
-    /// What has to live for as long as a command is under way: a client's connection, if it is one.
+    /// On a client, keeps the connection open while a command is in flight.
     pub(crate) connected: Option<Arc<Connected>>,
 }
 
 impl Caller {
-    /// How values of the program's types are written.
+    /// The encoding rules for the program's types.
     pub(crate) fn rules(&self) -> &Rules {
         self.shared.program().rules()
     }
 
-    /// Applies a command of a state machine that was written by hand.
+    /// Applies a command of a hand-written state machine.
     pub(crate) async fn execute<M: StateMachine>(
         self,
         command: M::Command,
@@ -61,7 +60,7 @@ impl Caller {
         self.run(1, command, decode_all).await
     }
 
-    /// Applies several, as one entry.
+    /// Applies several commands as one entry.
     pub(crate) async fn execute_all<M: StateMachine>(
         self,
         commands: impl IntoIterator<Item = M::Command>,
@@ -96,7 +95,7 @@ impl Caller {
         .await
     }
 
-    /// Applies `count` encoded commands as one entry. `finish` makes what they return of their encoded outputs.
+    /// Applies `count` encoded commands as one entry. `finish` decodes their outputs.
     pub(crate) async fn run<T: Send + 'static>(
         self,
         count: u32,
@@ -117,7 +116,8 @@ impl Caller {
         };
         let began = rt::now();
         let executed = {
-            // One future for the whole time, as its place in the queue is lost with it.
+            // Both waits share one future, because dropping the future loses its position in the
+            // queue.
             let mut outcome = pin!(execution.outcome());
             let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
             match executed {
@@ -141,7 +141,7 @@ impl Caller {
         }
     }
 
-    /// Waits until the replica here may answer a query that is asked now.
+    /// Waits until the local replica can serve a linearizable read.
     pub(crate) async fn read(&self) -> Result<(), GroupError> {
         if let Some(error) = self.shared.fails_fast() {
             return Err(error);
@@ -152,7 +152,7 @@ impl Caller {
         ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)))
     }
 
-    /// Waits for an answer until the time-out, and logs what is in the way if that takes long.
+    /// Waits for an answer until the timeout. If the wait is long, logs the obstacle.
     async fn answered<T>(&self, answer: impl Future<Output = T>) -> Result<T, Elapsed> {
         let mut answer = pin!(answer);
         let answered = rt::timeout(self.timeout.min(PATIENCE), answer.as_mut()).await;
@@ -163,7 +163,7 @@ impl Caller {
         rt::timeout(self.timeout - PATIENCE, answer).await
     }
 
-    /// Asks a member, until the time-out.
+    /// Sends a query to a member and waits until the timeout.
     async fn ask(&self, query: &Bytes) -> Result<QueryAnswer, Elapsed> {
         self.answered(ClientSession::query(&self.shared, query))
             .await
@@ -200,8 +200,8 @@ impl fmt::Debug for Caller {
     }
 }
 
-/// Waits for commands for the rest of the time-out, and logs what is in the way. Boxed here, so that crates that send
-/// commands do not compile it.
+/// Logs the obstacle, then waits for the rest of the timeout. The future is boxed so that crates
+/// that send commands do not compile it.
 fn go_on<'a>(
     shared: &'a GroupInner,
     outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
@@ -211,7 +211,7 @@ fn go_on<'a>(
     Box::pin(rt::timeout(rest, outcome))
 }
 
-/// Why a command of a call that began then was not sent in time.
+/// The error for a command that timed out before it was sent.
 fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupError {
     match shared.lacks(began) {
         None if waits_for_room => GroupError::Busy,
@@ -219,12 +219,12 @@ fn unsent(shared: &GroupInner, began: Instant, waits_for_room: bool) -> GroupErr
     }
 }
 
-/// Why a query that began then has no answer in time. A leader that is known and does not answer is none.
+/// The error for a query that timed out. A known leader that does not answer counts as no leader.
 fn unanswered(shared: &GroupInner, began: Instant) -> GroupError {
     GroupError::Unavailable(shared.lacks(began).unwrap_or(Unavailable::NoLeader))
 }
 
-/// The bytes, with an encoded value behind them.
+/// Appends the encoded `value` to `bytes`.
 pub(crate) fn append<T: serde::Serialize>(
     rules: &Rules,
     mut bytes: Vec<u8>,
@@ -242,7 +242,7 @@ pub(crate) fn append<T: serde::Serialize>(
     }
 }
 
-/// The bytes, with the encoded arguments of a command or query of this number behind them.
+/// Appends the encoded arguments of the command or query `number` to `bytes`.
 pub(crate) fn append_arguments<A: serde::Serialize>(
     rules: &Rules,
     bytes: Vec<u8>,
@@ -260,7 +260,7 @@ fn unencodable(type_name: &str, error: &Unwritable) -> GroupError {
     GroupError::Encoding(format!("{error} (type `{type_name}`)"))
 }
 
-/// The batch is larger than one may be.
+/// The error for a batch with too many commands.
 pub(crate) fn too_many(len: usize) -> GroupError {
     GroupError::TooLarge {
         len,
@@ -269,7 +269,7 @@ pub(crate) fn too_many(len: usize) -> GroupError {
     }
 }
 
-/// A value that fills `bytes`.
+/// Decodes a value and rejects trailing bytes.
 pub(crate) fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, GroupError> {
     let (value, rest) = decode(bytes)?;
     finished(rest)?;
@@ -304,7 +304,7 @@ mod tests {
     use super::*;
     use crate::{groups::api::status::Phase, id::PeerId, rt::Tasks};
 
-    /// Commands that may be under way at once.
+    /// Maximum number of commands in flight.
     const ROOM: usize = 2048;
 
     fn execution(shared: &Arc<GroupInner>) -> PendingCommand {
@@ -329,7 +329,7 @@ mod tests {
             };
             caller.run(1, Bytes::from_static(b"?"), |_| Ok(())).await
         };
-        // There is room, and no way to a leader: nobody knows more.
+        // Permits are free, but there is no route to a leader and no known cause.
         set(&shared, Phase::Voter, None);
         let lost = called().await;
         let no_leader = matches!(lost, Err(GroupError::Unavailable(Unavailable::NoLeader)));
@@ -342,7 +342,7 @@ mod tests {
         }
         let busy = called().await;
         assert!(matches!(busy, Err(GroupError::Busy)), "{busy:?}");
-        // It is full because nothing can be answered.
+        // The permits are exhausted because the group cannot answer.
         let lacks = Unavailable::NoQuorum {
             have: 1,
             need: 2,
@@ -392,7 +392,7 @@ mod tests {
             rt::sleep(PATIENCE + second / 2).await;
             drop(before.pop());
         };
-        // The later one gives up while the earlier one still has the room.
+        // The later call times out while the earlier call still holds the permit.
         let (earlier, later, ()) = tokio::join!(
             called(Duration::ZERO, PATIENCE * 2),
             called(second, PATIENCE + second * 2),

@@ -1,4 +1,4 @@
-//! Waiting for a state of a group.
+//! Futures that wait until a group is in a given state.
 
 use std::{
     fmt,
@@ -20,14 +20,15 @@ use crate::{
     rt::Patience,
 };
 
-/// The states that a group can be waited for; from its `when()`.
+/// Builds conditions on the state of a group. Returned by the `when()` method of a handle.
 ///
-/// Each is a future that completes while its state holds, at once if it holds already. It never completes once the
-/// network is gone, unless the state held last.
+/// Each condition is a future that completes when its state holds, immediately if the state already
+/// holds. After the network shuts down, a condition completes only if it holds in the group's final
+/// state.
 #[derive(Clone, Debug)]
 pub struct When {
     shared: Arc<GroupInner>,
-    /// What a client is connected by: it goes on for as long as somebody waits.
+    /// Keeps a client connected while a condition waits.
     connected: Option<Arc<Connected>>,
 }
 
@@ -36,14 +37,17 @@ impl When {
         Self { shared, connected }
     }
 
-    /// Commands can be applied and queries answered, and this node has the data: everything that was committed when it
-    /// joined is applied here. So it is for members and observers, writers and readers, and anew after each start of
-    /// the node and each loss of the leader. What is committed later arrives a moment later, and is waited for by a query,
-    /// or `refresh` of a store.
+    /// Waits until the group can apply commands and answer queries, and this node has caught up.
     ///
-    /// A client has no data of its own: it is online once a member that is online answers it.
+    /// A node has caught up when it has applied everything that was committed when it joined. This
+    /// holds for members and observers, writers and readers. The node catches up again after each
+    /// restart and each loss of the leader. Later commits arrive with a short delay; a query, or
+    /// `refresh` on a store, waits for them.
     ///
-    /// Without a quorum of the voters no group is online. The condition waits until there is one.
+    /// A client has no data of its own, and is online once an online member answers it.
+    ///
+    /// A group without a quorum of voters is never online, so the condition also waits for a
+    /// quorum.
     pub fn online(&self) -> Condition {
         self.begin().and(Wanted::Online(true))
     }
@@ -53,27 +57,27 @@ impl When {
         self.begin().and(Wanted::Online(false))
     }
 
-    /// Somebody leads.
+    /// Waits until the group has a leader.
     pub fn leader(&self) -> Condition {
         self.begin().leader()
     }
 
-    /// This peer leads.
+    /// Waits until `peer` is the leader.
     pub fn leader_is(&self, peer: PeerId) -> Condition {
         self.begin().leader_is(peer)
     }
 
-    /// There are at least so many voters.
+    /// Waits until the group has at least `count` voters.
     pub fn voters(&self, count: usize) -> Condition {
         self.begin().voters(count)
     }
 
-    /// The state here has reached this version.
+    /// Waits until the local state has reached `version`.
     pub fn reaches(&self, version: Version) -> Condition {
         self.begin().reaches(version)
     }
 
-    /// This node takes part no longer, for the reason that is returned.
+    /// Waits until this node no longer takes part in the group, and returns the reason.
     pub fn closed(&self) -> impl Future<Output = String> + Send + use<> {
         let shared = self.shared.clone();
         let ended = self.ended();
@@ -100,7 +104,7 @@ impl When {
     }
 }
 
-/// A state of a group, or several that have to hold at once: a future that completes while they do.
+/// A future that completes when one or more states of a group hold at the same time.
 ///
 /// ```no_run
 /// # async fn run<M>(group: mosaik::Group<M>, peer: mosaik::PeerId) {
@@ -108,8 +112,8 @@ impl When {
 /// # }
 /// ```
 ///
-/// Dropping it costs nothing, and neither does it while nobody polls it. A clone waits anew. If the group is not online
-/// after 5 seconds, the cause is logged once as a warning.
+/// A condition costs nothing until it is polled, and is free to drop. A clone starts its own wait.
+/// If the group is not online after 5 seconds, the cause is logged once as a warning.
 #[must_use = "a condition waits when it is awaited"]
 pub struct Condition {
     shared: Arc<GroupInner>,
@@ -130,27 +134,27 @@ enum Wanted {
 }
 
 impl Condition {
-    /// Somebody leads as well.
+    /// Also requires that the group has a leader.
     pub fn leader(self) -> Self {
         self.and(Wanted::Leader)
     }
 
-    /// This peer leads as well.
+    /// Also requires that `peer` is the leader.
     pub fn leader_is(self, peer: PeerId) -> Self {
         self.and(Wanted::LeaderIs(peer))
     }
 
-    /// There are at least so many voters as well.
+    /// Also requires at least `count` voters.
     pub fn voters(self, count: usize) -> Self {
         self.and(Wanted::Voters(count))
     }
 
-    /// The state here has reached this version as well.
+    /// Also requires that the local state has reached `version`.
     pub fn reaches(self, version: Version) -> Self {
         self.and(Wanted::Reaches(version))
     }
 
-    /// Whether it holds now, as far as this node knows.
+    /// Whether the condition holds now, as far as this node knows.
     pub fn holds(&self) -> bool {
         let status = self.shared.status().borrow();
         let reached = self.shared.progress().get();
@@ -174,7 +178,7 @@ impl Wanted {
         }
     }
 
-    /// As far as the status tells, which knows nothing of versions.
+    /// Checks only the status. The status has no version, so `Reaches` always holds here.
     fn holds_in(self, status: &GroupStatus) -> bool {
         match self {
             Self::Online(online) => status.online == online,
@@ -190,7 +194,8 @@ impl Wanted {
     }
 }
 
-/// Waits until all that is wanted holds at once. Reports a group that is not online although something else is wanted.
+/// Waits until all requirements hold. Warns if the group stays offline, unless the caller waits for
+/// it to go offline or end.
 async fn wait(shared: Arc<GroupInner>, wanted: Vec<Wanted>) {
     let is_end = |wanted: &Wanted| matches!(wanted, Wanted::Online(false) | Wanted::Ended);
     if wanted.iter().any(is_end) {
@@ -205,7 +210,8 @@ async fn wait(shared: Arc<GroupInner>, wanted: Vec<Wanted>) {
     patience.wait(hold(&shared, &wanted), late).await;
 }
 
-/// Waits until all that is wanted holds at once. A version that was reached stays so.
+/// Waits until all requirements hold at the same time. Versions can be awaited first because they
+/// never decrease.
 async fn hold(shared: &GroupInner, wanted: &[Wanted]) {
     for each in wanted {
         if let Wanted::Reaches(version) = each {

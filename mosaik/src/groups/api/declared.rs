@@ -1,4 +1,4 @@
-//! Groups from the type that declares them.
+//! Builds a group from the type that declares it.
 
 use std::marker::PhantomData;
 
@@ -18,15 +18,15 @@ use crate::{
     note = "put `#[mosaik::group]` on the struct too"
 )]
 pub trait DeclaredGroup: Sized + 'static {
-    /// Its declaration.
+    /// The declaration that the macro generated for this type.
     fn declaration() -> GroupDecl;
 
-    /// The options that it declares.
+    /// The options given in the macro's attribute.
     fn options() -> Options;
 }
 
 impl Groups {
-    /// Options for taking part in the group that a type declares, which begin as it declares them.
+    /// Returns a builder for the group that `M` declares, initialized with the declared options.
     pub fn declared<M: Application + DeclaredGroup>(&self) -> GroupBuilder<M> {
         let declaration = M::declaration();
         let name = declaration.name.to_owned();

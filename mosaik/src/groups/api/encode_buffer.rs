@@ -1,7 +1,8 @@
-//! Memory for commands that are encoded: small ones share it.
+//! Buffers for encoded commands. Small commands share an allocation.
 //!
-//! A command is allocated on one thread and freed on another, by the thousands at once, which is where allocators are
-//! slow. So it is encoded into memory that its thread keeps, and copied from there to behind the last one.
+//! Thousands of commands at a time are allocated on one thread and freed on another, which
+//! allocators handle slowly. So each command is encoded into a thread-local buffer, then appended
+//! to a shared chunk.
 
 use std::cell::Cell;
 
@@ -9,17 +10,16 @@ use bytes::{Bytes, BytesMut};
 
 /// Longest command that shares memory with others, in bytes.
 const SHARED: usize = 512;
-/// Bytes that are shared: 4 KiB, which are freed once all commands in them are dropped.
+/// Size of a shared chunk: 4 KiB. A chunk is freed once all commands in it are dropped.
 const CHUNK: usize = 4 * 1024;
-/// Bytes of memory that a thread keeps to encode into, about: 16 KiB.
+/// Approximate capacity that a thread's scratch buffer retains: 16 KiB.
 const KEPT: usize = 16 * 1024;
 
-/// What a thread keeps.
 #[derive(Default)]
 struct Memory {
-    /// Empty: to encode into.
+    /// The buffer to encode into. Empty between calls.
     scratch: Vec<u8>,
-    /// Empty: what is left to be shared.
+    /// The unused capacity of the current chunk. Empty between calls.
     chunk: BytesMut,
 }
 
@@ -27,15 +27,16 @@ thread_local! {
     static MEMORY: Cell<Memory> = Cell::default();
 }
 
-/// What `encode` puts into the empty vector that it is given.
+/// Passes an empty vector to `encode` and returns the bytes that it wrote.
 pub(crate) fn encode_pooled<E>(
     encode: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, E>,
 ) -> Result<Bytes, E> {
-    // Taken out, since what is encoded is of users' types: it may come here again, or panic.
+    // Take the buffers out, because `encode` runs user code that may re-enter this function or
+    // panic.
     let mut memory = MEMORY.try_with(Cell::take).unwrap_or_default();
     let scratch = std::mem::take(&mut memory.scratch);
     let encode_pooled = memory.pack(encode(scratch)?);
-    // A thread that ends keeps nothing.
+    // If the thread is exiting, the buffers are dropped.
     let _ = MEMORY.try_with(|kept| kept.set(memory));
     Ok(encode_pooled)
 }
@@ -90,7 +91,7 @@ mod tests {
     fn small_ones_share_memory_and_none_keeps_much() {
         let encode_pooled: Vec<Bytes> = (0..10).map(|n| pack(n, 100)).collect();
         let follows = |pair: &&[Bytes]| pair[0].as_ptr_range().end == pair[1].as_ptr();
-        // But where the memory of whoever came before ended.
+        // The commands are adjacent, except where an earlier chunk ran out.
         assert!(encode_pooled.windows(2).filter(follows).count() >= 8);
         pack(0, 100 * KEPT);
         pack(0, KEPT);

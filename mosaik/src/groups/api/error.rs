@@ -1,4 +1,4 @@
-//! What goes wrong with commands and queries of a group.
+//! Errors of a group's commands, queries and administration.
 
 use std::{fmt, path::PathBuf};
 
@@ -7,7 +7,8 @@ use crate::{
     id::{MemberId, PeerId},
 };
 
-/// Why a command or query has no answer. A command's own error is inside its answer.
+/// Why a command or query has no answer. An error that the command itself returns is part of its
+/// answer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
@@ -16,56 +17,63 @@ pub enum GroupError {
     /// known.
     #[error("the group is not available: {}{}", .0, More(.0))]
     Unavailable(Unavailable),
-    /// This member may never take part as it is; the text says what to change.
+    /// This member cannot take part with its current configuration; the text says what to change.
     #[error("this member is refused: {0}")]
     Refused(Refusal),
-    /// No answer in time; whether the command is applied is not known. Await
-    /// [`Pending::outcome`], which goes on with the same command and never applies it twice.
+    /// The call timed out, and the command may or may not be applied. Await [`Pending::outcome`],
+    /// which keeps retrying the command and never applies it twice.
     #[error("no answer within {:?}; the outcome is not known yet{}", .0.after(), Cause(.0.cause()))]
     Timeout(Pending),
-    /// The group has forgotten this client, as it was away for more than an hour of the group's uptime;
-    /// whether the command was applied is not known. Look at the state, then decide whether to send it again.
+    /// The client session expired because the client was away for more than an hour of the group's
+    /// uptime. The command may or may not have been applied. Check the state, then decide whether
+    /// to send the command again.
     #[error("the session expired; whether the command was applied is not known")]
     SessionExpired,
-    /// The command is not applied: too much is under way, so that there was no room for it within the
-    /// `command_timeout`, or none for another session in the group. Try again when earlier commands are answered.
-    #[error("too much is under way; the command was not applied")]
+    /// The command was not applied. Either too many commands were in flight for the whole
+    /// `command_timeout`, or the group is at its session limit. Try again when earlier commands are
+    /// answered.
+    #[error("too many requests are in flight; the command was not applied")]
     Busy,
-    /// Nothing was written: whenever a transaction was about to be applied, somebody else had changed what it had
-    /// read, until the `command_timeout`. Try again later, read less in it, or have fewer at once write to the same. The
-    /// outcome of an exchange that has timed out, too, if it would have to be tried again.
+    /// Nothing was written, because another writer changed the transaction's reads on every attempt
+    /// until the `command_timeout`. Try again later, read less in the transaction, or reduce
+    /// concurrent writes to the same data.
+    ///
+    /// This is also the outcome of a timed-out exchange that would need another attempt.
     #[error("others changed what was read each time it was tried; nothing was written")]
     Contended,
-    /// The command is not applied, and neither is the rest of its batch: a voter runs a version of the program that
-    /// does not know it. Update that member, or wait until it was; commands that all voters know go on meanwhile. Of
-    /// one that was sent before and lost on the way, the log says that it never will be applied.
+    /// A voter runs a version of the program that does not know the command. No command of the
+    /// batch was applied. Update that member, or wait for its update. Commands that all voters know
+    /// still work in the meantime.
+    ///
+    /// If an earlier attempt was lost in transit, the log guarantees that it will never be applied.
     #[error("{0}")]
     Unsupported(Box<Unsupported>),
     /// The command panicked on every replica, and changed nothing. Fix the command.
     #[error("command {command} of the batch panicked: {message}")]
     Panicked {
-        /// Its position in the batch, 0 if it was alone.
+        /// The command's position in the batch, or 0 for a single command.
         command: u32,
         /// The panic's message.
         message: String,
     },
-    /// The query panicked on the member that was asked. Nothing happened to the state. Fix the query.
+    /// The query panicked on the member that ran it. The state is unchanged. Fix the query.
     #[error("the query panicked: {0}")]
     QueryPanicked(String),
-    /// Another charter of the group lives on: this one takes no commands any more, its state can be read.
+    /// Another charter has superseded this one. The state can still be read, but commands are
+    /// rejected.
     #[error("the group's charter was superseded by another")]
     Superseded,
-    /// The command or batch is larger than a log entry may be; it was not sent. Split it.
+    /// The command or batch exceeds the limit for a log entry and was not sent. Split it.
     #[error("{len} {unit} are over the limit of {limit} for one command or batch")]
     TooLarge {
-        /// How large it is.
+        /// The actual size.
         len: usize,
-        /// How large it may be.
+        /// The maximum size.
         limit: usize,
-        /// What both count: `bytes`, or the `commands` of a batch.
+        /// The unit of both sizes: `bytes`, or `commands` for a batch.
         unit: &'static str,
     },
-    /// The command, or its answer, cannot be encoded or decoded. Use types that postcard carries.
+    /// The command, or its answer, cannot be encoded or decoded. Use types that postcard supports.
     #[error("cannot be encoded or decoded: {0}")]
     Encoding(String),
     /// The replica stopped; the text says why.
@@ -77,10 +85,11 @@ pub enum GroupError {
 }
 
 impl GroupError {
-    /// Whether the same call may succeed later although nobody changes the program or its options: nothing was
-    /// applied, and what was missing may come back. Try again after a pause.
+    /// Whether the same call may succeed later without a change to the program or its options. If
+    /// so, nothing was applied; try again after a pause.
     ///
-    /// A [`Timeout`](Self::Timeout) is not: the command may still be applied. Await its [`Pending::outcome`].
+    /// A [`Timeout`](Self::Timeout) is not transient, because the command may still be applied.
+    /// Await its [`Pending::outcome`].
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Unavailable(why) => why.is_transient(),
@@ -90,7 +99,7 @@ impl GroupError {
     }
 }
 
-/// Where the cause is told of a state that does not tell it.
+/// Displays a pointer to `explain()` for the variants that do not state their cause.
 struct More<'a>(&'a Unavailable);
 
 impl fmt::Display for More<'_> {
@@ -105,7 +114,7 @@ impl fmt::Display for More<'_> {
     }
 }
 
-/// The cause of an error, behind the error.
+/// Displays an optional cause as the suffix of an error message.
 struct Cause<'a>(Option<&'a str>);
 
 impl fmt::Display for Cause<'_> {
@@ -117,13 +126,13 @@ impl fmt::Display for Cause<'_> {
     }
 }
 
-/// Which command was not applied because not every voter knows it, and who does not.
+/// Names a command that was not applied, and a voter that does not know it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unsupported {
-    /// What the command is called.
+    /// The command's name.
     pub command: String,
-    /// A voter that does not know it.
+    /// A voter that does not know the command.
     pub peer: PeerId,
 }
 
@@ -147,41 +156,43 @@ pub enum Unavailable {
     NoLeader,
     /// This node is a client, and no member that holds the group's state can be reached.
     NoMember,
-    /// The state here is being restored.
+    /// The local state is being restored.
     Restoring,
-    /// The log here cannot be opened, which is tried again every second or so. Correct what the text says.
+    /// The local log cannot be opened. The node retries about once a second. Fix the cause in the
+    /// text.
     Storage {
-        /// Where it is kept.
+        /// The directory of the log.
         dir: PathBuf,
-        /// Why it cannot be opened.
+        /// Why the log cannot be opened.
         why: String,
     },
-    /// Others remember more of this member than its disk holds, which was restored from an older image. The leader
-    /// takes it in as a new member, with nothing, as soon as there is one; where the others cannot have one without
-    /// it, put the newer disk back, or see [`recover`](crate::groups::Group::recover).
+    /// This member's disk was restored from an older image and holds less than its peers remember.
+    /// As soon as there is a leader, it admits this node as a new, empty member. If the peers
+    /// cannot elect a leader without this member, put the newer disk back, or see
+    /// [`recover`](crate::groups::Group::recover).
     RolledBack(String),
-    /// The group asks for a ticket, and this node carries none that is valid. Give it one with
-    /// [`add_ticket`](crate::Discovery::add_ticket); it takes part then.
+    /// The group requires a ticket, and this node has no valid one. The node joins once you add a
+    /// ticket with [`add_ticket`](crate::Discovery::add_ticket).
     Ticket {
         /// The class of the ticket.
         class: String,
-        /// Why what it carries is not valid.
+        /// Why the node has no valid ticket.
         why: String,
     },
-    /// No member serves this client, and this one says why. Correct what the text says.
+    /// All members refuse this client. Fix the cause in the text.
     Refused {
-        /// Which member.
+        /// One of the refusing members.
         by: PeerId,
-        /// Why.
+        /// The reason that this member gave.
         why: Refusal,
     },
     /// Too few voters are connected.
     NoQuorum {
-        /// Voters that are.
+        /// The number of connected voters.
         have: usize,
-        /// Voters that must be.
+        /// The number of voters that a quorum needs.
         need: usize,
-        /// Those that are not.
+        /// The voters that are not connected.
         missing: Vec<PeerId>,
     },
     /// This node knows no other node, and a peer refuses its connections: the shared secrets or the networks differ, for
@@ -190,7 +201,7 @@ pub enum Unavailable {
 }
 
 impl Unavailable {
-    /// Whether it may pass although nobody changes the program or its options.
+    /// Whether the cause may go away without a change to the program or its options.
     fn is_transient(&self) -> bool {
         !matches!(self, Self::Ticket { .. } | Self::Refused { .. })
     }
@@ -232,52 +243,55 @@ impl fmt::Display for Unavailable {
     }
 }
 
-/// Why a member may not take part: what differs between it and another.
+/// Why a member may not take part, usually a mismatch with another member.
 #[derive(
     Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The two did not prove to know the same key. Give both the same `key`.
+    /// The two nodes have different keys. Give both the same `key`.
     Key,
-    /// The machines differ: the layout of the state, whether it is a debug or a release build, or, of a machine
-    /// written by hand, any of its types. Run versions on both that have these in common.
+    /// The state machines differ in state layout or in build profile (debug or release). For a
+    /// hand-written state machine, a difference in any of its types counts. Run matching versions
+    /// on both nodes.
     Machine,
-    /// The options differ. Declare the same on both.
+    /// The options differ. Declare the same options on both nodes.
     Options,
-    /// The timing differs. Declare the same `heartbeat` and `election_timeout` on both.
+    /// The timing differs. Declare the same `heartbeat` and `election_timeout` on both nodes.
     Timing,
-    /// The group asks for a data directory, and this network has none. Give it one.
+    /// The group requires a data directory, and this network has none. Configure one.
     NoDataDir,
-    /// This node takes part in the group already, with another machine or other options; or it follows it, and is now
-    /// to be a member. Take part as a member first: who only reads shares that.
+    /// This node already takes part in the group with another state machine or other options. Or
+    /// the node observes the group and now tries to join as a member. Join as a member first;
+    /// read-only handles then share that member.
     Declared,
-    /// The options make no sense together; the text says which.
+    /// The options are invalid or contradict each other; the text has the details.
     BadOptions(String),
     /// The program is built with `panic = "abort"`, so that a panic in a command would end every replica.
     /// Build it with `panic = "unwind"`.
     PanicAbort,
-    /// A command or query of one name takes or returns other types on the two. Give the changed one a new name, and
-    /// keep the old one.
+    /// A command or query has the same name on both nodes, but different argument or return types.
+    /// Give the changed method a new name, and keep the old method.
     Signature {
-        /// What it is called.
+        /// The name of the command or query.
         method: String,
     },
-    /// The group asks for a ticket, and the peer carries none that is valid. Give it one with
-    /// [`add_ticket`](crate::Discovery::add_ticket); it is let in then, without a restart.
+    /// The group requires a ticket, and the peer has no valid one. Add a ticket with
+    /// [`add_ticket`](crate::Discovery::add_ticket); the peer is then admitted without a restart.
     Ticket {
         /// The class of the ticket.
         class: String,
-        /// Why what it carries is not valid.
+        /// Why the peer has no valid ticket.
         why: String,
     },
-    /// The data of the group on this node's disk was written with other types, and would be read as other values. Start
-    /// the program that wrote it, or give the group another name. If the bytes mean the same all the same, open it with
+    /// The group's data on this node's disk was written with different types, and would decode to
+    /// different values. Start the program that wrote the data, or rename the group. If the bytes
+    /// still mean the same, open the data with
     /// [`ignore_stored_types`](crate::groups::Options::ignore_stored_types).
     StoredTypes {
-        /// Where it is.
+        /// The directory of the data.
         dir: PathBuf,
-        /// What differs.
+        /// How the types differ.
         why: String,
     },
 }
@@ -331,19 +345,20 @@ impl fmt::Display for Refusal {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// Ask the leader, or wait until there is one.
+    /// This member is not the leader. Ask the leader, or wait until there is one.
     #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<PeerId>,
     },
-    /// Name a voter: see [`Group::members`](crate::groups::Group::members).
+    /// The target is not a voter. [`Group::members`](crate::groups::Group::members) lists the
+    /// voters.
     #[error("{} is no voter", .0.short())]
     NotVoter(PeerId),
-    /// The other one did not take over in time: it may be behind, or gone.
+    /// The target did not take over in time. It may be lagging or gone.
     #[error("leadership was not taken over in time")]
     TimedOut,
-    /// The member runs no consensus now.
+    /// The member is not running Raft at the moment.
     #[error("the group is not available: {0}")]
     Unavailable(String),
 }
@@ -352,54 +367,57 @@ pub enum TransferError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum RecoverError {
-    /// Nothing has to be recovered: wait, or see [`explain`](crate::groups::Group::explain).
+    /// A quorum is connected, so no recovery is needed. Wait, or see
+    /// [`explain`](crate::groups::Group::explain).
     #[error("nothing to recover from: a quorum of the voters is connected")]
     QuorumReachable,
-    /// Ask a node that is a member: one that only observes or follows has no log to found from.
+    /// This node only observes or follows, so it has no log to recover from. Ask a member.
     #[error("this node is no member of the group's charter, so it has nothing to recover from")]
     NotMember,
-    /// The group lives on elsewhere; export the state here if it is wanted.
+    /// The group continues under another charter. Export the local state if you need it.
     #[error("the group's charter was superseded by another")]
     Superseded,
-    /// Nothing was founded in time. The text says what was waited for; call again once it is seen to.
+    /// No charter was founded in time. Fix the cause in the text, then call again.
     #[error("no descendant was founded in time: {waits}")]
     TimedOut {
-        /// What was waited for.
+        /// The condition that recovery was still waiting for.
         waits: String,
     },
-    /// The node takes part in the group no longer.
+    /// The node no longer takes part in the group.
     #[error("this node takes part in the group no longer")]
     Closed,
 }
 
-/// Why a charter was not ended, or does not go on, as an operator ordered.
+/// Why a member could not end or resume a charter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum CharterError {
-    /// Order it of a node that is a member of the charter.
+    /// This node is not a member of the charter. Send the request to a member.
     #[error("this node is no member of that charter")]
     NotMember,
-    /// A charter that has a quorum ends only for another one that has a quorum and commands too, and is connected.
+    /// A charter with a quorum can end only in favour of another connected charter that has a
+    /// quorum and commands.
     #[error("no other charter with a quorum and commands is connected, so this one goes on")]
     NoOther,
-    /// Order it again in a few seconds: the others may be electing a leader.
+    /// The quorum was only just lost, and an election may be in progress. Retry in a few seconds.
     #[error("the charter lost its quorum only just now; order it again in a few seconds")]
     JustLost,
-    /// In development mode the older of two charters goes on by itself. Stop the nodes that hold it first.
+    /// In development mode, the older of two charters wins automatically. First stop the nodes that
+    /// hold the older charter.
     #[error(
         "another charter goes on before this one, which would end again; stop the nodes that hold the other one first"
     )]
     EndsAgain,
-    /// Order it of the leader.
+    /// This member is not the leader. Send the request to the leader.
     #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
     },
-    /// The leader changed meanwhile. Look at the group, then order it again.
+    /// The leader changed during the request. Check the group, then retry.
     #[error("the order was not committed, as far as is known; look at the group")]
     NotCommitted,
-    /// Look at the group: the order may be carried out later.
+    /// The request timed out, but may still take effect. Check the group.
     #[error("the order was not carried out in time; look at the group")]
     TimedOut,
 }
@@ -415,7 +433,6 @@ impl fmt::Display for KnownCharters {
     }
 }
 
-/// The peers of members.
 pub(crate) fn peers<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> Vec<PeerId> {
     members.into_iter().map(|member| member.peer).collect()
 }

@@ -1,4 +1,4 @@
-//! What happens to a group, as it happens.
+//! The event stream of a group.
 
 use std::{
     collections::VecDeque,
@@ -19,48 +19,52 @@ use crate::{
     rt::watch,
 };
 
-/// Something that happened to a group.
+/// A change in the status of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
     /// Commands can be applied and queries answered.
     Online,
-    /// They cannot for now.
+    /// The group cannot apply commands or answer queries for now.
     Offline,
-    /// Another member leads, or none.
+    /// The leader changed. `None` means that there is no leader.
     LeaderChanged(Option<PeerId>),
-    /// Somebody votes that did not.
+    /// The peer became a voter.
     VoterAdded(PeerId),
-    /// Somebody votes no longer.
+    /// The peer is no longer a voter.
     VoterRemoved(PeerId),
-    /// Another charter of the group lives on; this one takes no more commands.
+    /// Another charter has superseded this one, which accepts no more commands.
     Superseded,
-    /// Members of another established charter of the group are connected: nodes on the disks of an earlier installation,
-    /// perhaps. See [`explain`](crate::groups::Group::explain). Comes again when that charter wins or loses its quorum.
+    /// Members of another established charter are connected, perhaps nodes that run on the disks of
+    /// an earlier installation. See [`explain`](crate::groups::Group::explain). The event repeats
+    /// when that charter gains or loses its quorum.
     OtherCharter {
-        /// The beginning of its id, as `mosaik group end` takes it.
+        /// A prefix of the charter id, in the form that `mosaik group end` accepts.
         charter: String,
-        /// Whether it has a quorum.
+        /// Whether that charter has a quorum.
         quorum: bool,
     },
-    /// The group's quorum was lost, and a descendant of its charter was founded from the best surviving replica,
-    /// by this node or by the one whose descendant it now joins.
+    /// The quorum was lost, and a descendant charter was founded from the best surviving replica.
+    /// This node either founded the descendant or is joining it.
     Refounded {
-        /// Voters that could not be reached and are not proven dead: should they be a majority of the old
-        /// charter, what they acknowledge is lost.
+        /// Voters that were unreachable but not proven dead. If they are a majority of the old
+        /// charter, the commands that they acknowledge are lost.
         unfenced: Vec<PeerId>,
     },
-    /// Others remember more of this member than its disk holds, as the text says: it was restored from an older image.
-    /// This node takes part as a new member, with nothing, as soon as a leader takes it in.
+    /// This member's disk was restored from an older image and holds less than its peers remember;
+    /// the text has the details. The node rejoins as a new, empty member as soon as a leader admits
+    /// it.
     RolledBack(String),
     /// The replica failed and was rebuilt from its log.
     Rebuilt,
-    /// This node takes part no longer, for this reason.
+    /// This node no longer takes part, for the given reason.
     Ended(String),
 }
 
-/// Events of a group: a stream that ends with the network. A listener that is slow sees what has changed since it
-/// last looked, and not what came and went in between.
+/// A stream of a group's events, which ends when the network shuts down.
+///
+/// A slow listener sees the net change since its last poll, and misses changes that were undone in
+/// between.
 pub struct Events {
     inner: BoxStream<'static, Event>,
 }
@@ -137,7 +141,7 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     events
 }
 
-/// Counts what has happened.
+/// Updates the metrics after a status change.
 pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
     let gauge = |name: &'static str, was: bool, is: bool| match (was, is) {
         (false, true) => metrics::gauge!(name).increment(1),

@@ -1,4 +1,4 @@
-//! A handle of a group.
+//! The handle of a group on a node with a replica.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -23,8 +23,8 @@ use crate::{
     wire::Rules,
 };
 
-/// A version of a group's state: the index of the log entry that was applied last. The same on every node, as long as
-/// the group lives by one charter.
+/// A version of a group's state: the index of the last applied log entry. Within one charter, a
+/// version means the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(pub(crate) u64);
 
@@ -40,11 +40,14 @@ impl fmt::Display for Version {
     }
 }
 
-/// A member of a group, and its state. Clones share it; the node takes part until it [leaves](Self::leave) or its
-/// network stops.
+/// A handle to the local member of a group and its state.
 ///
-/// A command is acknowledged once a majority of the voters has it, on disk if the group is durable, and this
-/// replica has applied it. It is applied exactly once, however often the way to the leader breaks.
+/// Clones share the member. The node takes part until it [leaves](Self::leave) or its network
+/// stops.
+///
+/// A command is acknowledged once this replica has applied it and a majority of the voters has it,
+/// on disk if the group is durable. Each command is applied exactly once, however often the
+/// connection to the leader breaks.
 pub struct Group<M> {
     joined: JoinedGroup,
     local: Local<M>,
@@ -71,13 +74,16 @@ impl<M: StateMachine> Group<M> {
     /// Applies a command, and returns its output.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the command is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`], the command is still in flight.
     pub async fn execute(&self, command: M::Command) -> Result<M::Output, GroupError> {
         self.caller().execute::<M>(command).await
     }
 
-    /// Applies commands as one log entry, one after the other and with nothing in between, and returns their
-    /// outputs. One whose output is an error does not undo the others; if one panics, none is applied.
+    /// Applies commands in order as one log entry, with no other command in between, and returns
+    /// their outputs.
+    ///
+    /// A command that returns an error does not undo the others. If a command panics, none is
+    /// applied.
     ///
     /// # Errors
     /// As [`execute`](Self::execute).
@@ -88,7 +94,8 @@ impl<M: StateMachine> Group<M> {
         self.caller().execute_all::<M>(commands).await
     }
 
-    /// Answers a query from a state that holds every command acknowledged before the query was asked, by anybody.
+    /// Answers a linearizable query: the state includes every command that was acknowledged to any
+    /// caller before this call.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -98,7 +105,8 @@ impl<M: StateMachine> Group<M> {
 }
 
 impl<M: Default> Group<M> {
-    /// Looks at the state as it is here, at once; at the one that a group begins with while it is being restored.
+    /// Reads the local state immediately. While the state is being restored, reads the group's
+    /// initial state instead.
     #[doc(hidden)]
     pub fn look<R>(&self, look: impl FnOnce(&M) -> R) -> R {
         self.local.look(look)
@@ -110,7 +118,8 @@ impl<M> Group<M> {
         Self { joined, local }
     }
 
-    /// Looks at a state that holds every command acknowledged before this was called, by anybody.
+    /// Performs a linearizable read: the state includes every command that was acknowledged to any
+    /// caller before this call.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -121,8 +130,11 @@ impl<M> Group<M> {
         self.local(look).ok_or_else(unsettled)
     }
 
-    /// Looks at the state as it is here, at once: it may be stale. Commands wait while it is looked at. `None`
-    /// while the state is being restored: after a start, or after a command that panicked.
+    /// Reads the local state immediately; the state may be stale. Commands wait while the closure
+    /// runs.
+    ///
+    /// Returns `None` while the state is being restored, which happens after a start or after a
+    /// command panics.
     pub fn local<R>(&self, look: impl FnOnce(&M) -> R) -> Option<R> {
         self.local.read(look)
     }
@@ -148,52 +160,53 @@ impl<M> Group<M> {
         self.joined.shared.name()
     }
 
-    /// Who leads, as far as this node knows.
+    /// The current leader, as far as this node knows.
     pub fn leader(&self) -> Option<PeerId> {
         let leader = self.joined.shared.status().borrow().leader;
         leader.map(|leader| leader.peer)
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.joined.shared.peer())
     }
 
-    /// Whether commands can be applied and queries answered, as far as this node knows, and everything that was
-    /// committed when it joined is applied here: see [`When::online`].
+    /// Whether the group can apply commands and answer queries, as far as this node knows. This
+    /// node must also have applied everything that was committed when it joined. See
+    /// [`When::online`].
     pub fn is_online(&self) -> bool {
         self.joined.shared.status().borrow().online
     }
 
-    /// The members: voters and learners. Who merely follows is not among them.
+    /// The voters and learners. Nodes that only follow the group are not included.
     pub fn members(&self) -> Vec<Member> {
         members(&self.joined.shared)
     }
 
-    /// The version of the state here.
+    /// The version of the local state.
     pub fn version(&self) -> Version {
         Version(self.joined.shared.progress().get().unwrap_or(0))
     }
 
-    /// States that can be waited for.
+    /// Builds conditions that wait for a state of the group.
     pub fn when(&self) -> When {
         When::new(self.joined.shared.clone(), None)
     }
 
-    /// What happens from now on.
+    /// Subscribes to the group's future events.
     pub fn events(&self) -> Events {
         Events::new(self.joined.shared.status().subscribe())
     }
 
-    /// What it waits for, if it is not online, and how it is doing.
+    /// Describes the group's status and, if it is not online, what it is waiting for.
     pub fn explain(&self) -> GroupExplanation {
         handle::explanation(&self.joined.shared)
     }
 
-    /// Hands leadership to a voter. Ask it of the leader.
+    /// Transfers leadership to a voter. Call this on the leader.
     ///
     /// # Errors
-    /// When this node does not lead, the peer is no voter, or it does not take over in time.
+    /// If this node is not the leader, or the peer is not a voter or does not take over in time.
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
         let leader = self.leader();
         if leader == Some(to) {
@@ -224,40 +237,48 @@ impl<M> Group<M> {
         }
     }
 
-    /// Gives the lost quorum up: founds a descendant of the group's charter from the best replica among those
-    /// connected, with all that its log holds. The other survivors give theirs up and join it. Returns once it is
-    /// founded; wait for it with `when().online()`.
+    /// Recovers from a lost quorum by founding a descendant of the group's charter.
     ///
-    /// Only for a quorum that does not come back. **It cannot fence an old majority that nobody here reaches**: if
-    /// there is one, it goes on acknowledging commands, and there are two groups until an operator
-    /// [ends one](crate::groups::Groups::end_charter). So make sure that the missing voters are down and stay down. A durable
-    /// one that comes back after all, and hears of the descendant, is made to join it by calling this on its node,
-    /// which erases its log.
+    /// The descendant starts from the whole log of the best connected replica. The other survivors
+    /// discard their replicas and join it. Returns once the descendant is founded; use
+    /// `when().online()` to wait until it is usable.
     ///
-    /// In development mode (`founders = 1`), and where all is proven to be lost, a volatile group does this by
-    /// itself, and any group does that declares [`recover_after`](crate::groups::Options::recover_after);
-    /// see [`Event::Refounded`](crate::groups::Event::Refounded).
+    /// Use this only if the quorum will not come back. **Recovery cannot fence an old majority that
+    /// the survivors cannot reach.** Such a majority keeps acknowledging commands, and there are
+    /// two groups until an operator [ends one](crate::groups::Groups::end_charter). So make sure
+    /// that the missing voters are down and stay down. If a durable voter does return and learns of
+    /// the descendant, call this method on its node. The voter then erases its log and joins the
+    /// descendant.
+    ///
+    /// A volatile group recovers automatically in development mode (`founders = 1`), and when the
+    /// loss is proven. So does any group that declares
+    /// [`recover_after`](crate::groups::Options::recover_after). See
+    /// [`Event::Refounded`](crate::groups::Event::Refounded).
     ///
     /// # Errors
-    /// When a quorum is connected, this node is no member, or nothing could be founded within 30 seconds: see
-    /// [`RecoverError`].
+    /// If a quorum is connected, this node is not a member, or no charter is founded within 30
+    /// seconds. See [`RecoverError`].
     pub async fn recover(&self) -> Result<(), RecoverError> {
         self.joined.shared.recover().await
     }
 
-    /// Leaves the group for good: its vote, if it has one, goes to another, or is given up. Waits until that is
-    /// done, ten seconds at most; the node takes part no longer in any case.
+    /// Leaves the group permanently.
+    ///
+    /// If this node is a voter, its voter slot is handed to another member or removed. The call
+    /// waits at most ten seconds for that change. The node stops taking part even if the change
+    /// does not complete.
     pub async fn leave(&self) {
         self.joined.stop.send_modify(|stop| *stop = Stop::Leave);
         self.when().ended().await;
     }
 
-    /// What `look` makes of what lies beside the state, in the same place, whether the state may be read or not.
+    /// Reads data that `M` holds next to the replicated state. Works even while the state itself
+    /// may not be read.
     pub(crate) fn beside<R>(&self, look: impl FnOnce(&M) -> R) -> R {
         self.local.beside(look)
     }
 
-    /// The same group, for whom its state does not matter.
+    /// Returns a handle to the same group without access to the state.
     pub(crate) fn without_state(&self) -> Group<()> {
         Group {
             joined: self.joined.clone(),
@@ -265,7 +286,7 @@ impl<M> Group<M> {
         }
     }
 
-    /// How values of the group's types are written.
+    /// The encoding rules for the group's types.
     pub(crate) fn rules(&self) -> &Arc<Rules> {
         self.joined.shared.program().rules()
     }
@@ -275,12 +296,10 @@ impl<M> Group<M> {
         self.joined.shared.tasks()
     }
 
-    /// This node.
     pub(crate) fn peer(&self) -> PeerId {
         self.joined.shared.peer()
     }
 
-    /// How long a command or query waits for its answer.
     pub(crate) fn command_timeout(&self) -> Duration {
         self.joined.options.command_timeout
     }
@@ -294,24 +313,23 @@ impl<M> Group<M> {
     }
 }
 
-/// How often it is looked whether a state is restored.
+/// Polling interval while the state is being restored.
 const RESTORING: Duration = Duration::from_millis(2);
-/// How long a hand-over may take.
+/// Time limit for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// The peer.
+    /// The member's peer id.
     pub peer: PeerId,
-    /// Whether it votes; else it learns.
+    /// Whether the member is a voter rather than a learner.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether the member is the leader.
     pub leader: bool,
 }
 
-/// The members of a group, as far as is known.
 pub(crate) fn members(shared: &GroupInner) -> Vec<Member> {
     let status = shared.status().borrow();
     let Some(membership) = &status.membership else {

@@ -17,14 +17,18 @@ use crate::{
     id::{GroupId, PeerId},
 };
 
-/// A client of a group, which holds no replica of it: any member answers its queries, and passes its commands on to
-/// the leader. Clones share it; the connection ends with the last of them.
+/// A client of a group, without a replica.
 ///
-/// A command is acknowledged once a majority of the voters has it, on disk if the group is durable, and is applied
-/// exactly once, through whichever members it is sent. A query is answered from a state that holds every command
-/// acknowledged before it was asked, by anybody. A client never votes, costs the group one session, and is as fast as
-/// its way to the leader; a node that asks a lot of queries has them faster from a replica of its own, which
-/// `observe` gives it.
+/// Any member can answer the client's queries and forward its commands to the leader. Clones share
+/// the connection, which closes when the last clone is dropped.
+///
+/// A command is acknowledged once a majority of the voters has it, on disk if the group is durable.
+/// Each command is applied exactly once, whichever members forward it. A query sees every command
+/// that was acknowledged to any caller before the query began.
+///
+/// A client never votes and costs the group one session. Its speed depends on its route to the
+/// leader. A node that sends many queries gets faster answers from its own replica, which `observe`
+/// provides.
 pub struct GroupClient<M> {
     caller: Caller,
     state: PhantomData<fn() -> M>,
@@ -48,13 +52,16 @@ impl<M: StateMachine> GroupClient<M> {
     /// Applies a command, and returns its output.
     ///
     /// # Errors
-    /// See [`GroupError`]; after [`GroupError::Timeout`] the command is still under way.
+    /// See [`GroupError`]. After [`GroupError::Timeout`], the command is still in flight.
     pub async fn execute(&self, command: M::Command) -> Result<M::Output, GroupError> {
         self.caller().execute::<M>(command).await
     }
 
-    /// Applies commands as one log entry, one after the other and with nothing in between, and returns their
-    /// outputs. One whose output is an error does not undo the others; if one panics, none is applied.
+    /// Applies commands in order as one log entry, with no other command in between, and returns
+    /// their outputs.
+    ///
+    /// A command that returns an error does not undo the others. If a command panics, none is
+    /// applied.
     ///
     /// # Errors
     /// As [`execute`](Self::execute).
@@ -65,7 +72,8 @@ impl<M: StateMachine> GroupClient<M> {
         self.caller().execute_all::<M>(commands).await
     }
 
-    /// Has a query answered, from a state that holds every command acknowledged before it was asked, by anybody.
+    /// Sends a linearizable query: the state includes every command that was acknowledged to any
+    /// caller before this call.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -97,7 +105,7 @@ impl<M> GroupClient<M> {
         self.caller.shared.name()
     }
 
-    /// Who leads, as far as the member that serves this client knows.
+    /// The current leader, according to the member that serves this client.
     pub fn leader(&self) -> Option<PeerId> {
         let leader = self.caller.shared.status().borrow().leader;
         leader.map(|leader| leader.peer)
@@ -108,17 +116,19 @@ impl<M> GroupClient<M> {
         self.caller.shared.status().borrow().online
     }
 
-    /// The members: voters and learners. Clients are not among them.
+    /// The voters and learners. Clients are not included.
     pub fn members(&self) -> Vec<Member> {
         members(&self.caller.shared)
     }
 
-    /// The newest version of the state that this client has seen: by a command that was applied, or by an answer.
+    /// The newest version of the state that this client has seen in the result of a command or
+    /// query.
     pub fn version(&self) -> Version {
         Version(self.caller.shared.progress().get().unwrap_or(0))
     }
 
-    /// States that can be waited for. A [version](When::reaches) counts as reached once this client has seen it.
+    /// Builds conditions that wait for a state of the group. A [version](When::reaches) counts as
+    /// reached once this client has seen it.
     pub fn when(&self) -> When {
         let Caller {
             shared, connected, ..
@@ -126,12 +136,12 @@ impl<M> GroupClient<M> {
         When::new(shared, connected)
     }
 
-    /// What happens from now on, as far as this client is told.
+    /// Subscribes to the group's future events, as far as they are reported to this client.
     pub fn events(&self) -> Events {
         Events::new(self.caller.shared.status().subscribe())
     }
 
-    /// Who serves this client, and what it waits for, if nobody does.
+    /// Describes which member serves this client or, if none does, what the client is waiting for.
     pub fn explain(&self) -> GroupExplanation {
         handle::explanation(&self.caller.shared)
     }

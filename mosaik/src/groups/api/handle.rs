@@ -1,4 +1,4 @@
-//! What users hold to take part in groups.
+//! The entry point for joining, observing and connecting to groups.
 
 use std::{
     collections::BTreeMap,
@@ -42,31 +42,31 @@ use crate::{
     transport::{Connection, Pool},
 };
 
-/// How long to wait, give or take half, before a storage that failed is opened anew.
+/// Delay before failed storage is reopened, with ±50% jitter.
 const REOPEN: Duration = Duration::from_secs(1);
-/// Where snapshots are kept, below the directory of the logs.
+/// The subdirectory for snapshots, below the log directory.
 const SNAPSHOTS: &str = "snapshots";
 /// How long a graceful stop waits for groups to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// How long a node that stops waits until the others have heard the good-bye of its groups.
+/// How long a stopping node waits for its peers to receive its leave messages.
 const GOODBYE: Duration = Duration::from_millis(250);
 
-/// The groups of a network: from [`Network::groups`](crate::Network::groups).
+/// The groups of a node, returned by [`Network::groups`](crate::Network::groups).
 #[derive(Clone, Debug)]
 pub struct Groups {
     inner: Arc<Inner>,
 }
 
-/// What groups need of the network.
+/// The network's settings that concern groups.
 #[derive(Debug)]
 pub(crate) struct Config {
-    /// Founders of groups that declare none.
+    /// The number of founders for groups that declare none.
     pub(crate) founders: usize,
-    /// Where logs and snapshots are kept, if on disk.
+    /// The directory for logs and snapshots, if they are kept on disk.
     pub(crate) dir: Option<PathBuf>,
     /// Peers to ask before founding alone.
     pub(crate) bootstrap: Vec<PeerId>,
-    /// Whether every source of peers is to look for some before this node founds alone.
+    /// Whether every peer source must finish a lookup before this node founds a group alone.
     pub(crate) rendezvous: bool,
 }
 
@@ -79,29 +79,28 @@ struct Inner {
     state: Mutex<State>,
     durable: watch::Sender<Disk>,
     volatile: Storage,
-    /// Taken by whoever sends a snapshot.
+    /// Each outgoing snapshot transfer holds a slot.
     slots: Slots,
 }
 
-/// The storage on disk. Opened anew when it fails, or could not be opened.
+/// The state of the disk storage, which is reopened after any failure.
 #[derive(Clone, Debug)]
 enum Disk {
-    /// It is being opened, or nobody asked for it yet.
+    /// The storage is being opened, or no group has needed it yet.
     Opening,
-    /// It is open.
     Open(Storage),
-    /// It could not be opened, for this reason.
+    /// Opening failed, for the given reason.
     Shut(String),
 }
 
 #[derive(Debug, Default)]
 struct State {
     joined: BTreeMap<GroupId, JoinedGroup>,
-    /// Whether somebody opens the storage on disk.
+    /// Whether the task that opens the disk storage has been started.
     opening: bool,
-    /// Whether the node stops: nothing is opened any more.
+    /// Whether the node is stopping. If so, nothing more is opened.
     stopping: bool,
-    /// What the handles of this node's clients share.
+    /// The shared state of each client on this node.
     clients: Vec<Weak<GroupInner>>,
 }
 
@@ -110,7 +109,7 @@ struct State {
 pub(crate) struct JoinedGroup {
     pub(crate) shared: Arc<GroupInner>,
     pub(crate) options: Arc<Options>,
-    /// Whether it may vote.
+    /// Whether this node may become a voter.
     writer: bool,
     pub(crate) stop: watch::Sender<Stop>,
     /// The typed state, for further handles.
@@ -118,7 +117,6 @@ pub(crate) struct JoinedGroup {
 }
 
 impl Groups {
-    /// Starts to serve the groups of a node.
     pub(crate) fn start(
         config: Config,
         pool: Pool,
@@ -144,12 +142,12 @@ impl Groups {
         }
     }
 
-    /// Options for taking part in the group of this name, with a state machine written by hand.
+    /// Returns a builder for the named group, with a hand-written state machine.
     pub fn builder<M: StateMachine>(&self, name: impl Into<String>) -> GroupBuilder<M> {
         self.of(name.into())
     }
 
-    /// Options for taking part in the group of this name, whatever it hosts.
+    /// Returns a builder for the named group, with any kind of application.
     pub(crate) fn of<M>(&self, name: String) -> GroupBuilder<M> {
         GroupBuilder {
             groups: self.clone(),
@@ -160,43 +158,43 @@ impl Groups {
         }
     }
 
-    /// Takes part in the group of this name as a writer, with default options and a state machine written by hand:
-    /// votes if chosen.
+    /// Joins the named group as a writer, with default options and a hand-written state machine. A
+    /// writer may be chosen as a voter.
     pub fn join<M: StateMachine>(&self, name: impl Into<String>) -> Group<M> {
         self.builder(name).join()
     }
 
-    /// Connects to the group of this name as a client, with default options and a state machine written by hand: this
-    /// node holds no replica.
+    /// Connects to the named group as a client, with default options and a hand-written state
+    /// machine. A client holds no replica.
     pub fn connect<M: StateMachine>(&self, name: impl Into<String>) -> GroupClient<M> {
         self.builder(name).connect()
     }
 
-    /// Follows the group of this name, with default options and a state machine written by hand: never votes.
+    /// Follows the named group as an observer, with default options and a hand-written state
+    /// machine. An observer never votes.
     pub fn observe<M: StateMachine>(&self, name: impl Into<String>) -> Group<M> {
         self.builder(name).observe()
     }
 
-    /// The bonds of this node.
     pub(crate) fn peer_table(&self) -> &PeerTable {
         &self.inner.peer_table
     }
 
-    /// How every group is doing.
+    /// Describes the status of every group.
     pub(crate) fn explain(&self) -> Vec<GroupExplanation> {
         let joined: Vec<Arc<GroupInner>> = {
             let state = lock(&self.inner.state);
             let joined = state.joined.values();
             joined.map(|joined| joined.shared.clone()).collect()
         };
-        // A client that is served has nothing to say here.
+        // Online clients are left out, as they have nothing to report.
         let clients = self.clients().into_iter();
         let clients = clients.filter(|client| !client.status().borrow().online);
         let explained = joined.into_iter().chain(clients);
         explained.map(|shared| explanation(&shared)).collect()
     }
 
-    /// Hands over and says good-bye everywhere, then ends.
+    /// Stops all groups gracefully: each group hands over and notifies its peers first.
     pub(crate) async fn stop(&self) {
         let joined: Vec<JoinedGroup> = {
             let mut state = lock(&self.inner.state);
@@ -239,7 +237,7 @@ impl Groups {
         let id = GroupId::from_name(&name);
         let mut state = lock(&self.inner.state);
         if let Some(joined) = state.joined.get(&id) {
-            // Who follows does not become a voter while it does.
+            // A running observer cannot be upgraded to a writer.
             let same = *joined.options == options && (joined.writer || !writer);
             let local = joined.local.clone().downcast::<Local<M>>();
             return match local {
@@ -280,7 +278,7 @@ impl Groups {
         Group::new(joined, local)
     }
 
-    /// What the handles of a group that is entered share.
+    /// Creates the state that the handles of a newly joined group share.
     fn host(&self, name: &str, program: Program, settled: &ResolvedOptions) -> Arc<GroupInner> {
         let awaited = if settled.founders == 1 {
             warn!(
@@ -297,7 +295,7 @@ impl Groups {
         shared
     }
 
-    /// The program of an application, and its options, once both were checked.
+    /// Validates an application's program and options.
     fn settle<M: Application>(
         &self,
         options: Options,
@@ -312,7 +310,7 @@ impl Groups {
     /// Connects a client to a group.
     fn client<M: Application>(&self, name: &str, options: &Options) -> Caller {
         let timeout = options.command_timeout;
-        // Where the log is kept is the members' business.
+        // Durability concerns only the members.
         let options = Options {
             durable: Durability::IfPossible,
             ..options.clone()
@@ -324,7 +322,7 @@ impl Groups {
         self.serve(name, program, settled, timeout)
     }
 
-    /// Connects a client whose application was checked, of which nothing here depends any more.
+    /// Connects a client after validation. This part is not generic over the application.
     fn serve(
         &self,
         name: &str,
@@ -362,7 +360,7 @@ impl Groups {
         }
     }
 
-    /// A client that answers every call with why it is refused.
+    /// Creates a client on which every call fails with the refusal.
     fn refused_client(&self, name: &str, timeout: Duration, why: Refusal) -> Caller {
         warn!(group = name, %why, "the client is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
@@ -379,7 +377,7 @@ impl Groups {
         state.clients.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// A handle that answers every call with why it is refused.
+    /// Creates a handle on which every call fails with the refusal.
     fn refused<M: Application>(&self, name: &str, options: Options, why: Refusal) -> Group<M> {
         warn!(group = name, %why, "the group is refused");
         let shared = GroupInner::new(name, self.inner.peer, Vec::new(), &self.inner.tasks);
@@ -395,7 +393,7 @@ impl Groups {
         Group::new(joined, local)
     }
 
-    /// Whom to ask before founding alone.
+    /// The peers and peer sources to ask before founding alone.
     fn awaited(&self) -> Vec<Awaited> {
         let config = &self.inner.config;
         let peers = config.bootstrap.iter().copied().map(Awaited::Peer);
@@ -405,9 +403,11 @@ impl Groups {
         peers.chain(rendezvous).collect()
     }
 
-    /// Waits until this node carries the tickets that a group asks for. Tells the group while it does not.
+    /// Waits until this node has the tickets that the group requires. Meanwhile, the group's status
+    /// names the missing ticket.
     ///
-    /// Others would not let it in; without them, it would found a group of its own.
+    /// Without this wait, the peers would refuse the node, and the node would found a separate
+    /// group.
     async fn admitted(&self, required: &RequiredTickets, shared: &GroupInner) {
         let discovery = self.inner.peer_table.discovery();
         let mut edits = discovery.edits();
@@ -423,7 +423,7 @@ impl Groups {
             });
             tokio::select! {
                 biased;
-                // The sender is the network's own.
+                // The network owns the sender, so the channel stays open.
                 _ = edits.changed() => {}
                 () = tickets::look_at(again) => {}
             }
@@ -435,8 +435,8 @@ impl Groups {
         });
     }
 
-    /// The storage for a group, opened when it is first asked for, and anew after it has failed. Tells the group
-    /// while it cannot be opened.
+    /// Waits for a group's storage, which is opened on first use and reopened after a failure.
+    /// While opening fails, the group's status has the error.
     async fn storage(&self, durable: bool, shared: &GroupInner) -> Option<Storage> {
         if !durable {
             return Some(self.inner.volatile.clone());
@@ -453,7 +453,8 @@ impl Groups {
         loop {
             let opened = open.borrow_and_update().clone();
             match opened {
-                // What the log lacked is named until the group is driven again: a full disk can be opened.
+                // The status keeps the storage error until the driver runs again, because even a
+                // full disk can be opened.
                 Disk::Open(storage) if storage.failure().borrow().is_none() => {
                     return Some(storage);
                 }
@@ -467,7 +468,8 @@ impl Groups {
         }
     }
 
-    /// Keeps the storage on disk open; after a failure it is opened anew, which verifies what it finds.
+    /// Keeps the disk storage open. After a failure, reopens the storage, which verifies its
+    /// contents.
     async fn keep_open(&self, dir: PathBuf) {
         while !lock(&self.inner.state).stopping {
             match open(&dir, &self.inner.tasks).await {
@@ -478,7 +480,7 @@ impl Groups {
                         Ok(failure) => failure.as_ref().map(ToString::to_string),
                         Err(_) => return,
                     };
-                    warn!(?failed, "the storage of groups failed and is opened anew");
+                    warn!(?failed, "the storage of groups failed; reopening it");
                     self.inner.durable.send_replace(Disk::Opening);
                     storage.close().await;
                 }
@@ -492,7 +494,7 @@ impl Groups {
     }
 }
 
-/// What runs a group's driver, again after its storage has failed.
+/// Runs a group's driver, and restarts it after a storage failure.
 struct DriverHandle {
     groups: Groups,
     shared: Arc<GroupInner>,
@@ -503,8 +505,8 @@ struct DriverHandle {
 }
 
 impl DriverHandle {
-    /// Runs it in the background. Depends on no application: what does is compiled by whoever has one, with all that it
-    /// starts.
+    /// Spawns the driver. This function is not generic, so that user crates do not have to compile
+    /// the driver for each application.
     fn start(self, name: &str) {
         let span = info_span!("group", name);
         let tasks = self.groups.inner.tasks.clone();
@@ -523,7 +525,8 @@ impl DriverHandle {
             let storage = tokio::select! {
                 biased;
                 storage = storage => Some(storage),
-                // What cannot be opened has nobody to say good-bye to. The sender is this one's own.
+                // A group that never opened has no peers to notify. `self` owns the sender, so the
+                // channel stays open.
                 _ = stop.wait_for(|stop| *stop != Stop::No) => None,
             };
             let (ending, failure) = match storage {
@@ -557,7 +560,8 @@ impl DriverHandle {
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
                 CloseReason::Superseded | CloseReason::Closed => {}
             }
-            // Whoever sees the status end may join again at once, and finds the old handle ended.
+            // Remove the group first: a caller that sees the status end may rejoin immediately, and
+            // finds the old handle closed.
             lock(&self.groups.inner.state)
                 .joined
                 .remove(&self.shared.id());
@@ -566,8 +570,8 @@ impl DriverHandle {
         }
     }
 
-    /// What calls are answered at once while the disk has no room. After other failures they wait until the storage is
-    /// open again.
+    /// The error that calls return immediately while the disk is full. After other failures, calls
+    /// wait until the storage is reopened.
     fn full(&self, failure: Option<&Failure>, why: &str) -> Option<Unavailable> {
         let dir = self.groups.inner.config.dir.clone()?;
         let is_full = failure.is_some_and(Failure::is_disk_full);
@@ -598,8 +602,10 @@ impl DriverHandle {
     }
 }
 
-/// Why a driver has ended, whose storage failed or did not. What cannot be read from one that failed, which another
-/// group may have found out first, says nothing of what is there; nor does it that it was closed then.
+/// Attributes the end of a driver to the storage failure, if there was one.
+///
+/// Another group may have hit the failure first. A read error or a closed storage then says nothing
+/// about this group's data.
 fn blamed(ending: Ending, failure: Option<&Failure>) -> Ending {
     match (ending, failure) {
         (Ending::Halted(_) | Ending::Storage(_), Some(failure)) => {
@@ -609,20 +615,20 @@ fn blamed(ending: Ending, failure: Option<&Failure>) -> Ending {
     }
 }
 
-/// Options for taking part in a group: from [`Groups::builder`].
+/// Configures how this node takes part in a group. Returned by [`Groups::builder`].
 #[derive(Debug)]
 #[must_use = "call `join` or `observe` to take part"]
 pub struct GroupBuilder<M> {
     pub(crate) groups: Groups,
     pub(crate) name: String,
     pub(crate) options: Options,
-    /// Why nobody may take part, if so.
+    /// If set, every handle from this builder is refused.
     pub(crate) refused: Option<Refusal>,
     pub(crate) machine: PhantomData<fn() -> M>,
 }
 
 impl<M: Application> GroupBuilder<M> {
-    /// Nobody may take part, for this reason.
+    /// Makes every handle from this builder fail with `why`.
     pub(crate) fn refused(mut self, why: Refusal) -> Self {
         self.refused = Some(why);
         self
@@ -630,19 +636,20 @@ impl<M: Application> GroupBuilder<M> {
 
     setters!();
 
-    /// Takes part as a writer: votes if chosen.
+    /// Joins the group as a writer, which may be chosen as a voter.
     pub fn join(self) -> Group<M> {
         self.enter(true)
     }
 
-    /// Follows the group: never votes.
+    /// Follows the group as an observer, which never votes.
     pub fn observe(self) -> Group<M> {
         self.enter(false)
     }
 
-    /// Connects to the group as a client, which holds no replica of it and is no member.
+    /// Connects to the group as a client, which holds no replica and is not a member.
     ///
-    /// The options that count are `key` and `ticket`, which have to be the members', and `command_timeout`.
+    /// The relevant options are `command_timeout`, `key` and `ticket`. The key and the tickets must
+    /// match the members' settings.
     pub fn connect(self) -> GroupClient<M> {
         let Options {
             command_timeout, ..
@@ -661,7 +668,6 @@ impl<M: Application> GroupBuilder<M> {
     }
 }
 
-/// How a group is doing, for people.
 pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
     let status = shared.status().borrow().clone();
     let is_over = status.online || matches!(status.phase, Phase::Ended(_) | Phase::Superseded);
@@ -674,7 +680,7 @@ pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
     }
 }
 
-/// Opens the storage in a directory, which is made if need be.
+/// Opens the storage in `dir`, and creates the directory if needed.
 async fn open(dir: &Path, tasks: &Tasks) -> Result<Storage, String> {
     let snapshots = dir.join(SNAPSHOTS);
     let made = rt::blocking(move || fs::create_dir_all(&snapshots)).await;
@@ -689,7 +695,8 @@ mod tests {
 
     use super::*;
 
-    /// A member whose disk was full stopped for good where another group had found that out while this one started.
+    /// A starting group must not stop permanently because another group has just found the disk
+    /// full.
     #[test]
     fn a_storage_that_failed_is_to_blame_for_what_cannot_be_read() {
         let halted = || Ending::Halted("the log cannot be read".into());
@@ -701,7 +708,7 @@ mod tests {
         let closed = Ending::Storage(Failure::Closed.to_string());
         for ending in [halted(), closed] {
             let Ending::Storage(why) = blamed(ending, Some(&failure)) else {
-                panic!("the storage is to blame");
+                panic!("expected a storage failure");
             };
             assert!(
                 why.contains("groups.redb") && why.contains("disk is full"),

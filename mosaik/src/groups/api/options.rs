@@ -1,4 +1,4 @@
-//! The options of a group, and what members compare of them.
+//! The options of a group, and how members compare them.
 
 use std::time::Duration;
 
@@ -13,64 +13,93 @@ use crate::{
     wire,
 };
 
-/// Options of a group. All members have to declare the same, but for `key`, which is compared by proof,
-/// `command_timeout`, `fail_fast`, `quiesce_after`, `preference` and `ignore_stored_types`, which are each member's own.
+/// The options of a group.
+///
+/// All members must declare the same options, and `key` is compared by proof. The exceptions are
+/// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference` and
+/// `ignore_stored_types`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
-    /// Members that found the group together: 1 to 9. Default: the network's, which is 1, *development mode*:
-    /// one node founds a group once it has looked for others, for at most 5 seconds. Say 3 in production.
+    /// The number of members that found the group together: 1 to 9. Use 3 in production.
+    ///
+    /// Default: the network's setting, which defaults to 1, *development mode*. In that mode, a
+    /// node searches for peers for at most 5 seconds and then founds the group alone.
     pub founders: Option<usize>,
-    /// Voters to aim at: odd, up to 9. Default 5.
+    /// The target number of voters: odd, up to 9. Default 5.
     pub voters: usize,
     /// Whether the log is kept on disk. Default: if the network has a data directory.
     pub durable: Durability,
-    /// Silence after which a voter may be replaced. Default 30 s.
+    /// How long a voter must be silent before it may be replaced. Default 30 s.
     pub evict_after: Duration,
-    /// How long the quorum has to be lost before those who are left found the group anew by themselves, from the
-    /// best log among them, as [`Group::recover`](crate::groups::Group::recover) does. At least `evict_after`: a majority is
-    /// not given up sooner than one voter. Default `None`: they wait, but for what is proven to be lost, and in
-    /// development mode for 10 s, whose place this takes.
+    /// How long the quorum must be lost before the survivors recover automatically.
     ///
-    /// Time proves nothing, so this gives up the promise that an acknowledged command is never lost. An old majority
-    /// that is alive and merely out of reach goes on acknowledging commands, and there are two groups until an operator
-    /// [ends one](crate::groups::Groups::end_charter). What only the missing had is lost too, if the members of a durable group
-    /// that lost its power come back further apart than this. Take more than any such outage lasts. [`Event::Refounded`](crate::groups::Event::Refounded)
-    /// names the voters that may live on.
+    /// The survivors found the group again from their best log, as
+    /// [`Group::recover`](crate::groups::Group::recover) does. The value must be at least
+    /// `evict_after`, so that a majority is not given up sooner than a single voter.
+    ///
+    /// Default `None`: the survivors keep waiting unless the loss is proven. In development mode
+    /// they wait 10 s, and this option replaces that delay.
+    ///
+    /// A timeout does not prove that a voter is dead, so with this option acknowledged commands can
+    /// be lost:
+    ///
+    /// - An old majority that is alive but unreachable keeps acknowledging commands. There are then
+    ///   two groups until an operator [ends one](crate::groups::Groups::end_charter).
+    /// - After a power failure, the members of a durable group may restart further apart than this
+    ///   delay. Commands that only the late members hold are then lost.
+    ///
+    /// Choose a delay longer than any such outage.
+    /// [`Event::Refounded`](crate::groups::Event::Refounded) names the voters that may still be
+    /// alive.
     pub recover_after: Option<Duration>,
     /// How long a command or query waits for its answer. Default 10 s.
     pub command_timeout: Duration,
-    /// Whether a command or query fails at once while it is known that too few voters are connected, in place of waiting
-    /// for them until the `command_timeout`. It fails with [`Unavailable::NoQuorum`](crate::groups::Unavailable::NoQuorum), and
-    /// nothing was applied. A command that was sent before the quorum was lost still waits. Default: no.
-    pub fail_fast: bool,
-    /// How often a leader that has nothing else to say shows that it is there; at least 10 ms. Default: measured
-    /// when the group is founded, unless `election_timeout` is declared; 60 ms where no two founders are more than
-    /// 40 ms from each other and back, and three times that way otherwise.
-    pub heartbeat: Option<Duration>,
-    /// Between which times a follower that misses its leader stands for election: from twice the heartbeat on.
-    /// Default: measured when the group is founded, unless `heartbeat` is declared; 150 to 250 ms on one site, and
-    /// nine to fifteen times the longest way otherwise. Declare it where members will join from further away than
-    /// the founders are from each other.
-    pub election_timeout: Option<(Duration, Duration)>,
-    /// How long nothing has to happen before a group that this member leads rests: it stops its heartbeats, and
-    /// its members watch each other's nodes instead, once for all groups that rest. The first command after a
-    /// rest takes one round trip more. Where a node has more than a dozen groups awake on one site, a group rests after
-    /// two heartbeats. Default 5 s; [`Duration::MAX`] never.
-    pub quiesce_after: Duration,
-    /// A secret that members prove to know. Default: none.
-    pub key: Option<String>,
-    /// The tickets that whoever takes part has to carry, members and clients alike. Default: none.
+    /// Whether commands and queries fail immediately while too few voters are known to be
+    /// connected. Default `false`: calls wait for a quorum until the `command_timeout`.
     ///
-    /// All members have to ask for the same classes; how a ticket is checked is each one's own.
+    /// A call that fails fast returns
+    /// [`Unavailable::NoQuorum`](crate::groups::Unavailable::NoQuorum) and has applied nothing. A
+    /// command that was sent before the quorum was lost still waits.
+    pub fail_fast: bool,
+    /// The interval between an idle leader's heartbeats; at least 10 ms.
+    ///
+    /// Default: measured when the group is founded, unless `election_timeout` is declared. If no
+    /// round trip between founders exceeds 40 ms, the interval is 60 ms. Otherwise it is three
+    /// times the longest round trip.
+    pub heartbeat: Option<Duration>,
+    /// The minimum and maximum time that a follower waits for its leader before it campaigns; at
+    /// least twice the heartbeat.
+    ///
+    /// Default: measured when the group is founded, unless `heartbeat` is declared. Within one
+    /// site, the range is 150 to 250 ms. Otherwise it is nine to fifteen times the longest round
+    /// trip. Declare this option if later members will be further away than the founders are from
+    /// each other.
+    pub election_timeout: Option<(Duration, Duration)>,
+    /// How long a group that this member leads must be idle before it quiesces. Default 5 s;
+    /// [`Duration::MAX`] disables quiescing.
+    ///
+    /// A quiesced group stops its heartbeats. Its members monitor each other's nodes instead, once
+    /// for all quiesced groups. The command that wakes the group takes one extra round trip. If a
+    /// node has more than a dozen groups awake within one site, a group quiesces after two
+    /// heartbeats.
+    pub quiesce_after: Duration,
+    /// A shared secret that members must prove they know. Default: none.
+    pub key: Option<String>,
+    /// The tickets that all members and clients must carry. Default: none.
+    ///
+    /// All members must require the same ticket classes, but each member may validate tickets
+    /// differently.
     pub tickets: RequiredTickets,
-    /// Whether this member likes to lead. Default: it does not mind.
+    /// Whether this member prefers or avoids leadership. Default: neutral.
     pub preference: Preference,
-    /// Whether data on the disk is opened that was written with other types. Its bytes are then read as values of this
-    /// program's types, whatever they were: fields that have changed places get each other's values. Set it for one start
-    /// if you know that the bytes mean the same, as when a type only got another name, or if the first release wrote the
-    /// data and this program used it last. Default: such data is refused with
-    /// [`Refusal::StoredTypes`](crate::groups::Refusal::StoredTypes).
+    /// Whether to open data on disk that was written with different types. Default: such data is
+    /// refused with [`Refusal::StoredTypes`](crate::groups::Refusal::StoredTypes).
+    ///
+    /// If this is set, the bytes are decoded as this program's types without a check. For example,
+    /// reordered fields get each other's values. Set this option for one start if you know that the
+    /// bytes mean the same, such as after renaming a type. Also set it if the first release wrote
+    /// the data and this program was the last to use it.
     pub ignore_stored_types: bool,
 }
 
@@ -99,34 +128,34 @@ impl Default for Options {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// If the network has a data directory.
+    /// The log is on disk if the network has a data directory.
     #[default]
     IfPossible,
-    /// Yes: a member of a network without a data directory is refused.
+    /// The log must be on disk. If the network has no data directory, the member is refused.
     Required,
-    /// No: the log is kept in memory, whatever the network has.
+    /// The log is in memory, even if the network has a data directory.
     Volatile,
 }
 
-/// Whether a member likes to lead.
+/// Whether a member prefers or avoids leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Preference {
-    /// Leads only if nobody else can.
+    /// Leads only if no other member can.
     Avoid,
-    /// Does not mind.
+    /// Has no preference.
     #[default]
     Neutral,
     /// Leads whenever it can.
     Prefer,
 }
 
-/// Options that were checked, of a member on a network.
+/// A member's validated options, with the network's defaults filled in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ResolvedOptions {
     pub(crate) founders: usize,
     pub(crate) durable: bool,
-    /// What was declared of it; `None` measures.
+    /// The declared timing. `None` means that the timing is measured.
     pub(crate) timing: Option<Timing>,
     pub(crate) terms: Terms,
     pub(crate) roster: membership::Options,
@@ -135,7 +164,8 @@ pub(crate) struct ResolvedOptions {
 }
 
 impl Options {
-    /// Checks the options, on a network with these defaults, for a machine with this fingerprint.
+    /// Validates the options and fills in the network's defaults. `fingerprint` identifies the
+    /// state machine.
     pub(crate) fn settle(
         self,
         default_founders: usize,
@@ -190,7 +220,7 @@ impl Options {
         })
     }
 
-    /// What members compare of the options.
+    /// The digest of the options that must be equal on all members.
     fn compared(&self, founders: usize) -> Result<Digest, Refusal> {
         let options = (founders, self.voters, self.evict_after, self.recover_after);
         if self.tickets.is_empty() {
@@ -200,7 +230,7 @@ impl Options {
         digest("options", &(options, classes))
     }
 
-    /// The timing, if any of it is declared: the rest is that of one site.
+    /// The timing, if any part of it is declared. Undeclared parts get the single-site defaults.
     fn timing(&self) -> Option<Timing> {
         if (self.heartbeat, self.election_timeout) == (None, None) {
             return None;
@@ -217,7 +247,7 @@ impl Options {
 }
 
 impl ResolvedOptions {
-    /// Why a member with these terms is none of ours, if so. Durability may differ.
+    /// Checks that another member's terms match ours. Durability may differ.
     pub(crate) fn compare(&self, theirs: &Terms) -> Result<(), Refusal> {
         let ours = &self.terms;
         if ours.key_check != theirs.key_check {
@@ -233,8 +263,10 @@ impl ResolvedOptions {
         }
     }
 
-    /// Why this node does not join a charter with these terms, if so. Their fingerprint is that of the types with which the
-    /// group was founded: those of today are compared with the members that announce the charter.
+    /// Checks that this node may join a charter with these terms.
+    ///
+    /// The charter's fingerprint is ignored, because it describes the types at founding time. The
+    /// current types are compared with the members that announce the charter.
     pub(crate) fn joins(&self, charter: &Terms) -> Result<(), Refusal> {
         self.compare(&Terms {
             fingerprint: self.terms.fingerprint,
@@ -242,7 +274,6 @@ impl ResolvedOptions {
         })
     }
 
-    /// What the roster calls the preference.
     pub(crate) fn preference(&self) -> membership::Preference {
         match self.options.preference {
             Preference::Avoid => membership::Preference::Avoid,
@@ -252,7 +283,7 @@ impl ResolvedOptions {
     }
 }
 
-/// What is proven with a group's key, if it has one.
+/// Derives the secret for key proofs from a group's optional key.
 pub(crate) fn derived(key: Option<&str>) -> [u8; 32] {
     blake3::derive_key("mosaik/group/key/1", key.unwrap_or("").as_bytes())
 }
@@ -265,22 +296,23 @@ fn digest<T: serde::Serialize>(what: &str, value: &T) -> Result<Digest, Refusal>
     Ok(Digest(*hasher.finalize().as_bytes()))
 }
 
-/// The setters of a builder, of all that is in its field `options`.
+/// Generates a setter for each option, for a builder with an `options` field.
 macro_rules! setters {
     () => {
-        /// All options at once.
+        /// Replaces all options.
         pub fn options(mut self, options: $crate::groups::Options) -> Self {
             self.options = options;
             self
         }
 
-        /// How many members found the group together. Default: the network's, which is 1, *development mode*.
+        /// The number of members that found the group together. Default: the network's setting,
+        /// which defaults to 1, *development mode*.
         pub fn founders(mut self, founders: usize) -> Self {
             self.options.founders = Some(founders);
             self
         }
 
-        /// Voters to aim at: odd, up to 9. Default 5.
+        /// The target number of voters: odd, up to 9. Default 5.
         pub fn voters(mut self, voters: usize) -> Self {
             self.options.voters = voters;
             self
@@ -292,15 +324,15 @@ macro_rules! setters {
             self
         }
 
-        /// Silence after which a voter may be replaced. Default 30 s.
+        /// How long a voter must be silent before it may be replaced. Default 30 s.
         pub fn evict_after(mut self, silence: ::std::time::Duration) -> Self {
             self.options.evict_after = silence;
             self
         }
 
-        /// How long the quorum has to be lost before those who are left found the group anew, at the risk of losing
-        /// what a majority that is out of reach acknowledges. Default: never, but in development mode. See
-        /// [`Options::recover_after`](crate::groups::Options::recover_after).
+        /// How long the quorum must be lost before the survivors found the group again. Commands
+        /// that an unreachable majority acknowledges may be lost. Default: never, except in
+        /// development mode. See [`Options::recover_after`](crate::groups::Options::recover_after).
         pub fn recover_after(mut self, lost: ::std::time::Duration) -> Self {
             self.options.recover_after = Some(lost);
             self
@@ -319,20 +351,22 @@ macro_rules! setters {
             self
         }
 
-        /// How often an idle leader shows that it is there. Default: measured. See [`Options::heartbeat`](crate::groups::Options::heartbeat).
+        /// The interval between an idle leader's heartbeats. Default: measured. See
+        /// [`Options::heartbeat`](crate::groups::Options::heartbeat).
         pub fn heartbeat(mut self, interval: ::std::time::Duration) -> Self {
             self.options.heartbeat = Some(interval);
             self
         }
 
-        /// How long nothing has to happen before a group that this member leads rests. Default 5 s. See
-        /// [`Options::quiesce_after`](crate::groups::Options::quiesce_after).
+        /// How long a group that this member leads must be idle before it quiesces. Default 5 s.
+        /// See [`Options::quiesce_after`](crate::groups::Options::quiesce_after).
         pub fn quiesce_after(mut self, idle: ::std::time::Duration) -> Self {
             self.options.quiesce_after = idle;
             self
         }
 
-        /// Between which times a follower that misses its leader stands for election. Default: measured. See
+        /// The minimum and maximum time that a follower waits for its leader before it campaigns.
+        /// Default: measured. See
         /// [`Options::election_timeout`](crate::groups::Options::election_timeout).
         pub fn election_timeout(
             mut self,
@@ -343,26 +377,27 @@ macro_rules! setters {
             self
         }
 
-        /// A secret that members prove to know. Default: none.
+        /// A shared secret that members must prove they know. Default: none.
         pub fn key(mut self, key: impl Into<String>) -> Self {
             self.options.key = Some(key.into());
             self
         }
 
-        /// Asks members and clients for a ticket that `validator` accepts, besides those that are asked for already.
-        /// Default: none. See [`tickets`](crate::tickets).
+        /// Requires members and clients to carry a ticket that `validator` accepts, in addition to
+        /// any tickets already required. Default: none. See [`tickets`](crate::tickets).
         pub fn ticket(mut self, validator: impl $crate::tickets::TicketValidator) -> Self {
             self.options.tickets.require(validator);
             self
         }
 
-        /// Whether this member likes to lead. Default: it does not mind.
+        /// Whether this member prefers or avoids leadership. Default: neutral.
         pub fn preference(mut self, preference: $crate::groups::Preference) -> Self {
             self.options.preference = preference;
             self
         }
 
-        /// Whether data on the disk is opened that was written with other types. Default: it is refused. See
+        /// Whether to open data on disk that was written with different types. Default: such data
+        /// is refused. See
         /// [`Options::ignore_stored_types`](crate::groups::Options::ignore_stored_types).
         pub fn ignore_stored_types(mut self, ignore: bool) -> Self {
             self.options.ignore_stored_types = ignore;

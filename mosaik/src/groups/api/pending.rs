@@ -1,4 +1,4 @@
-//! Commands whose answers did not come in time.
+//! Commands that timed out but are still in flight.
 
 use std::{any::Any, fmt, time::Duration};
 
@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 use super::error::GroupError;
 use crate::rt::Tasks;
 
-/// A command whose answer did not come in time, and that is still under way, whether or not anybody waits.
+/// A command that timed out but is still in flight, whether or not it is awaited.
 ///
-/// Dropping it gives the command up: it may still be applied, once.
+/// Dropping this value stops the retries. The command may still be applied, at most once.
 pub struct Pending {
     after: Duration,
-    /// What the group lacked when the call timed out.
+    /// Why the group was unavailable when the call timed out.
     cause: Option<String>,
     outcome: oneshot::Receiver<Outcome>,
 }
@@ -20,8 +20,8 @@ pub struct Pending {
 type Outcome = Result<Box<dyn Any + Send>, GroupError>;
 
 impl Pending {
-    /// Goes on with `executing`, which was waited for so long, until it has an outcome, which is kept, or nobody wants that
-    /// any more.
+    /// Runs `executing` in a task that keeps its outcome. Dropping the `Pending` cancels the task.
+    /// `after` is the time that the caller has already waited.
     pub(crate) fn new<T: Send + 'static>(
         executing: impl Future<Output = Result<T, GroupError>> + Send + 'static,
         after: Duration,
@@ -34,7 +34,7 @@ impl Pending {
                 () = told.closed() => return,
                 result = executing => result,
             };
-            // It may be dropped just now.
+            // The receiver may have just been dropped.
             drop(told.send(result.map(|answer| Box::new(answer) as Box<dyn Any + Send>)));
         });
         Self {
@@ -44,7 +44,7 @@ impl Pending {
         }
     }
 
-    /// Names what the group lacks.
+    /// Records why the group is unavailable.
     pub(crate) fn because(self, cause: Option<String>) -> Self {
         Self { cause, ..self }
     }
@@ -53,30 +53,31 @@ impl Pending {
         self.cause.as_deref()
     }
 
-    /// How long was waited for an answer.
+    /// How long the call waited before it timed out.
     pub fn after(&self) -> Duration {
         self.after
     }
 
-    /// Waits for the outcome, however long it takes: the command is sent again, with the number that it has,
-    /// until the group answers. `T` is what the call that timed out would have returned.
+    /// Waits for the outcome without a timeout. The command is retried with its original sequence
+    /// number until the group answers. `T` is the type that the timed-out call would have returned.
     ///
     /// # Errors
-    /// As the call that timed out, but for the timeout; [`GroupError::Encoding`] if `T` is another type.
+    /// The errors of the original call, except the timeout. [`GroupError::Encoding`] if `T` is the
+    /// wrong type.
     pub async fn outcome<T: 'static>(self) -> Result<T, GroupError> {
         let wrong = |_| {
             let wanted = std::any::type_name::<T>();
-            GroupError::Encoding(format!("the answer is no {wanted}"))
+            GroupError::Encoding(format!("the answer is not of type {wanted}"))
         };
-        // Nothing goes on once the network is shut down.
+        // The task is cancelled when the network shuts down.
         let outcome = self.outcome.await.unwrap_or(Err(GroupError::Closed));
         outcome?.downcast().map(|answer| *answer).map_err(wrong)
     }
 }
 
 impl GroupError {
-    /// The same, where the call returns what `make` makes of what it was to return: so does its outcome then, if its
-    /// answer only did not come in time.
+    /// If this error is a timeout, maps its pending outcome with `make`. A call that converts its
+    /// result uses this to convert a late result too.
     pub(crate) fn then<T: 'static, U: Send + 'static>(
         self,
         tasks: &Tasks,
@@ -111,7 +112,7 @@ mod tests {
         Tasks::new(tracing::Span::none())
     }
 
-    /// An execution that ends once it is told to, and what it holds meanwhile.
+    /// A future that holds a clone of `place` until `go` is notified.
     fn executing(
         go: &Arc<Notify>,
         place: &Arc<()>,
@@ -152,7 +153,7 @@ mod tests {
         let late = GroupError::Timeout(Pending::new(executing(&go, &place), AFTER, &tasks));
         let doubled = |number: u64| Ok((number * 2).to_string());
         let GroupError::Timeout(pending) = late.then(&tasks, doubled) else {
-            panic!("it is as late as before");
+            panic!("expected a timeout");
         };
         assert_eq!(pending.after(), AFTER);
         go.notify_one();

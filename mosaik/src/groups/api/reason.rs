@@ -1,4 +1,4 @@
-//! What a group lacks to answer, and the cause: what errors, warnings and `explain()` say.
+//! Finds out why a group is unavailable, for errors, warnings and `explain()`.
 
 use std::fmt;
 
@@ -15,12 +15,12 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// What keeps a group from answering.
+/// The reason why a group cannot answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Obstacle {
-    /// What the group lacks, as errors say it.
+    /// The reason as errors report it.
     pub(crate) lacks: Unavailable,
-    /// Why it does, where more is known. Released variants of [`Unavailable`] have no field for it.
+    /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
     pub(crate) cause: Option<String>,
 }
 
@@ -34,7 +34,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl GroupInner {
-    /// What keeps the group from answering, as far as is known here.
+    /// Why the group cannot answer, as far as this node knows.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();
         let lacks = what_lacks(&status)?;
@@ -42,7 +42,8 @@ impl GroupInner {
         Some(Obstacle { lacks, cause })
     }
 
-    /// What the group lacks, for the error of a call that began then. Its cause is logged.
+    /// The reason to put in the error of a call that started at `began`. Also logs the underlying
+    /// cause.
     pub(crate) fn lacks(&self, began: Instant) -> Option<Unavailable> {
         self.report_cause(began);
         let lacks = what_lacks(&self.status().borrow())?;
@@ -54,7 +55,7 @@ impl GroupInner {
         Some(lacks)
     }
 
-    /// The error of a call that is to fail at once, since there is no quorum.
+    /// The error for a call that must fail fast because there is no quorum.
     pub(crate) fn fails_fast(&self) -> Option<GroupError> {
         if !self.is_fail_fast() {
             return None;
@@ -65,12 +66,13 @@ impl GroupInner {
         Some(GroupError::Unavailable(lacks))
     }
 
-    /// Logs what a call or condition waits for, unless another one has just done so.
+    /// Logs why a call or condition is waiting, unless that was logged recently.
     pub(crate) fn report_wait(&self) {
         self.report(rt::now(), self.obstacle().as_ref());
     }
 
-    /// Logs why a call that began then fails, if more is known than its error says, and it was not logged meanwhile.
+    /// Logs the underlying cause of a failed call, if one is known and was not logged since
+    /// `began`.
     pub(crate) fn report_cause(&self, began: Instant) {
         let obstacle = self.obstacle();
         if let Some(Obstacle { cause: Some(_), .. }) = &obstacle {
@@ -78,8 +80,8 @@ impl GroupInner {
         }
     }
 
-    /// Logs what is waited for, unless that was done since `began`, or just now. A cause that was not known then is
-    /// news.
+    /// Logs the obstacle, unless it was logged recently or since `began`. If the last message had
+    /// no cause and one is known now, logs again.
     fn report(&self, began: Instant, obstacle: Option<&Obstacle>) {
         let has_cause = obstacle.is_some_and(|obstacle| obstacle.cause.is_some());
         {
@@ -128,7 +130,7 @@ impl GroupInner {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
-    /// Names a group with a similar name, where nobody else takes part in this one.
+    /// Suggests a group with a similar name. Used when no other node takes part in this group.
     fn similar(&self) -> Option<String> {
         let (peer, name) = self.discovery()?.find(|entry| {
             let mut groups = entry.groups().iter();
@@ -144,8 +146,8 @@ impl GroupInner {
     }
 }
 
-/// Whether the group may lack something because this peer is kept away. Of a group whose members are known, no stranger
-/// is to blame.
+/// Whether a connection fault with `peer` could explain why the group is unavailable. If the
+/// membership is known, only members count.
 fn concerns(status: &GroupStatus, lacks: &Unavailable, peer: &PeerId) -> bool {
     match (lacks, &status.membership) {
         (Unavailable::NoQuorum { missing, .. }, _) => missing.contains(peer),
@@ -154,7 +156,6 @@ fn concerns(status: &GroupStatus, lacks: &Unavailable, peer: &PeerId) -> bool {
     }
 }
 
-/// What the group lacks to answer, as far as is known here.
 fn what_lacks(status: &GroupStatus) -> Option<Unavailable> {
     let founding = matches!(status.phase, Phase::Opening | Phase::Founding(_));
     match &status.unavailable {

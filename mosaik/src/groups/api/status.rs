@@ -1,4 +1,4 @@
-//! How a group is doing, for conditions, events and people.
+//! The status of a group, which conditions, events and `explain()` are based on.
 
 use std::fmt;
 
@@ -11,73 +11,69 @@ use crate::{
     id::{GroupId, MemberId, PeerId},
 };
 
-/// How a group is doing on this node.
+/// This node's view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupStatus {
     /// This member, once its log is open.
     pub(crate) me: Option<MemberId>,
-    /// What it waits for, or is.
     pub(crate) phase: Phase,
     /// Whether commands can be applied and queries answered.
     pub(crate) online: bool,
-    /// Who leads.
     pub(crate) leader: Option<MemberId>,
-    /// The term of the leader, where Raft runs.
+    /// The leader's term, if this node runs Raft.
     pub(crate) term: Option<u64>,
-    /// Who votes and who learns.
     pub(crate) membership: Option<Membership>,
-    /// Why it is not online.
+    /// Why the group is not online.
     pub(crate) unavailable: Option<Unavailable>,
-    /// Entries that are known to be committed and are not applied here yet.
+    /// The number of entries that are known to be committed but are not applied locally.
     pub(crate) behind: u64,
-    /// Whether it has not applied yet all that was committed when it joined.
+    /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
-    /// Why the roster is as it is; only the leader knows.
+    /// The reasons for the current membership. Only the leader knows them.
     pub(crate) roster: Vec<String>,
-    /// Who is not let in, or does not let this member in, and why.
+    /// The peers that this member refuses, or that refuse this member.
     pub(crate) refusals: Vec<(PeerId, Refusal)>,
     /// Other established charters of the group that are connected.
     pub(crate) conflicts: Vec<OtherCharter>,
-    /// Whether one founder is enough: a development mode.
+    /// Whether the group is in development mode, in which one founder is enough.
     pub(crate) development: bool,
     /// Whether the log is on disk.
     pub(crate) durable: bool,
-    /// What is waited for while the quorum is lost.
+    /// While the quorum is lost, the condition that recovery waits for.
     pub(crate) recovery: Option<String>,
-    /// Times that a descendant charter was founded, or joined by one who had lost its quorum.
+    /// The number of descendant charters that this member founded, or joined after losing its
+    /// quorum.
     pub(crate) refounded: u32,
-    /// Of the last time, the voters that were neither reachable nor proven dead.
+    /// The voters that were neither reachable nor proven dead at the last recovery.
     pub(crate) unfenced: Vec<PeerId>,
-    /// Whether the group rests.
+    /// Whether the group is quiesced.
     pub(crate) resting: bool,
-    /// What is wrong with this member's clock, and what follows.
+    /// Describes a fault of this member's clock and its consequences.
     pub(crate) clock: Option<String>,
-    /// Why a snapshot is not written yet, and what follows.
+    /// Describes why a snapshot is not written yet, and the consequences.
     pub(crate) full: Option<String>,
-    /// How fast the group notices that its leader is gone, once there is a charter.
+    /// The heartbeat and election timeouts, once there is a charter.
     pub(crate) timing: Option<Timing>,
-    /// Times that the replica was rebuilt.
+    /// The number of times that the replica was rebuilt.
     pub(crate) rebuilds: u32,
-    /// Times that the disk here was found to have gone back, and what was found last.
+    /// The number of detected disk rollbacks, and a description of the latest.
     pub(crate) rollbacks: (u32, String),
 }
 
 /// Another established charter of the group that is connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OtherCharter {
-    /// Its id.
+    /// The charter id, as text.
     pub(crate) charter: String,
-    /// Members that hold it, at most [`MAX_HOLDERS`].
+    /// Members that hold the charter, at most [`MAX_HOLDERS`].
     holders: Vec<PeerId>,
-    /// Whether it has a quorum.
     pub(crate) quorum: bool,
 }
 
-/// Members of another charter that are named.
+/// Maximum number of members that are listed for another charter.
 const MAX_HOLDERS: usize = 8;
 
 impl OtherCharter {
-    /// As members describe it.
     pub(crate) fn new(rival: &Rival) -> Self {
         let holders = rival.members.iter().map(|member| member.peer);
         Self {
@@ -101,44 +97,41 @@ impl fmt::Display for OtherCharter {
     }
 }
 
-/// What a member waits for, or is.
+/// A node's role in a group, or its stage on the way to a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The storage is being opened.
     #[default]
     Opening,
-    /// No charter is known yet; the text says what is waited for.
+    /// No charter is known yet. The text says what founding waits for.
     Founding(String),
-    /// A charter is joined: its log is followed from another member.
+    /// The node has joined a charter and follows its log through another member.
     Following {
-        /// Whom.
         source: Option<MemberId>,
     },
-    /// A member that votes.
     Voter,
-    /// A member that learns.
     Learner,
-    /// Its disk went back: it waits to be taken in anew.
+    /// The disk was rolled back. The node waits to be admitted again.
     RolledBack,
-    /// No member, but a client that no member serves.
+    /// A client that no member serves.
     Connecting,
-    /// The same, served by this one.
+    /// A client that the given member serves.
     Client(MemberId),
-    /// Another charter lives on.
+    /// Another charter has superseded this one.
     Superseded,
-    /// It has ended, for this reason.
+    /// The node no longer takes part, for the given reason.
     Ended(String),
 }
 
-/// A group as people are told of it: from `explain()`.
+/// A human-readable description of a group's status, returned by `explain()`.
 ///
-/// Prints as text; its form may change.
+/// The `Display` format may change.
 #[derive(Clone, Debug)]
 pub struct GroupExplanation {
     pub(crate) name: String,
     pub(crate) id: GroupId,
     pub(crate) version: Option<u64>,
-    /// What keeps the group from answering, unless it is online or has ended.
+    /// Why the group cannot answer. `None` if the group is online or has ended.
     pub(crate) obstacle: Option<Obstacle>,
     pub(crate) status: GroupStatus,
 }
@@ -211,7 +204,7 @@ impl fmt::Display for GroupExplanation {
 }
 
 impl GroupExplanation {
-    /// Why the group is not available: the cause alone, where one is known.
+    /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
         let Obstacle { lacks, cause } = self.obstacle.as_ref()?;
         Some(cause.clone().unwrap_or_else(|| lacks.to_string()))
@@ -219,7 +212,7 @@ impl GroupExplanation {
 }
 
 impl GroupStatus {
-    /// This node takes part no longer.
+    /// Records that this node no longer takes part.
     pub(crate) fn end(&mut self, why: String) {
         self.phase = Phase::Ended(why);
         self.online = false;
