@@ -1,10 +1,12 @@
-//! Calls of this node that wait at the same time: they go as one batch.
+//! Combines concurrent calls of this node into one batch.
 //!
-//! Who calls alone waits for nobody. Where many calls are under way, those that come next are [gathered](crate::groups::leader::batch_loop)
-//! and share what an item of the log costs: a place in the session, the way to the leader and back, and what each replica
-//! notes of it. Nothing else changes for them. Those that were not applied with the others, as one before them panicked,
-//! returned a lot, or was refused, are sent again one by one; and one that is to wait no longer is taken back, unless it was
-//! sent.
+//! A lone call is sent immediately. When many calls are in flight, new calls are
+//! [batched](crate::groups::leader::batch_loop) and share the cost of one log item. That cost is a
+//! sequence number in the session, a round trip to the leader, and bookkeeping on each replica.
+//! Batching does not change the semantics of a call.
+//!
+//! If a call in the batch panics, returns a large output or is refused, all later calls are retried
+//! one by one. A call that is cancelled before the batch is sent is removed from it.
 
 use std::{
     future::Future,
@@ -33,43 +35,46 @@ use crate::{
     rt::{self, lock},
 };
 
-/// So many calls have to be under way that the next ones join: a few are answered sooner alone.
+/// The number of calls in flight at which batching starts. Fewer calls are answered sooner without
+/// batching.
 const CROWD: usize = 16;
-/// Longest command that joins others, in bytes: longer ones gain little.
+/// Longest command that is batched, in bytes. Longer commands gain little.
 const MAX_LEN: usize = 4096;
-/// Most calls of a batch.
+/// Maximum number of calls in a batch.
 const MAX_CALLS: usize = 1024;
-/// So many calls go alone after the first batch of which not all were applied, or that can hold but a few.
+/// Initial back-off: the number of calls that bypass batching after a batch was partly applied or
+/// had large outputs.
 const FIRST_PENALTY: usize = 1024;
-/// Most of them.
+/// Maximum back-off, in calls.
 const MAX_PENALTY: usize = 64 * 1024;
-/// How long the task that sends batches waits for more before it ends.
+/// How long the sender task waits for more calls before it exits.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The calls of this node that may join each other.
+/// Collects this node's concurrent calls into batches.
 #[derive(Debug, Default)]
 pub(crate) struct CallBatcher {
-    /// How many are under way, joined or not.
+    /// The number of calls in flight, batched or not.
     under_way: AtomicUsize,
     queue: Mutex<Queue>,
     enough: Notify,
 }
 
-/// Those that are not sent yet.
+/// The calls that are not sent yet.
 #[derive(Debug)]
 struct Queue {
     calls: Vec<QueuedCall>,
-    /// How many a batch holds, by what the last returned. When as many wait, others go alone.
+    /// The batch size limit, derived from the output size of the last batch. When the queue is this
+    /// long, new calls are sent alone.
     most: usize,
-    /// So many calls are still to go alone.
+    /// The number of calls that must still bypass batching.
     apart: usize,
-    /// How many were to, last.
+    /// The length of the last back-off, in calls.
     penalty: usize,
-    /// The number of the next.
+    /// The number to assign to the next call.
     next: u64,
-    /// How many are waited for.
+    /// The queue length that the sender task waits for.
     target: usize,
-    /// Whether there is a task that sends them.
+    /// Whether a sender task is running.
     served: bool,
 }
 
@@ -80,20 +85,20 @@ struct QueuedCall {
     reply: oneshot::Sender<BatchResult>,
 }
 
-/// What becomes of a call that has joined others.
+/// The result of one call in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BatchResult {
-    /// It is applied, here too, and returned this.
+    /// The call was applied, on the local replica too, and returned this output.
     Applied(Blob),
-    /// It was not applied with them, and never will be: it has to be sent alone.
+    /// The call was not applied with the batch and never will be. The caller must send it alone.
     Alone,
-    /// Nobody knows whether it was applied.
+    /// The call may or may not have been applied.
     Unknown,
     /// The network is shut down.
     Ended,
 }
 
-/// Waits for what becomes of a call that has joined others.
+/// A future for the result of a batched call.
 #[derive(Debug)]
 pub(crate) struct BatchedCall {
     number: u64,
@@ -110,17 +115,17 @@ impl Future for BatchedCall {
 }
 
 impl CallBatcher {
-    /// A call begins.
+    /// Counts a call as in flight.
     pub(crate) fn enter(&self) {
         self.under_way.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// It ends.
+    /// Counts a call as finished.
     pub(crate) fn leave(&self) {
         self.under_way.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Has a command join others, if there are many.
+    /// Queues a command for the next batch. Returns `None` if the command should be sent alone.
     pub(crate) fn join(&self, shared: &Arc<GroupInner>, command: &Bytes) -> Option<BatchedCall> {
         if self.under_way.load(Ordering::Relaxed) < CROWD || command.len() > MAX_LEN {
             return None;
@@ -156,7 +161,7 @@ impl CallBatcher {
         Some(BatchedCall { number, told })
     }
 
-    /// Takes a call back; `false` if it was sent.
+    /// Removes a call from the queue. Returns `false` if the call was already sent.
     pub(crate) fn take_back(&self, wait: &BatchedCall) -> bool {
         let mut queue = lock(&self.queue);
         let at = queue
@@ -166,8 +171,8 @@ impl CallBatcher {
         at.map(|at| queue.calls.remove(at)).is_some()
     }
 
-    /// Waits until so many are there, or as many as a batch holds. `None` if none came for a while: the next one finds
-    /// another task then.
+    /// Waits for `target` calls or a full batch. Returns `None` if the queue stays empty for
+    /// `LINGER`; the next call then spawns a new task.
     async fn next(&self, target: usize) -> Option<Vec<QueuedCall>> {
         loop {
             if let Some(batch) = lock(&self.queue).take(target) {
@@ -177,7 +182,8 @@ impl CallBatcher {
             if enough.is_err() && lock(&self.queue).end() {
                 return None;
             }
-            // Those who were answered together ask again together: all that can run do so first.
+            // Callers that were answered together call again together, so let all runnable callers
+            // enqueue first.
             tokio::task::yield_now().await;
         }
     }
@@ -198,22 +204,23 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// The next batch, if so many are there; else they are waited for.
+    /// Takes the next batch if `target` calls are queued. Otherwise records the target to wait for.
     fn take(&mut self, target: usize) -> Option<Vec<QueuedCall>> {
         let target = target.min(self.most);
         if self.calls.len() < target {
             self.target = target;
             return None;
         }
-        // Who comes now is looked for, and need not say so.
+        // The sender task will check the queue again, so new calls need not notify it.
         self.target = usize::MAX;
         let rest = self.calls.split_off(self.calls.len().min(self.most));
         Some(std::mem::replace(&mut self.calls, rest))
     }
 
-    /// Of a batch of so many calls, so many were applied, and returned so many bytes.
+    /// Adapts the batch size and the back-off after a batch. `returned` is the output size of the
+    /// applied calls, in bytes.
     fn learn(&mut self, calls: usize, applied: usize, returned: usize) {
-        // Half of what there may be, since others may return more.
+        // Aim at half the output limit, because later calls may return more.
         let fit = MAX_APART / 2 * applied.max(1) / returned.max(1);
         self.most = fit.clamp(CROWD, MAX_CALLS);
         if applied < calls || fit < CROWD {
@@ -224,22 +231,23 @@ impl Queue {
         }
     }
 
-    /// Ends the task that sends them, if none are there.
+    /// If the queue is empty, marks the sender task as stopped and returns `true`.
     fn end(&mut self) -> bool {
         self.served = !self.calls.is_empty();
         !self.served
     }
 }
 
-/// Sends batches of calls, until none come any more.
+/// Sends batches until no more calls arrive.
 struct BatchSender {
     shared: Arc<GroupInner>,
-    /// Whether another task sends those that come now.
+    /// Whether this task has given up the queue, so that another task sends any new calls.
     ended: bool,
 }
 
 impl Drop for BatchSender {
-    /// The network stops: those who wait find that out by themselves.
+    /// On shutdown, makes the queued calls retry alone, so that each call detects the shutdown
+    /// itself.
     fn drop(&mut self) {
         if !self.ended {
             let mut queue = lock(&self.shared.client().joining().queue);
@@ -252,7 +260,8 @@ impl Drop for BatchSender {
 impl BatchSource for BatchSender {
     type Each = QueuedCall;
 
-    /// On long ways there are many, one every [millisecond](crate::groups::leader::batch_loop) or so.
+    /// A high-latency route has many batches in flight, about one per
+    /// [millisecond](crate::groups::leader::batch_loop).
     const MAX_IN_FLIGHT: usize = 1024;
 
     fn len(&mut self) -> usize {
@@ -270,13 +279,14 @@ impl BatchSource for BatchSender {
     }
 }
 
-/// Has calls applied as one batch, unless all give up, and tells them what became of it; how many were applied.
+/// Submits the calls as one batch and delivers their results. Stops early if all calls are
+/// cancelled. Returns the number of applied calls.
 async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     calls.retain(|call| !call.reply.is_closed());
     if calls.is_empty() {
         return 0;
     }
-    // Without a leader each waits by itself, and is told what is missing.
+    // Without a leader, each call waits alone and gets its own error.
     if !shared.is_led() {
         tell_all(calls, &BatchResult::Alone);
         return 0;
@@ -305,10 +315,11 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     let (applied, returned) = match outcome {
         Ok(outputs) => (tell_each(calls, &outputs), outputs.len()),
         Err(error) => {
-            debug!(%error, "calls that were to go together were not applied");
+            debug!(%error, "batch of calls was not applied");
             let joined = match error {
                 GroupError::SessionExpired => BatchResult::Unknown,
-                // It was not applied, or there is nothing left that anything could be sent to.
+                // A retry is safe: either the batch was not applied, or the group is closed and
+                // nothing can be sent.
                 _ => BatchResult::Alone,
             };
             tell_all(calls, &joined);
@@ -325,12 +336,13 @@ fn tell_all(calls: Vec<QueuedCall>, joined: &BatchResult) {
     }
 }
 
-/// Tells calls what they returned, or that they were not applied, by encoded [`Outputs`]; how many were.
+/// Delivers the encoded [`Outputs`] to the calls. Calls without an output retry alone. Returns the
+/// number of applied calls.
 fn tell_each(calls: Vec<QueuedCall>, outputs: &[u8]) -> usize {
     let outputs = match Outputs::decode(outputs) {
         Ok(outputs) => outputs,
         Err(error) => {
-            // They were applied, and nobody knows what they returned.
+            // The calls were applied, but their outputs are unknown.
             warn!(%error, "the answer to a batch of calls cannot be read");
             tell_all(calls, &BatchResult::Unknown);
             return 0;
@@ -349,7 +361,7 @@ fn tell_each(calls: Vec<QueuedCall>, outputs: &[u8]) -> usize {
 
 impl QueuedCall {
     fn tell(self, joined: BatchResult) {
-        // Who called may have gone.
+        // The caller may have stopped waiting.
         drop(self.reply.send(joined));
     }
 }
@@ -365,13 +377,13 @@ mod tests {
         GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), tasks)
     }
 
-    /// A call that has joined, of which there may be many.
+    /// Tries to queue a call of `len` bytes.
     fn join(shared: &Arc<GroupInner>, len: usize) -> Option<BatchedCall> {
         let command = Bytes::from(vec![7; len]);
         shared.client().joining().join(shared, &command)
     }
 
-    /// Enough calls are under way.
+    /// A group with enough calls in flight to enable batching.
     fn crowded(tasks: &Tasks) -> Arc<GroupInner> {
         let shared = shared(tasks);
         (0..CROWD).for_each(|_| shared.client().joining().enter());
@@ -415,7 +427,7 @@ mod tests {
         let joining = shared.client().joining();
         let waits: Vec<BatchedCall> = (0..3).filter_map(|_| join(&shared, 1)).collect();
         assert!(joining.take_back(&waits[1]) && !joining.take_back(&waits[1]));
-        // Two are there, and three are wanted.
+        // Two calls are queued, and the target is three.
         assert!(joining.next(3).now_or_never().is_none());
         let last = join(&shared, 1).unwrap();
         let batch = joining.next(3).await.unwrap();
@@ -436,7 +448,8 @@ mod tests {
         assert!(join(&shared, 1).is_some());
     }
 
-    /// What each of three calls is told that got the outputs of these lengths, and of one byte in place of each.
+    /// The results of three calls, given outputs of these lengths. Each output is filled with its
+    /// length.
     fn told(lens: &[usize]) -> Vec<BatchResult> {
         let call = |number| {
             let (reply, told) = oneshot::channel();
@@ -479,7 +492,8 @@ mod tests {
         assert_eq!((queue.most, queue.apart), (MAX_CALLS, 0));
         queue.learn(100, 100, 100 * 1024);
         assert_eq!((queue.most, queue.apart), (128, 0));
-        // Few would gain little, and of some a part was for nothing: the next ones go alone, ever more of them.
+        // Tiny batches gain little, and partly applied batches waste work. Both increase the
+        // back-off.
         queue.learn(4, 4, MAX_APART);
         assert_eq!((queue.most, queue.apart), (CROWD, FIRST_PENALTY));
         queue.learn(4, 3, 0);

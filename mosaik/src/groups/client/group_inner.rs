@@ -1,4 +1,4 @@
-//! What the handles of a group share with what drives it.
+//! The state that a group's handles share with its driver.
 
 use std::{
     sync::{Arc, Mutex, OnceLock},
@@ -23,7 +23,7 @@ use crate::{
     rt::{self, Instant, Tasks, watch},
 };
 
-/// What the handles of a group share with what drives it.
+/// The state that a group's handles share with its driver.
 #[derive(Debug)]
 pub(crate) struct GroupInner {
     id: GroupId,
@@ -38,32 +38,32 @@ pub(crate) struct GroupInner {
     route: watch::Sender<Result<Option<LeaderRoute>, CloseReason>>,
     status: watch::Sender<GroupStatus>,
     asked: watch::Sender<RecoveryRequests>,
-    /// Where the causes are found of what the group lacks.
+    /// Used to find out why the group is unavailable.
     discovery: OnceLock<Discovery>,
     /// Whether calls fail at once while there is no quorum.
     fail_fast: OnceLock<bool>,
-    /// When it was last logged what is waited for, and whether with the cause.
+    /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
     charter_orders: CharterRequests,
 }
 
-/// Longest wait for a descendant charter that an operator asked for: survivors that stop for one that does not
-/// come go on after less.
+/// Time limit for a recovery that an operator requested. Survivors that pause for a descendant
+/// charter resume sooner than this if none is founded.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
-/// What operators ask of the driver.
+/// Recovery requests from operators to the driver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecoveryRequests {
-    /// Those who wait for a descendant charter and were not answered yet.
+    /// The number of unanswered requests.
     pub(crate) waiting: u32,
-    /// How often it was said what came of it, and what last.
+    /// The number of results that the driver has published, and the error of the latest result.
     pub(crate) answered: (u64, Option<RecoverError>),
 }
 
-/// Waits for a descendant charter while it lives.
+/// Counts as a waiting recovery request until it is dropped.
 struct Asking<'a> {
     asked: &'a watch::Sender<RecoveryRequests>,
-    /// How often others were answered before.
+    /// The number of results that were published before this request.
     seen: u64,
 }
 
@@ -81,7 +81,7 @@ impl<'a> Asking<'a> {
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
         self.asked.send_modify(|asked| {
-            // Who was answered is counted no more.
+            // An answered request has already been removed from the count.
             if asked.answered.0 == self.seen {
                 asked.waiting = asked.waiting.saturating_sub(1);
             }
@@ -89,21 +89,21 @@ impl Drop for Asking<'_> {
     }
 }
 
-/// Why a group takes no more commands from this node, ever.
+/// Why a group no longer accepts commands from this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CloseReason {
     /// This member may not take part.
     Refused(Refusal),
-    /// The replica stopped for good.
+    /// The replica stopped permanently.
     Stopped(String),
-    /// Another charter lives on.
+    /// Another charter has superseded this one.
     Superseded,
-    /// The handle's network is shut down, or it has left the group.
+    /// The network is shut down, or this node has left the group.
     Closed,
 }
 
 impl CloseReason {
-    /// What commands are answered.
+    /// The error that commands fail with.
     pub(crate) fn error(&self) -> GroupError {
         match self {
             Self::Refused(why) => GroupError::Refused(why.clone()),
@@ -115,12 +115,12 @@ impl CloseReason {
 }
 
 impl GroupInner {
-    /// A group that nothing drives.
+    /// Creates a group without a driver.
     pub(crate) fn new(name: &str, peer: PeerId, awaited: Vec<Awaited>, tasks: &Tasks) -> Arc<Self> {
         Self::hosting(name, peer, Program::default(), awaited, tasks)
     }
 
-    /// A group that is about to be joined by `peer`, which runs `program` for it. Founding waits for `awaited`.
+    /// Creates a group that `peer` is about to join with `program`. Founding waits for `awaited`.
     pub(crate) fn hosting(
         name: &str,
         peer: PeerId,
@@ -159,8 +159,8 @@ impl GroupInner {
         })
     }
 
-    /// Names causes from now on that `discovery` knows. `fail_fast` says whether calls fail at once while there is no
-    /// quorum.
+    /// Sets the `discovery` that is used to explain failures. If `fail_fast` is set, calls fail
+    /// immediately while there is no quorum.
     pub(crate) fn explained_by(&self, discovery: &Discovery, fail_fast: bool) {
         self.discovery.get_or_init(|| discovery.clone());
         self.fail_fast.get_or_init(|| fail_fast);
@@ -174,7 +174,7 @@ impl GroupInner {
         &self.reported
     }
 
-    /// Whether calls fail at once that would have to wait in this state.
+    /// Whether calls fail immediately in this status instead of waiting.
     pub(crate) fn is_shut(&self, status: &GroupStatus) -> bool {
         match &status.unavailable {
             Some(
@@ -204,12 +204,11 @@ impl GroupInner {
         self.peer
     }
 
-    /// What is known of the program that runs here.
     pub(crate) fn program(&self) -> &Program {
         &self.program
     }
 
-    /// What is said of a command or query of this number that `peer` does not know.
+    /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
         let command = self.program.name(number);
         GroupError::Unsupported(Box::new(Unsupported { command, peer }))
@@ -231,22 +230,22 @@ impl GroupInner {
         &self.reads
     }
 
-    /// What goes on behind the handles' back, until the network stops.
+    /// Background tasks, which run until the network stops.
     pub(crate) fn tasks(&self) -> &Tasks {
         &self.tasks
     }
 
-    /// The way to the leader, as it changes.
+    /// Subscribes to the route to the leader.
     pub(crate) fn routes(&self) -> watch::Receiver<Result<Option<LeaderRoute>, CloseReason>> {
         self.route.subscribe()
     }
 
-    /// Whether a way to the leader is known.
+    /// Whether a route to the leader is known.
     pub(crate) fn is_led(&self) -> bool {
         matches!(&*self.route.borrow(), Ok(Some(_)))
     }
 
-    /// Changes the way to the leader, unless the group has ended here.
+    /// Replaces the route to the leader, unless the group is closed on this node.
     pub(crate) fn set_route(&self, route: Option<LeaderRoute>) {
         self.route.send_if_modified(|current| {
             if current.is_err() {
@@ -259,7 +258,7 @@ impl GroupInner {
         });
     }
 
-    /// A client is served by this member from now on, or by none.
+    /// On a client, sets or clears the route through the serving member.
     pub(crate) fn serve_by(&self, remote: Option<&Arc<Remote>>) {
         self.route.send_if_modified(|current| {
             let Ok(known) = current else {
@@ -277,11 +276,11 @@ impl GroupInner {
         });
     }
 
-    /// No more commands, for this reason; the first stays.
+    /// Rejects all further commands. The first reason is kept.
     pub(crate) fn end(&self, ended: CloseReason) {
         let superseded = ended == CloseReason::Superseded;
         self.route.send_if_modified(|current| {
-            // What is superseded can still be closed or stopped.
+            // A superseded group can still be closed or stopped.
             let first =
                 !matches!(current, Err(before) if superseded || *before != CloseReason::Superseded);
             if first {
@@ -291,7 +290,7 @@ impl GroupInner {
         });
     }
 
-    /// The charter that had ended goes on.
+    /// Accepts commands again after a superseded charter is resumed.
     pub(crate) fn resume(&self) {
         self.route.send_if_modified(|current| {
             let ended = matches!(current, Err(CloseReason::Superseded));
@@ -302,7 +301,7 @@ impl GroupInner {
         });
     }
 
-    /// This node may not take part, for this reason.
+    /// Closes the group because this node may not take part.
     pub(crate) fn refuse(&self, why: Refusal) {
         let text = why.to_string();
         self.close(CloseReason::Refused(why), text);
@@ -318,12 +317,11 @@ impl GroupInner {
         });
     }
 
-    /// How the group is doing.
     pub(crate) fn status(&self) -> &watch::Sender<GroupStatus> {
         &self.status
     }
 
-    /// Changes how the group is doing.
+    /// Publishes a new status and updates the metrics.
     pub(crate) fn set_status(&self, now: GroupStatus) {
         self.status.send_if_modified(|status| {
             let before = std::mem::replace(status, now);
@@ -332,7 +330,7 @@ impl GroupInner {
         });
     }
 
-    /// Tells why this node does not take part yet.
+    /// Publishes why this node does not take part yet.
     pub(crate) fn wait_for(&self, unavailable: Unavailable) {
         self.status.send_modify(|status| {
             status.phase = Phase::Founding(unavailable.to_string());
@@ -340,12 +338,11 @@ impl GroupInner {
         });
     }
 
-    /// What operators order of the charter that runs here.
+    /// Admin requests to end or resume the local charter.
     pub(crate) fn charter_orders(&self) -> &CharterRequests {
         &self.charter_orders
     }
 
-    /// What operators ask for.
     pub(crate) fn asked(&self) -> &watch::Sender<RecoveryRequests> {
         &self.asked
     }
@@ -371,7 +368,7 @@ impl GroupInner {
         }
     }
 
-    /// What commands are answered once nothing drives the group any more.
+    /// The error that commands fail with after the driver has exited.
     pub(crate) fn gone(&self) -> GroupError {
         match &*self.route.borrow() {
             Err(ended) => ended.error(),

@@ -1,8 +1,9 @@
-//! Commands and queries on their way to the leader from members that do not lead, and to any member from clients.
+//! Sends commands and queries from a member to the leader, or from a client to any member.
 //!
-//! One stream for all requests of a member or client: each carries a number, and is [answered](crate::groups::leader::request_server) as soon
-//! as its answer is known. When the stream breaks, whoever waits is told so and sends the command again elsewhere, with
-//! the session and sequence that it has.
+//! All requests of a member or client share one stream. Each request has an id and is
+//! [answered](crate::groups::leader::request_server) as soon as its result is known. If the stream
+//! breaks, all pending requests fail. Their callers retry on another route, with the same session
+//! and sequence number.
 
 use std::{
     collections::BTreeMap,
@@ -32,26 +33,26 @@ use crate::{
     wire,
 };
 
-/// Requests that wait to be sent; more wait to be let in.
+/// Capacity of the send queue. Further requests wait for room.
 const BACKLOG: usize = 1024;
-/// Bytes of memory that are kept for what is written next: 16 KiB.
+/// Capacity that the write buffer retains between writes: 16 KiB.
 const KEPT: usize = 16 * 1024;
-/// Bytes that are written at once, about: 64 KiB.
+/// Approximate maximum size of one write: 64 KiB.
 pub(crate) const WRITE: usize = 64 * 1024;
 
-/// What is asked: of a leader by other members, and of any member by clients.
+/// A request from a member to the leader, or from a client to any member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Apply this.
+    /// Applies an item.
     Submit { id: u64, item: Item },
-    /// How far has the log to be applied for a query that is asked now? Only members ask.
+    /// Asks for the read index. Only members send this.
     Read { id: u64 },
-    /// Answer this query. Only clients ask.
+    /// Runs a query. Only clients send this.
     Query { id: u64, query: Bytes },
 }
 
 impl Request {
-    /// How many bytes it holds, about.
+    /// The approximate size, in bytes.
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Submit {
@@ -68,7 +69,6 @@ impl Request {
     }
 }
 
-/// What it answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
     Submitted {
@@ -83,11 +83,11 @@ pub(crate) enum Response {
         id: u64,
         result: Answered,
     },
-    /// How the group is doing; to clients, without being asked.
+    /// A status update, pushed to clients without a request.
     Standing(GroupStatusUpdate),
 }
 
-/// The way to a member that answers. Clones share it.
+/// The requesting end of a stream to a member. Clones share the stream.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderClient {
     requests: mpsc::Sender<Request>,
@@ -104,7 +104,8 @@ struct PendingRequests {
 }
 
 impl PendingRequests {
-    /// Whether more than one waits for what becomes of an item. Who knows that already does not.
+    /// Whether more than one caller waits for the result of an item. Callers that already have
+    /// their result do not count.
     fn are_several(&self) -> bool {
         let waiting = self.submitted.values().rev();
         waiting.filter(|reply| !reply.is_closed()).nth(1).is_some()
@@ -112,7 +113,8 @@ impl PendingRequests {
 }
 
 impl LeaderClient {
-    /// Uses a stream to a member, until it breaks. What it says of the group without being asked goes to `standing`.
+    /// Starts a task that drives the stream until it breaks. Status updates from the member go to
+    /// the watch channel.
     pub(crate) fn start(
         halves: Halves,
         standing: watch::Sender<Option<GroupStatusUpdate>>,
@@ -125,7 +127,8 @@ impl LeaderClient {
             waiting: waiting.clone(),
         };
         let Link { tx, rx } = Link::<Request, Response>::resume(halves, wire::MAX_FRAME);
-        // Tells even if the set is cancelled and never runs this.
+        // Created outside the task, so that requests fail even if the task is cancelled before it
+        // runs.
         let guard = Guard(waiting);
         tasks.spawn(async move {
             let guard = guard;
@@ -135,14 +138,13 @@ impl LeaderClient {
             let received = receive(rx, &guard.0, &standing);
             tokio::select! {
                 biased;
-                result = received => debug!(?result, "a way to the leader is gone"),
-                result = sent => debug!(?result, "a way to the leader is gone"),
+                result = received => debug!(?result, "stream to the leader closed"),
+                result = sent => debug!(?result, "stream to the leader closed"),
             }
         });
         forwarding
     }
 
-    /// Whether it is of no use any more.
     pub(crate) fn is_closed(&self) -> bool {
         lock(&self.waiting).closed
     }
@@ -153,7 +155,8 @@ impl LeaderClient {
         told.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
-    /// The same, once it waits to be sent. Dropped before that, it is not sent.
+    /// Queues an item and returns the receiver for its result. If the future is dropped before it
+    /// completes, the item is not sent.
     pub(crate) async fn send(&self, item: Item) -> Result<ResultReceiver, SubmitError> {
         let asked = self.ask(
             |waiting| &mut waiting.submitted,
@@ -162,7 +165,7 @@ impl LeaderClient {
         asked.await
     }
 
-    /// Asks the leader how far the log has to be applied for a query that is asked now.
+    /// Asks the leader for the read index.
     pub(crate) async fn read(&self) -> ReadIndexResult {
         let asked = self.ask(|waiting| &mut waiting.reads, |id| Request::Read { id });
         asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
@@ -177,13 +180,13 @@ impl LeaderClient {
         asked.await?.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
-    /// Whether nobody waits for an answer.
+    /// Whether no item or query is waiting for a response.
     pub(crate) fn is_idle(&self) -> bool {
         let waiting = lock(&self.waiting);
         waiting.submitted.is_empty() && waiting.queries.is_empty()
     }
 
-    /// Sends a request, whose answer is told among those of its kind.
+    /// Queues a request, and registers its reply channel in the map that `kind` selects.
     async fn ask<T>(
         &self,
         kind: impl Fn(&mut PendingRequests) -> &mut PendingReply<T>,
@@ -191,7 +194,8 @@ impl LeaderClient {
     ) -> Result<oneshot::Receiver<Result<T, SubmitError>>, SubmitError> {
         let (reply, told) = oneshot::channel();
         const UNSENT: SubmitError = SubmitError::NotLeader { leader: None };
-        // Room first: whoever gives the call up while it waits for that has not asked.
+        // Reserve room first, so that a call that is cancelled while it waits leaves no request
+        // behind.
         let room = match self.requests.try_reserve() {
             Ok(room) => room,
             Err(TrySendError::Closed(())) => return Err(UNSENT),
@@ -215,10 +219,10 @@ impl LeaderClient {
     }
 }
 
-/// Those who wait for answers of a kind, by the numbers of their requests.
+/// The reply channels for one kind of request, by request id.
 type PendingReply<T> = BTreeMap<u64, oneshot::Sender<Result<T, SubmitError>>>;
 
-/// Tells who waits that no answer comes.
+/// Fails all pending requests when it is dropped.
 struct Guard(Arc<Mutex<PendingRequests>>);
 
 impl Drop for Guard {
@@ -239,7 +243,8 @@ async fn send(
     let mut bytes = Vec::new();
     while let Some(first) = queue.recv().await {
         if lock(waiting).are_several() {
-            // Those who were answered together ask again together: all that can run do so first.
+            // Callers that were answered together call again together, so let all runnable callers
+            // enqueue first.
             tokio::task::yield_now().await;
         }
         wire::encode_frame_onto(&first, wire::MAX_FRAME, &mut bytes)?;
@@ -260,7 +265,7 @@ async fn receive(
     waiting: &Mutex<PendingRequests>,
     standing: &watch::Sender<Option<GroupStatusUpdate>>,
 ) -> Result<(), LinkError> {
-    // Who asked may have gone.
+    // Send errors are ignored, because a caller may have stopped waiting.
     while let Some(response) = rx.recv().await? {
         match response {
             Response::Submitted { id, result } => {
@@ -284,7 +289,7 @@ async fn receive(
     Ok(())
 }
 
-/// Makes room for what is written next, in the same memory unless that was a lot.
+/// Clears a write buffer for reuse, and frees any excess capacity.
 pub(crate) fn emptied(bytes: &mut Vec<u8>) {
     bytes.clear();
     bytes.shrink_to(KEPT);
@@ -319,7 +324,7 @@ mod tests {
             Ok(Request::Submit { id: 0, .. })
         ));
 
-        // The room that it waited for is there for others.
+        // The queue slot that the cancelled request waited for is still available.
         let third = forwarding.send(item()).now_or_never();
         assert!(matches!(third, Some(Ok(_))));
         assert!(matches!(

@@ -1,8 +1,9 @@
-//! Commands of one call, or of several that [join](super::call_batcher), on their way into the log and to their outputs.
+//! Drives the commands of one call, or of a [batch of calls](super::call_batcher), into the log and
+//! returns their outputs.
 //!
-//! An execution may be waited for in several goes: whoever gives up waiting leaves it where it is, and it goes on from
-//! there once somebody waits again. So it need not lie on the heap before it takes too long, and most never do. What is
-//! seldom waited for is kept out of the future that waits, in futures of its own that are made when they are wanted.
+//! Waiting for a `PendingCommand` is cancel-safe: a later wait resumes where the earlier wait
+//! stopped. So the command moves to the heap only after a timeout, which is rare. Rare waits use
+//! separate boxed futures, which keeps the main future small.
 
 use std::{pin::pin, sync::Arc};
 
@@ -26,42 +27,42 @@ use crate::{
     id::PeerId,
 };
 
-/// Commands that are applied as one item, all together unless they are those of several calls. Dropping it gives them
-/// up: they may still be applied, once.
+/// Commands that are submitted as one item. They are applied atomically unless they come from
+/// several calls.
+///
+/// Dropping this value stops the retries. The commands may still be applied, at most once.
 #[derive(Debug)]
 pub(crate) struct PendingCommand {
     shared: Arc<GroupInner>,
     count: u32,
     commands: Bytes,
-    /// Whether they are those of several calls, and stand for themselves.
+    /// Whether the commands come from several calls and are independent of each other.
     apart: bool,
-    /// Whether there was room for it among what is under way.
+    /// Whether the in-flight permits have been acquired.
     acquire_permits: bool,
-    /// Whether it waits for room with what sends it, or did when whoever waited gave up.
+    /// Whether the item is waiting for room in the send queue, or was when the wait was cancelled.
     queues: bool,
     stage: Stage,
-    /// What tells them apart from all others of this node, once they were to be sent.
+    /// The sequence number that identifies the item. Allocated just before the first send.
     place: Option<SequenceSlot>,
     sends: u64,
-    /// The command that a voter does not know, by what a later leader said, and the voter.
+    /// A command and a voter that does not know it, as reported by a leader on a retry.
     unsupported: Option<Box<(u64, PeerId)>>,
 }
 
-/// How far they have come.
 #[derive(Debug)]
 enum Stage {
-    /// They go with those of others.
+    /// The command is part of a batch of calls.
     Joined(BatchedCall),
-    /// They are to be sent, or sent again.
+    /// The item must be sent or resent.
     Due,
-    /// They were sent.
     Sent(InFlight),
-    /// They were applied there, and returned this.
+    /// The item was applied at this log position with these outputs. The local replica may still be
+    /// behind.
     Applied(LogId, Blob),
 }
 
 impl PendingCommand {
-    /// Begins to apply `count` commands.
     pub(crate) fn new(
         shared: Arc<GroupInner>,
         count: u32,
@@ -101,7 +102,7 @@ impl PendingCommand {
         })
     }
 
-    /// Begins to apply one command, with those of others if there are many.
+    /// Starts one command, which is batched with other calls if many are in flight.
     pub(crate) fn of_one(shared: Arc<GroupInner>, command: Bytes) -> Result<Self, GroupError> {
         let mut execution = Self::new(shared, 1, command)?;
         let (shared, command) = (&execution.shared, &execution.commands);
@@ -113,7 +114,7 @@ impl PendingCommand {
         Ok(execution)
     }
 
-    /// Begins to apply the commands of `count` calls, which are applied as [`Item::Calls`] are.
+    /// Starts the commands of `count` calls as one [`Item::Calls`].
     pub(crate) fn of_calls(
         shared: Arc<GroupInner>,
         count: u32,
@@ -122,7 +123,8 @@ impl PendingCommand {
         Self::begin(shared, count, commands, true)
     }
 
-    /// Whether they may have been applied, or may be yet. What waits to be sent with others is taken back.
+    /// Whether the commands may have been applied, or may still be. A command that is still queued
+    /// for a batch is removed from that queue.
     pub(crate) fn is_sent(&mut self) -> bool {
         match &self.stage {
             Stage::Joined(wait) if self.shared.client().joining().take_back(wait) => {
@@ -134,12 +136,13 @@ impl PendingCommand {
         }
     }
 
-    /// Whether they were not sent as there was too much before them, when whoever waited gave up.
+    /// Whether back-pressure was holding the commands when the wait was cancelled.
     pub(crate) fn waits_for_room(&self) -> bool {
         !self.acquire_permits || self.queues
     }
 
-    /// Waits for their outputs, which this replica has applied by then. Not to be asked again once it has told.
+    /// Waits until the local replica has applied the commands, and returns their outputs. Must not
+    /// be called again after it returns.
     pub(crate) async fn outcome(&mut self) -> Result<Blob, GroupError> {
         if let Stage::Joined(wait) = &mut self.stage {
             let joined = wait.await;
@@ -157,7 +160,7 @@ impl PendingCommand {
                 pin!(client.acquire_permits(&self.shared, self.commands.len()));
             match acquire_permits.as_mut().now_or_never() {
                 Some(acquire_permits) => acquire_permits?,
-                // Each of the calls waits for itself.
+                // Fail the batch, so that each call waits for permits on its own.
                 None if self.apart => return Err(GroupError::Busy),
                 None => acquire_permits.await?,
             }
@@ -177,9 +180,10 @@ impl PendingCommand {
                 Stage::Due | Stage::Joined(_) => {
                     let route = match known(&mut routes) {
                         Some(route) => route,
-                        // What was sent may be applied, whatever becomes of the log here.
+                        // A sent item may still be applied, so keep waiting even if the local log
+                        // is unavailable.
                         None if self.sends > 0 => usable(&self.shared, &mut routes).boxed().await?,
-                        // The same: what is missing is told to each.
+                        // Fail the batch, so that each call gets its own error.
                         None if self.apart => {
                             return Err(GroupError::Unavailable(Unavailable::NoLeader));
                         }
@@ -197,7 +201,7 @@ impl PendingCommand {
         }
     }
 
-    /// Sends them once. `false` says that they have to be sent again.
+    /// Makes one attempt to send the item. Returns `false` if a retry is needed.
     async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
         if !self.is_placed(route.charter_id())? {
             self.place = ClientSession::place(&self.shared, route).await?;
@@ -224,17 +228,16 @@ impl PendingCommand {
         }
     }
 
-    /// Whether its place is one in a session of this charter.
+    /// Whether the item has a sequence number in a session of this charter.
     fn is_placed(&self, charter_id: CharterId) -> Result<bool, GroupError> {
         match &self.place {
             Some(place) if place.charter_id() == charter_id => Ok(true),
-            // What was sent under one charter means nothing under another.
+            // A sequence number from one charter means nothing under another, so a retry is unsafe.
             Some(_) if self.sends > 0 => Err(GroupError::SessionExpired),
             _ => Ok(false),
         }
     }
 
-    /// What is to be sent.
     fn item(&self) -> Option<Item> {
         let request = self.place.as_ref()?.request();
         if self.unsupported.is_some() {
@@ -255,7 +258,7 @@ impl PendingCommand {
         })
     }
 
-    /// What became of what was sent. `false` says that something has to be sent again.
+    /// Handles the result of an attempt. Returns `false` if a retry is needed.
     fn judge(&mut self, fate: SubmitResult) -> Result<bool, GroupError> {
         let first = self.sends == 1;
         self.stage = Stage::Due;
@@ -277,7 +280,7 @@ impl PendingCommand {
                     if !first {
                         return Err(GroupError::SessionExpired);
                     }
-                    // It was sent once and not applied then: a new session may try.
+                    // The only attempt was not applied, so a retry in a new session is safe.
                     self.sends = 0;
                 }
                 ItemReply::Answered => return Err(GroupError::SessionExpired),
@@ -292,14 +295,15 @@ impl PendingCommand {
             Err(SubmitError::Unsupported { command, peer }) if first => {
                 return Err(self.shared.unsupported(command, peer));
             }
-            // It was sent before, and may have been applied then: the log decides.
+            // An earlier attempt may have been applied. Withdraw the command and let the log
+            // decide.
             Err(SubmitError::Unsupported { command, peer }) => {
                 debug!("a command is withdrawn");
                 self.unsupported = Some(Box::new((command, peer)));
             }
             Err(failed @ (SubmitError::NotLeader { .. } | SubmitError::Busy)) if first => {
                 debug!(?failed, "a command is sent again");
-                // It was not applied, and never will be.
+                // This attempt was not applied and never will be.
                 self.sends = 0;
             }
             Err(failed) => debug!(?failed, "a command is sent again"),
@@ -338,7 +342,7 @@ mod tests {
         PendingCommand::new(shared.clone(), 1, Bytes::from_static(b"?")).unwrap()
     }
 
-    /// One that has a place in a session.
+    /// A command that has a sequence number in a session.
     fn placed(tasks: &Tasks) -> PendingCommand {
         let shared = shared(tasks);
         let place = shared
@@ -349,7 +353,7 @@ mod tests {
         execution
     }
 
-    /// It was sent, and this is what became of it.
+    /// Simulates one attempt with the given result.
     fn sent(execution: &mut PendingCommand, fate: SubmitResult) -> Result<bool, GroupError> {
         execution.sends += 1;
         execution.judge(fate)
@@ -378,7 +382,8 @@ mod tests {
         let refused = sent(&mut placed(&tasks), Err(unsupported()));
         assert!(matches!(refused, Err(GroupError::Unsupported(_))));
 
-        // Lost on the way, then refused by another leader: whether the first was applied the log says.
+        // The first attempt is lost and another leader refuses the retry. The log decides whether
+        // the first attempt was applied.
         let lost = || {
             let mut execution = placed(&tasks);
             let request = execution.place.as_ref().unwrap().request();
@@ -415,7 +420,7 @@ mod tests {
         assert!(execution.is_sent());
         tell.send(Ok((at, ItemReply::Applied(outputs.clone()))))
             .unwrap();
-        // It is applied there, and not here yet.
+        // The leader has applied the command, but the local replica has not.
         assert!(execution.outcome().now_or_never().is_none());
         execution.shared.progress().advance(at.index);
         assert_eq!(
@@ -423,7 +428,7 @@ mod tests {
             outputs
         );
 
-        // What was lost goes again as what it was, whoever waits.
+        // A lost item is resent unchanged, whichever wait resumes it.
         let mut lost = placed(&tasks);
         let (tell, told) = tokio::sync::oneshot::channel::<SubmitResult>();
         (lost.sends, lost.stage) = (1, Stage::Sent(told.into()));
@@ -464,7 +469,7 @@ mod tests {
     async fn room_is_given_back() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = shared(&tasks);
-        // As many as there is room for, of so many bytes.
+        // Counts the commands of `len` bytes that get permits.
         let full = |len: usize| {
             let mut all = Vec::new();
             loop {
@@ -488,7 +493,7 @@ mod tests {
         let tasks = Tasks::new(tracing::Span::none());
         let mut execution = execution(&shared(&tasks));
         let (held, waits) = (size_of_val(&execution), size_of_val(&execution.outcome()));
-        // Both lie in the future of whoever calls.
+        // Both are stored inline in the caller's future.
         assert!(held <= 256 && waits <= 704, "{held} and {waits} bytes");
     }
 }

@@ -1,4 +1,4 @@
-//! The way to the leader of a group.
+//! The route to the leader of a group.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -34,41 +34,40 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest header, in bytes.
 const MAX_HEADER: usize = 1024;
 
-/// The way to the leader. Clones share it.
+/// The route to the leader. Clones share it.
 #[derive(Clone)]
 pub(crate) enum LeaderRoute {
-    /// This member leads.
+    /// This member is the leader.
     Here(Arc<Replica>),
-    /// Another one does.
+    /// Another member is the leader.
     There(Arc<PeerRoute>),
-    /// This node is no member: one that is passes on what it is sent.
+    /// This node is a client, and a member forwards its requests.
     Remote(Arc<Remote>),
 }
 
-/// A way on which items are handed over.
+/// A route that is ready to accept items.
 #[derive(Debug)]
 pub(crate) enum OpenRoute<'r> {
-    /// To the proposer here.
+    /// To the local proposer.
     Here(&'r Replica),
-    /// To that of another member.
+    /// To the proposer of another member.
     There(&'r PeerRoute, LeaderClient),
-    /// To a member that passes them on.
+    /// To a member that forwards the items.
     Remote(&'r Arc<Remote>),
 }
 
-/// The way to a leader that is another member.
+/// The route to a leader on another node.
 #[derive(Debug)]
 pub(crate) struct PeerRoute {
     local_member: Arc<LocalMember>,
     charter_id: CharterId,
     leader: MemberId,
-    /// Cancelled once another way replaces this one.
+    /// Cancelled when another route replaces this one.
     tasks: Tasks,
     open: Mutex<Option<LeaderClient>>,
 }
 
 impl LeaderRoute {
-    /// The way to another member.
     pub(crate) fn there(
         local_member: Arc<LocalMember>,
         charter_id: CharterId,
@@ -84,15 +83,14 @@ impl LeaderRoute {
         }))
     }
 
-    /// Tells whoever waits for an answer that none comes on this way: a leader that died says nothing, and its
-    /// connection takes seconds to.
+    /// Fails all pending requests on this route. The connection to a dead leader would take seconds
+    /// to time out.
     pub(crate) fn close(&self) {
         if let Self::There(there) = self {
             there.tasks.cancel();
         }
     }
 
-    /// The charter's epoch.
     pub(crate) fn charter_id(&self) -> CharterId {
         match self {
             Self::Here(replica) => replica.charter_id(),
@@ -101,7 +99,7 @@ impl LeaderRoute {
         }
     }
 
-    /// Whom it leads to: the leader, or the member that serves a client.
+    /// The far end of the route: the leader or, on a client, the serving member.
     pub(crate) fn leader(&self) -> MemberId {
         match self {
             Self::Here(replica) => replica.me(),
@@ -115,7 +113,7 @@ impl LeaderRoute {
         self.opened().await?.send(item).await?.await
     }
 
-    /// The way, once items can be handed over on it.
+    /// Opens the route's stream if needed.
     pub(crate) async fn opened(&self) -> Result<OpenRoute<'_>, SubmitError> {
         Ok(match self {
             Self::Here(replica) => OpenRoute::Here(replica),
@@ -124,28 +122,30 @@ impl LeaderRoute {
         })
     }
 
-    /// Has a member answer a query, for a client without a replica.
+    /// Sends a query to the serving member. Only for clients.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
         match self {
             Self::Remote(remote) => remote.query(query).await,
-            // A member has a state of its own.
+            // A member answers queries from its own state.
             Self::Here(_) | Self::There(_) => Err(SubmitError::Malformed),
         }
     }
 
-    /// Asks the leader how far the log has to be applied for a query that is asked now.
+    /// Asks the leader for the index that a replica must apply before it serves a linearizable
+    /// read.
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match self {
             Self::Here(replica) => replica.read_index().await,
             Self::There(there) => there.forwarding().await?.read().await,
-            // A client has no state that it could read.
+            // A client has no state to read.
             Self::Remote(_) => Err(SubmitError::Malformed),
         }
     }
 }
 
 impl OpenRoute<'_> {
-    /// Asks the leader to apply an item, once there is room for it. Dropped before that, it was not handed over.
+    /// Waits for room, then hands an item over. If the future is dropped while it waits, the item
+    /// is not sent.
     pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
         match self {
             Self::Here(replica) => replica.send(item).await,
@@ -163,13 +163,13 @@ impl OpenRoute<'_> {
 }
 
 impl PeerRoute {
-    /// What the replica here will answer.
+    /// Registers for the result that the local replica produces when it applies the request.
     fn expect(&self, request: &Request) -> ResultFuture {
         let progress = self.local_member.shared().progress();
         progress.outcomes().expect(self.charter_id, request)
     }
 
-    /// The stream to the leader, opened if there is none in order.
+    /// Returns the stream to the leader, and opens a new one if it is missing or closed.
     async fn forwarding(&self) -> Result<LeaderClient, SubmitError> {
         if let Ok(open) = self.open.try_lock()
             && let Some(forwarding) = open.as_ref().filter(|open| !open.is_closed())
@@ -205,14 +205,14 @@ impl PeerRoute {
             kind: Kind::Forward,
         };
         let halves = self.local_member.open(header).await?;
-        // Leaders tell members how the group is doing in other ways.
+        // Members do not get status updates on this stream.
         let (told, _) = watch::channel(None);
         Ok(LeaderClient::start(halves, told, &self.tasks))
     }
 }
 
 impl LocalMember {
-    /// Opens a stream of the group to a bonded member.
+    /// Opens a stream of the group to a member that has a peer session with this node.
     pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
         let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
         let connection = &peer_session.line.connection;

@@ -1,8 +1,10 @@
-//! How the commands of this node get applied, once each, whoever leads.
+//! The client session, which ensures that each command of this node is applied once across leader
+//! changes.
 //!
-//! The handles of a group share one session. Each call [sends](super::pending_command) its command itself, unless it
-//! [joins](super::call_batcher) others, and again with the same session and sequence whenever the way to the leader breaks,
-//! until there is an answer; dropping the call ends that, and counts as if it had been answered.
+//! The handles of a group share one session. Each call [sends](super::pending_command) its own
+//! command, unless the call is [batched](super::call_batcher). Whenever the route to the leader
+//! breaks, the call retries with the same session and sequence number until it gets an answer.
+//! Dropping the call stops the retries and marks its sequence number as answered.
 
 use std::{
     collections::BTreeSet,
@@ -35,21 +37,21 @@ use crate::{
     rt::{self, lock, watch},
 };
 
-/// Commands of this node that are under way at once, those that go together being one; more wait to be sent.
+/// Maximum number of this node's items in flight. A batch is one item. Further items wait.
 const MAX_IN_FLIGHT: usize = 2048;
-/// Kibibytes of commands of this node that are under way at once; more wait to be sent: 64 MiB.
+/// Maximum size of this node's commands in flight, in KiB: 64 MiB. Further commands wait.
 const MAX_KIB: u32 = 64 * 1024;
 /// How long to wait before a command is sent again to the same leader.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// How long a replica waits for an entry before it asks again how far the log is committed.
+/// How long a replica waits for an entry before it asks for the read index again.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
-/// What the handles of a group share of their session.
+/// The session and the in-flight limits that the handles of a group share.
 #[derive(Debug)]
 pub(crate) struct ClientSession {
     session: Mutex<Session>,
-    /// Held by whoever opens a session.
+    /// Held while a session is being opened.
     opening: Arc<Turn<()>>,
     under_way: Semaphore,
     kib: Semaphore,
@@ -61,7 +63,7 @@ struct Session {
     /// The session, and the charter under which it was opened.
     id: Option<(CharterId, SessionId)>,
     next: u64,
-    /// Sequences whose answers are waited for.
+    /// The sequence numbers that are still waiting for an answer.
     unanswered: BTreeSet<u64>,
 }
 
@@ -77,7 +79,7 @@ impl Default for ClientSession {
     }
 }
 
-/// A place in the session; given back when it is dropped.
+/// A sequence number in the session. Dropping the slot marks the number as answered.
 #[derive(Debug)]
 pub(crate) struct SequenceSlot {
     shared: Arc<GroupInner>,
@@ -91,7 +93,7 @@ impl SequenceSlot {
         self.session.0
     }
 
-    /// What tells what is sent from here apart.
+    /// The request id by which the group detects duplicates.
     pub(crate) fn request(&self) -> Request {
         let session = lock(&self.shared.client().session);
         let current = session.id == Some(self.session);
@@ -103,7 +105,7 @@ impl SequenceSlot {
         }
     }
 
-    /// The group does not know the session.
+    /// Discards the session, because the group no longer knows it.
     pub(crate) fn forget(self) {
         self.shared.client().forget(self.session);
     }
@@ -119,8 +121,8 @@ impl Drop for SequenceSlot {
 }
 
 impl ClientSession {
-    /// Waits until there is room for so many bytes of commands, unless the log here cannot be opened, or this client is
-    /// refused.
+    /// Waits for the permits to send an item of `bytes` bytes. Fails if the local log cannot be
+    /// opened or this client is refused.
     pub(crate) async fn acquire_permits(
         &self,
         shared: &GroupInner,
@@ -133,34 +135,34 @@ impl ClientSession {
         Ok(())
     }
 
-    /// They are under way no longer.
     pub(crate) fn release_permits(&self, bytes: usize) {
         self.under_way.add_permits(1);
         self.kib.add_permits(kib(bytes) as usize);
     }
 
-    /// The calls of this node that may join each other.
     pub(crate) fn joining(&self) -> &CallBatcher {
         &self.joining
     }
 
-    /// Waits until this replica may answer a query that is asked now.
+    /// Waits until this replica can serve a linearizable read.
     pub(crate) async fn read(shared: &Arc<GroupInner>) -> Result<(), GroupError> {
         Self::catch_up(shared).await.map(drop)
     }
 
-    /// Waits until all is applied here that is committed now; returns how many entries that are, or a few more.
+    /// Waits until this replica has applied all entries that are committed now. Returns the number
+    /// of such entries, or slightly more.
     pub(crate) async fn catch_up(shared: &Arc<GroupInner>) -> Result<u64, GroupError> {
         caught_up(shared, || Self::committed(shared)).await
     }
 
-    /// The last entry that is committed now, which this replica may not have applied yet. `None` if there is nothing to
-    /// wait for.
+    /// Fetches the index of the last committed entry, which this replica may not have applied yet.
+    /// Returns `None` if there is nothing to wait for.
     async fn committed(shared: &Arc<GroupInner>) -> Result<Option<u64>, GroupError> {
         let mut routes = shared.routes();
         loop {
             let route = match or_unavailable(shared, usable(shared, &mut routes)).await? {
-                // Nothing was applied behind the verdict, which this replica has applied.
+                // This replica has applied the entry that ended the charter, and no command is
+                // applied after that entry.
                 Err(GroupError::Superseded) => return Ok(None),
                 route => route?,
             };
@@ -171,14 +173,14 @@ impl ClientSession {
             match found {
                 Ok(index) => return Ok(index),
                 Err(failed) => {
-                    debug!(?failed, "a round of queries is asked again");
+                    debug!(?failed, "retrying a read index request");
                     pause(&mut routes).await;
                 }
             }
         }
     }
 
-    /// Has a member answer a query, for a client without a replica.
+    /// Sends a query to the serving member, with retries. Only for clients.
     pub(crate) async fn query(
         shared: &Arc<GroupInner>,
         query: &Bytes,
@@ -196,7 +198,7 @@ impl ClientSession {
             match route.query(query.clone()).await {
                 Ok(answered) => return Ok(answered),
                 Err(failed) => {
-                    debug!(?failed, "a query is asked again");
+                    debug!(?failed, "retrying a query");
                     pause(&mut routes).await;
                 }
             }
@@ -216,7 +218,8 @@ impl ClientSession {
         }
     }
 
-    /// A place in the session, which is opened if there is none. `None` if the leader did not open one.
+    /// Allocates a sequence number, and opens a session first if needed. Returns `None` if the
+    /// leader did not open a session.
     pub(crate) async fn place(
         shared: &Arc<GroupInner>,
         route: &LeaderRoute,
@@ -227,7 +230,8 @@ impl ClientSession {
         }
     }
 
-    /// Opens a session, unless somebody else does just now; a place in it.
+    /// Opens a session, unless a concurrent call has just opened one, and allocates a sequence
+    /// number.
     async fn open(
         shared: &Arc<GroupInner>,
         route: &LeaderRoute,
@@ -236,7 +240,8 @@ impl ClientSession {
         if let Some(place) = shared.client().allocate(shared, route.charter_id()) {
             return Ok(Some(place));
         }
-        // Whoever gave the call up would leave a session behind that nobody knows.
+        // Open the session in a task. Otherwise, a cancelled call would leave an orphaned session
+        // in the group.
         let (told, opened) = oneshot::channel();
         let (opening, way) = (shared.clone(), route.clone());
         shared.tasks().spawn(async move {
@@ -265,7 +270,7 @@ impl ClientSession {
         }
     }
 
-    /// A place in a session that was opened.
+    /// Installs an open session and allocates a sequence number in it.
     #[cfg(test)]
     pub(crate) fn opened(
         &self,
@@ -281,7 +286,8 @@ impl ClientSession {
         let mut session = lock(&self.session);
         let (known, id) = session.id.filter(|(known, _)| *known == charter_id)?;
         let sequence = session.next;
-        // The window of the group is wider than what this node has under way, but for gaps.
+        // The group's window is wider than this node's in-flight limit, but gaps in the unanswered
+        // numbers can still exhaust it.
         let lowest = session.unanswered.first().copied().unwrap_or(sequence);
         if sequence - lowest >= WINDOW {
             return None;
@@ -296,10 +302,13 @@ impl ClientSession {
     }
 }
 
-/// Waits until this replica has applied as many entries as are committed, which `ask` finds out; returns how many.
+/// Waits until this replica has applied the read index that `ask` returns. Returns the number of
+/// entries up to that index.
 ///
-/// A leader counts the first entry of its term before that is committed. If both are lost, the log of the next may be
-/// shorter, and stay so. So it is asked again, and the smallest answer counts: each covers what was committed at first.
+/// A leader's read index includes the first entry of its term, even before that entry is committed.
+/// If the leader and the entry are lost, the next leader's log may stay shorter. So this function
+/// asks again and uses the smallest answer. Every answer covers the entries that were committed at
+/// the start.
 async fn caught_up<F>(shared: &GroupInner, ask: impl Fn() -> F) -> Result<u64, GroupError>
 where
     F: Future<Output = Result<Option<u64>, GroupError>>,
@@ -318,7 +327,7 @@ where
     }
 }
 
-/// Waits for room, unless the log here cannot be opened, or this client is refused.
+/// Waits for permits. Fails if the local log cannot be opened or this client is refused.
 async fn acquire<'a>(
     shared: &GroupInner,
     room: &'a Semaphore,
@@ -331,13 +340,12 @@ async fn acquire<'a>(
     acquired.boxed().await?.map_err(|_| GroupError::Closed)
 }
 
-/// So many bytes of commands in kibibytes, all of which there are at most.
+/// Converts a size to KiB permits, capped at the total number of permits.
 fn kib(bytes: usize) -> u32 {
     let kib = u32::try_from(bytes.div_ceil(1024));
     kib.unwrap_or(MAX_KIB).clamp(1, MAX_KIB)
 }
 
-/// The way to the leader, if there is one now.
 pub(crate) fn known(
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Option<LeaderRoute> {
@@ -347,7 +355,7 @@ pub(crate) fn known(
     }
 }
 
-/// The way to the leader, once there is one.
+/// Waits for a route to the leader. Fails if the group is closed.
 pub(crate) async fn usable(
     shared: &GroupInner,
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
@@ -360,8 +368,8 @@ pub(crate) async fn usable(
     }
 }
 
-/// Waits for something, unless the log here cannot be opened, this client is refused, or there is no quorum and calls
-/// are to fail fast. What is there already costs nothing.
+/// Awaits a future. Fails if the local log cannot be opened, this client is refused, or `fail_fast`
+/// is set and there is no quorum. A future that is already ready costs nothing extra.
 pub(crate) async fn or_unavailable<T>(
     shared: &GroupInner,
     awaited: impl Future<Output = T>,
@@ -384,7 +392,7 @@ pub(crate) async fn or_unavailable<T>(
     }
 }
 
-/// Waits for another way, or a moment.
+/// Waits for a route change or the retry delay, whichever comes first.
 pub(crate) async fn pause(routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>) {
     // Either is a reason to try again.
     drop(rt::timeout(rt::jitter(RETRY), routes.changed()).await);
@@ -399,7 +407,7 @@ mod tests {
     async fn replica_does_not_wait_for_an_entry_that_was_lost() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
-        // What the leaders answer, one after the other, and how far the log is applied by then.
+        // Each pair is a leader's answer and the applied index at that time.
         for (answers, applied, expected) in [
             ([(9, 4), (4, 4), (4, 4)], 4, 5),
             ([(9, 4), (7, 5), (12, 7)], 7, 8),
@@ -423,7 +431,7 @@ mod tests {
         shared.end(CloseReason::Superseded);
         let read = ClientSession::read(&shared).now_or_never();
         assert!(matches!(read, Some(Ok(()))), "{read:?}");
-        // Nothing drives it any more that would keep the state.
+        // A closed group has no driver that keeps the state.
         shared.end(CloseReason::Closed);
         let read = ClientSession::read(&shared).now_or_never();
         assert!(matches!(read, Some(Err(GroupError::Closed))), "{read:?}");

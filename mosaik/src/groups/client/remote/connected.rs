@@ -1,4 +1,4 @@
-//! What keeps a client connected for as long as somebody holds a handle of it.
+//! Keeps a client connected while any of its handles exists.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -10,10 +10,11 @@ use crate::{
     rt::{self, Tasks},
 };
 
-/// How long a client that goes tries to say so.
+/// Time limit for a dropped client to close its session.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// Closes the session of a client that goes, if it can be said in time: what was not said expires by itself.
+/// Closes a client and tries to close its session within `limit`. A session that is not closed
+/// expires later.
 pub(crate) async fn close(shared: Arc<GroupInner>, limit: Duration) {
     let route = shared.routes().borrow().clone().ok().flatten();
     if let (Some(route), Some((charter_id, session))) = (route, shared.client().session())
@@ -28,15 +29,14 @@ pub(crate) async fn close(shared: Arc<GroupInner>, limit: Duration) {
         .send_modify(|status| status.end("left".into()));
 }
 
-/// A client's connection: it ends when this is dropped, and the group forgets the client's session then.
+/// Guards a client's connection. Dropping the guard closes the session and the connection.
 pub(crate) struct Connected {
     shared: Arc<GroupInner>,
-    /// What the connection goes on in.
+    /// The tasks that run the connection.
     tasks: Tasks,
 }
 
 impl Connected {
-    /// Ends `tasks`, the connection of the client with these handles, when it is dropped.
     pub(crate) fn new(shared: Arc<GroupInner>, tasks: Tasks) -> Arc<Self> {
         Arc::new(Self { shared, tasks })
     }

@@ -33,11 +33,12 @@ use crate::{
     transport::Link,
 };
 
-/// How long connecting to a member may take, with all that is said before it serves.
+/// Time limit for connecting to a member, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often it is looked whether somebody waits for an answer.
+/// Interval between checks for pending requests.
 const WATCH: Duration = Duration::from_millis(100);
-/// How long a member may be silent while somebody does, at least; else four times the way to it and back.
+/// How long a member may be silent while requests are pending. If four round trips take longer,
+/// that time applies instead.
 const SILENCE: Duration = Duration::from_millis(500);
 
 /// Keeps a client connected to a member.
@@ -50,7 +51,7 @@ pub(crate) struct Connector {
     pub(crate) tasks: Tasks,
 }
 
-/// The way to the member that serves a client.
+/// The route to the member that serves a client.
 pub(crate) struct Remote {
     charter_id: CharterId,
     member: MemberId,
@@ -59,24 +60,20 @@ pub(crate) struct Remote {
 }
 
 enum MemberRoute {
-    /// It is on this node.
     Here(Arc<Gateway>),
-    /// It is on another one.
     There(LeaderClient),
 }
 
 impl Remote {
-    /// The charter's epoch.
     pub(crate) fn charter_id(&self) -> CharterId {
         self.charter_id
     }
 
-    /// The member.
     pub(crate) fn member(&self) -> MemberId {
         self.member
     }
 
-    /// Has an item applied. How far the log is known to be applied then counts as the client's progress.
+    /// Submits an item, and advances the client's applied index to the item's log index.
     pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();
         async move {
@@ -92,7 +89,7 @@ impl Remote {
         .boxed()
     }
 
-    /// Asks a query.
+    /// Sends a query, and advances the client's applied index to the version of the answer.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
         let answered = match &self.way {
             MemberRoute::Here(gateway) => gateway.query(&query).await,
@@ -111,7 +108,7 @@ struct Served {
     standing: watch::Receiver<Option<GroupStatusUpdate>>,
     now: GroupStatusUpdate,
     since: Instant,
-    /// What keeps the way open.
+    /// The tasks that keep the route open.
     tasks: Tasks,
 }
 
@@ -130,7 +127,7 @@ impl Served {
         }
     }
 
-    /// Waits until something else is known of the group; `false` says that the member serves no longer.
+    /// Waits for a status update. Returns `false` if the member no longer serves the client.
     async fn changed(&mut self) -> bool {
         if self.standing.changed().await.is_err() {
             return false;
@@ -148,10 +145,10 @@ impl Served {
 /// Why a member does not serve the client.
 #[derive(Debug, thiserror::Error)]
 enum Unserved {
-    /// It cannot be reached, or serves nobody now.
+    /// The member is unreachable, or serves no clients at the moment.
     #[error("{0}")]
     Away(String),
-    /// One of the two does not take the other for one of its group.
+    /// One side does not accept the other as part of its group.
     #[error("{0}")]
     Refused(Refusal),
 }
@@ -162,27 +159,28 @@ impl Unserved {
     }
 }
 
-/// Attempts to connect, each with whom it is to.
+/// Connection attempts in progress, each with its peer.
 type Dials = FuturesUnordered<BoxFuture<'static, (PeerId, Result<Served, Unserved>)>>;
 
-/// What is known of the members, and how the client stands with them.
+/// The known members, and the state of the client's connections to them.
 #[derive(Default)]
 struct Known {
     choice: MemberSelection,
     /// The other nodes that can be connected to.
     members: Vec<PeerId>,
-    /// The client's own node, if it is one.
+    /// The client's own node, if it is a member.
     own: Option<PeerId>,
     refusals: BTreeMap<PeerId, Refusal>,
     served: Option<Served>,
     /// The charter that served the client last.
     kept: Option<PinnedCharter>,
-    /// Why the client is connected to none of those who hold another one.
+    /// Explains why the client does not connect to the nodes that hold another charter.
     waits: Option<String>,
 }
 
 impl Known {
-    /// Keeps to the charter that serves the client. Returns until when, if it has no leader now.
+    /// Pins the charter that serves the client. If that charter has no leader, returns the time at
+    /// which the pin expires.
     fn keep(&mut self, now: Instant) -> Option<Instant> {
         let led = self.served.as_ref();
         let led = led.filter(|served| served.now.leader.is_some());
@@ -203,7 +201,8 @@ impl Known {
         Some(until)
     }
 
-    /// Takes in which nodes hold which charter, and which one the client's own node does.
+    /// Updates the candidate members from the charters that the other nodes and the local node
+    /// hold.
     fn list(&mut self, holders: Vec<(PeerId, CharterId)>, own: Option<(PeerId, CharterId)>) {
         let held: Vec<(PeerId, CharterId)> = holders.iter().copied().chain(own).collect();
         let fit = self.kept.as_mut().map(|kept| kept.fit(&held));
@@ -224,7 +223,7 @@ impl Known {
         });
     }
 
-    /// An attempt to connect has ended.
+    /// Handles the result of a connection attempt.
     fn dialed(&mut self, peer: PeerId, outcome: Result<Served, Unserved>) {
         match outcome {
             Ok(served) => {
@@ -243,7 +242,7 @@ impl Known {
         }
     }
 
-    /// The member that served the client does so no longer.
+    /// Handles the loss of the serving member.
     fn lost(&mut self) {
         if let Some(gone) = self.served.take() {
             let peer = gone.remote.member.peer;
@@ -251,7 +250,7 @@ impl Known {
         }
     }
 
-    /// How many voters are missing, if that is why nobody leads: those that no live node is.
+    /// Returns `NoQuorum` if there is no leader and too few voters are on live nodes.
     fn lacks_quorum(&self, served: &Served) -> Option<Unavailable> {
         let membership = served.now.membership.as_ref();
         let membership = membership.filter(|_| served.now.leader.is_none())?;
@@ -270,7 +269,7 @@ impl Known {
         (!quorum.reached()).then_some(lacks)
     }
 
-    /// Who refuses the client, if all do.
+    /// If all members refuse the client, returns one of the refusals.
     fn refused(&self) -> Option<(PeerId, Refusal)> {
         let all = self.own.iter().chain(&self.members);
         let all = all.clone().all(|peer| self.refusals.contains_key(peer));
@@ -280,7 +279,7 @@ impl Known {
 }
 
 impl Connector {
-    /// Keeps the client connected, until it is dropped.
+    /// Keeps the client connected until this future is dropped.
     pub(crate) async fn run(self) {
         let connector = Arc::new(self);
         let mut known = Known::default();
@@ -351,7 +350,7 @@ impl Connector {
         async move { (peer, self.connect(peer, own.as_ref()).await) }.boxed()
     }
 
-    /// The other nodes that hold the group's state, and of which charter.
+    /// The other nodes that hold the group's state, with their charter ids.
     fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, CharterId)> {
         let group = self.shared.id();
         let holders = catalog.iter().filter_map(|entry| {
@@ -379,7 +378,7 @@ impl Connector {
         connected.unwrap_or_else(|_| Err(Unserved::Away("it does not answer".into())))
     }
 
-    /// Why the member on this node does not serve the client, if so.
+    /// The reason why the local member refuses the client, if any.
     fn refuse(&self, local_member: &LocalMember) -> Option<Refusal> {
         if *local_member.key() != self.key {
             return Some(Refusal::Key);
@@ -482,7 +481,7 @@ impl Connector {
         }
     }
 
-    /// Tells the handles how the group is doing.
+    /// Publishes the status and the route to the handles.
     fn show(&self, known: &Known) {
         let served = known.served.as_ref();
         let usable = served.filter(|served| served.now.leader.is_some());
@@ -492,7 +491,7 @@ impl Connector {
         let refusals = known.refusals.iter();
         let mut now = GroupStatus {
             phase: Phase::Connecting,
-            // Not known, and not said.
+            // A client does not know the durability. With `true`, `explain()` does not mention it.
             durable: true,
             refusals: refusals.map(|(peer, why)| (*peer, why.clone())).collect(),
             ..GroupStatus::default()
@@ -509,22 +508,23 @@ impl Connector {
             now.unavailable = refused.map(|(by, why)| Unavailable::Refused { by, why });
         }
         self.shared.status().send_if_modified(|status| {
-            // Who was told that it is over is told nothing else.
+            // `Ended` is final.
             if matches!(status.phase, Phase::Ended(_)) || *status == now {
                 return false;
             }
             *status = now;
             true
         });
-        // Whoever gets an answer sees who gave it.
+        // Set the route after the status, so that a caller with an answer sees the serving member
+        // in the status.
         if let Some(served) = usable {
             self.shared.serve_by(Some(&served.remote));
         }
     }
 }
 
-/// Gives a member up that is silent while somebody waits for its answer: a node that died says nothing, and its
-/// connection takes seconds to.
+/// Disconnects from a member that is silent while requests are pending. The connection to a dead
+/// node would take seconds to time out.
 async fn watch_over(forwarding: LeaderClient, line: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
         rt::sleep(WATCH).await;
@@ -550,7 +550,7 @@ async fn own_changed<T>(serving: Option<&mut watch::Receiver<T>>) {
         Some(serving) => serving.changed().await.is_ok(),
         None => false,
     };
-    // The part of this node is over: the groups of this node change then.
+    // The local member has ended. The change to this node's groups wakes the loop instead.
     if !changed {
         std::future::pending().await
     }

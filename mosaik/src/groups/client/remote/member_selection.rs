@@ -1,9 +1,12 @@
-//! Whom a client is to connect to.
+//! Chooses the member that a client connects to.
 //!
-//! The member on the client's own node, if there is one; else the leader, else anybody, those of the charter first that
-//! newcomers would join. A member that failed is left alone for a while, longer each time. A member that knows of no leader
-//! for [`PATIENCE`] may be cut off from the others: the client tries the next one then, and so on, until one does. Where one
-//! takes its time the next is tried beside it, after D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
+//! The client prefers a member on its own node, then the leader, then any other member. Members of
+//! the charter that a new node would join come first. A member that failed is retried with
+//! exponential back-off.
+//!
+//! A member that knows no leader for [`PATIENCE`] may be partitioned, so the client tries other
+//! members until one knows a leader. If an attempt is slow, the next attempt starts in parallel.
+//! This follows D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -13,17 +16,19 @@ use crate::{
     rt::Instant,
 };
 
-/// How long a member may know of no leader before its client tries another one: as long as an election takes.
+/// How long a member may have no leader before its client tries another member. This is the
+/// duration of an election.
 const PATIENCE: Duration = Duration::from_millis(750);
-/// How long a member that failed is left alone at first.
+/// Initial back-off after a member fails.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// How long at most.
+/// Maximum back-off.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// How long one may take before the next is tried beside it.
+/// Delay before the next connection attempt starts in parallel.
 const STAGGER: Duration = Duration::from_millis(300);
 
-/// The nodes that hold a charter of the group, in the order in which a client tries them: those of the best charter first.
+/// Sorts the nodes into the order in which a client tries them, with the holders of the best
+/// charter first.
 pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, CharterId)> {
     let mut counts: BTreeMap<CharterId, usize> = BTreeMap::new();
     for (_, held) in &holders {
@@ -34,17 +39,17 @@ pub(crate) fn ordered(mut holders: Vec<(PeerId, CharterId)>) -> Vec<(PeerId, Cha
     holders
 }
 
-/// Decides whom to connect to. Times never go back.
+/// Decides which member to connect to. The `now` arguments must never decrease.
 #[derive(Debug, Default)]
 pub(crate) struct MemberSelection {
-    /// Who is being connected to, and since when.
+    /// The start time of each connection attempt in progress.
     dialing: BTreeMap<PeerId, Instant>,
     failures: BTreeMap<PeerId, Failure>,
-    /// When each was connected to last: whoever it is longest ago for comes first.
+    /// The time of the last attempt for each member. The least recently tried member comes first.
     tried: BTreeMap<PeerId, Instant>,
 }
 
-/// A member that failed.
+/// The back-off of a member that failed.
 #[derive(Debug)]
 struct Failure {
     until: Instant,
@@ -55,23 +60,22 @@ struct Failure {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Current {
     pub(crate) peer: PeerId,
-    /// Who leads, as it says.
+    /// The leader, according to this member.
     pub(crate) leader: Option<PeerId>,
-    /// Since when it has said so.
+    /// The time at which `leader` last changed.
     pub(crate) since: Instant,
 }
 
-/// What to do now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Connect to this one.
     Connect(PeerId),
-    /// Wait for news, or until then.
+    /// Wait for a change, or until the deadline.
     Wait(Option<Instant>),
 }
 
 impl MemberSelection {
-    /// What to do, with these members to choose from, the best first, and the client's own node, if it is one.
+    /// Decides the next step. `members` lists the best candidate first. `own` is the client's node,
+    /// if that node is a member.
     pub(crate) fn decide(
         &mut self,
         now: Instant,
@@ -116,21 +120,21 @@ impl MemberSelection {
         }
     }
 
-    /// The client begins to connect to this one.
+    /// Records the start of a connection attempt.
     pub(crate) fn dials(&mut self, now: Instant, peer: PeerId) {
         self.dialing.insert(peer, now);
         self.tried.insert(peer, now);
     }
 
-    /// The client is connected to this one, and gives up to connect to others.
+    /// Records a successful connection and forgets the other attempts.
     pub(crate) fn connected(&mut self, now: Instant, peer: PeerId) {
         self.dialing.clear();
         self.failures.remove(&peer);
         self.tried.insert(peer, now);
     }
 
-    /// This one could not be connected to, or did not serve the client, or does so no longer. `jitter` makes of a pause
-    /// one of about that length.
+    /// Backs off from a member that was unreachable, refused the client or stopped serving it.
+    /// `jitter` randomizes the delay.
     pub(crate) fn failed(
         &mut self,
         now: Instant,
@@ -198,7 +202,7 @@ mod tests {
             now += Duration::from_millis(1);
         }
         assert_eq!(seen.len(), 3);
-        // All are left alone for a while.
+        // All members are in back-off.
         let Decision::Wait(Some(until)) = choice.decide(now, &members, None, None) else {
             panic!("{choice:?}");
         };
@@ -227,7 +231,7 @@ mod tests {
         }
         assert!(pauses[5] > pauses[0] * 4, "{pauses:?}");
         assert!(pauses.iter().all(|pause| *pause <= 2 * LONGEST_PAUSE));
-        // Who leads is served by itself, and one that nobody lists is not connected to.
+        // A client stays with the leader, and does not dial a leader that is not listed.
         let leads = served(2, Some(2), now);
         assert_eq!(
             choice.decide(at, &members, None, leads),
@@ -238,7 +242,7 @@ mod tests {
             choice.decide(at, &members, None, unknown),
             Decision::Wait(None)
         );
-        // It is forgiven once it serves.
+        // A successful connection resets the back-off.
         choice.connected(at, peer(2));
         assert_eq!(decide(&mut choice, at), Decision::Connect(peer(2)));
     }
@@ -256,7 +260,8 @@ mod tests {
         choice.dials(now + STAGGER, peer(2));
         let decision = choice.decide(now + 2 * STAGGER, &members, None, None);
         assert_eq!(decision, Decision::Wait(None));
-        // One that fails is no reason to wait for the other.
+        // The failed member is retried after `STAGGER`, without waiting for the other attempt to
+        // end.
         choice.failed(now + STAGGER, peer(1), |pause| pause);
         let later = now + STAGGER + FIRST_PAUSE;
         let decision = choice.decide(later, &members, None, None);
@@ -277,7 +282,7 @@ mod tests {
         assert_eq!(decision, Decision::Wait(Some(until)));
         let decision = choice.decide(until, &members, None, current);
         assert_eq!(decision, Decision::Connect(peer(2)));
-        // There is nobody else.
+        // There is no other member.
         let decision = choice.decide(until, &[peer(1)], None, current);
         assert_eq!(decision, Decision::Wait(None));
     }
@@ -295,7 +300,7 @@ mod tests {
         let late = now + PATIENCE;
         let decision = choice.decide(late, &members, own, served(7, None, now));
         assert_eq!(decision, Decision::Connect(peer(1)));
-        // While another one serves, the own node is no reason to change.
+        // While another member serves the client, a local member is no reason to switch.
         let decision = choice.decide(now, &members, own, served(1, Some(1), now));
         assert_eq!(decision, Decision::Wait(None));
     }

@@ -1,4 +1,4 @@
-//! What a client and the member that serves it say to each other before the first request.
+//! The handshake and other messages between a client and the member that serves it.
 
 use std::sync::Arc;
 
@@ -24,23 +24,22 @@ use crate::{
 pub(crate) struct Hello {
     /// The client's program.
     pub(crate) version: Version,
-    /// Proves that it knows the group's key, in this session.
+    /// Proves that the client knows the group's key, in this session.
     pub(crate) proof: [u8; 32],
 }
 
-/// The program of a client.
+/// Describes a client's program, for the compatibility check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Version {
-    /// Whether its commands and queries travel by name.
+    /// Whether commands and queries are identified by name.
     pub(crate) named: bool,
-    /// Those that it knows, if so.
+    /// The commands and queries that the client knows, if they are named.
     pub(crate) announced: Arc<Announced>,
-    /// What it takes the types of all for, if they have no names.
+    /// The fingerprint of all types. Compared if the commands and queries are not named.
     pub(crate) fingerprint: Digest,
 }
 
 impl Version {
-    /// That of a program.
     pub(crate) fn of(program: &Program, fingerprint: Digest) -> Self {
         Self {
             named: program.is_named(),
@@ -49,7 +48,8 @@ impl Version {
         }
     }
 
-    /// Why the two do not understand each other, if so. The layout of the state is none of a client's business.
+    /// Checks that the client is compatible with a member's program. The state layout does not
+    /// matter to a client.
     pub(crate) fn compare(&self, program: &Program, fingerprint: Digest) -> Result<(), Refusal> {
         if self.named && program.is_named() {
             return program.compare(&self.announced);
@@ -59,86 +59,81 @@ impl Version {
     }
 }
 
-/// What a member answers.
+/// A member's response to `Hello`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Welcome {
-    /// It serves the client: requests may follow.
+    /// The member accepts the client, which may now send requests.
     Served {
-        /// The charter: a session is opened under one and means nothing under another.
+        /// A session is valid only under the charter in which it was opened.
         charter_id: CharterId,
-        /// The member.
         member: MemberId,
-        /// How the group is doing.
         standing: Box<GroupStatusUpdate>,
         /// Proves that the member knows the group's key, in this session.
         proof: [u8; 32],
     },
-    /// It holds no state that it could answer from yet, or serves as many as it may. Try another member.
+    /// The member has no state yet, or is at its client limit. Try another member.
     NotNow,
-    /// It does not serve the client as it is.
+    /// The member refuses the client with its current configuration.
     Refused(Refusal),
 }
 
-/// How the group is doing, as a member tells its clients.
+/// The part of the group's status that a member sends to its clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupStatusUpdate {
-    /// Who leads.
     pub(crate) leader: Option<MemberId>,
-    /// Who votes and who learns.
     pub(crate) membership: Option<Membership>,
 }
 
-/// What a query got: an answer, or none for good; or why it has to be asked again.
+/// The result of a query. The outer error calls for a retry; the inner error is final.
 pub(crate) type Answered = Result<Result<Answer, Unanswered>, SubmitError>;
 
-/// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
-    /// The version of the state that it was asked of, or an earlier one.
+    /// A lower bound on the version of the state that answered the query.
     pub(crate) version: u64,
-    /// It, encoded.
+    /// The encoded answer.
     pub(crate) bytes: Bytes,
 }
 
-/// Why a query has no answer, and gets none from this member.
+/// Why this member cannot answer a query, even on a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Unanswered {
-    /// The member's version of the program does not know it.
+    /// The member's version of the program does not know the query.
     Unknown {
-        /// The number that it travels by, if it has one.
+        /// The query's number on the wire, if it has one.
         query: Option<u64>,
-        /// The member.
         peer: PeerId,
     },
-    /// It panicked, with this message.
+    /// The query panicked with this message.
     Panicked(String),
-    /// Its answer cannot be encoded.
+    /// The answer cannot be encoded.
     Encoding(String),
 }
 
-/// Which end of a stream without a bond proves something, and what for.
+/// The role of the side that proves the key, on a stream outside a peer session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The client.
     Client,
-    /// The member.
+    /// The member that serves a client.
     Member,
-    /// An operator who asks to recover from a lost quorum.
+    /// An operator that requests recovery from a lost quorum.
     Recovery,
-    /// An operator who asks for the state.
+    /// An operator that requests an export.
     Export,
-    /// The member that exports it.
+    /// The member that serves an export.
     Exporter,
-    /// An operator who has a state to import.
+    /// An operator that requests an import.
     Import,
-    /// The member that imports it.
+    /// The member that serves an import.
     Importer,
-    /// An operator who decides on a charter.
+    /// An operator that ends or resumes a charter.
     Charter,
 }
 
-/// What proves the knowledge of a group's key in one session: a MAC over who says it and what of. No proof of one
-/// end, or of a member on its bond, passes for another.
+/// Proves knowledge of a group's key with a MAC over the role, the session and the group.
+///
+/// A proof for one role is not valid for another role, and neither is the proof from a peer
+/// session.
 pub(crate) fn proof(key: &[u8; 32], session: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new_keyed(key);
     hasher.update(match end {

@@ -1,15 +1,17 @@
 //! Clients: commands and queries from nodes that hold no replica.
 //!
-//! A client opens one stream to one member, which answers its queries and passes its commands on to the leader. So a
-//! client needs to reach any one member, whoever leads. It prefers the leader all the same, which saves each command
-//! a hop, and goes elsewhere when its member is gone, or has been without a leader for a moment.
+//! A client opens one stream to one member, which answers its queries and forwards its commands to
+//! the leader. So a client needs to reach only one member. The client still prefers the leader,
+//! which saves one hop per command. If its member is gone or has had no leader for a moment, the
+//! client switches to another member.
 //!
-//! Nobody counts clients, or waits for them: they are no members and have no bonds. A client proves in the first
-//! message of its stream that it knows the group's key, and the member in its answer. Session and sequence go with
-//! each command from the client to the log, so that a command is applied once, through whichever members it is sent.
+//! Clients are not members and have no peer sessions, so the group never counts them or waits for
+//! them. In the handshake, both sides prove that they know the group's key. Each command carries
+//! its session and sequence number into the log, so it is applied once, whichever members forward
+//! it.
 //!
-//! [`kept`] decides which charter may serve a client, and [`choice`] which member. [`connector`] connects the client, and
-//! [`serve`] answers it at the member.
+//! [`pinned_charter`] decides which charter may serve a client, and [`member_selection`] chooses
+//! the member. [`connector`] connects the client, and `member::client_server` is the member's side.
 
 mod connected;
 mod connector;

@@ -1,7 +1,8 @@
-//! The charter that a client keeps to, so that its users see one history.
+//! Pins a client to one charter, so that its users see one history.
 //!
-//! Where a group is restarted as a whole, nobody holds its charter for a moment, while a forgotten disk of the group may go
-//! on serving. So only the clock ends what a client keeps to, or another charter that has taken the place of this one.
+//! While a whole group restarts, no node holds its charter, but a node on a forgotten disk may
+//! still serve another charter. So a pin ends only after a timeout, or when a successor replaces
+//! the pinned charter.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,13 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct PinnedCharter {
     charter: CharterId,
-    /// Since when it has no leader, if it has none.
+    /// The time at which the charter lost its leader, if it has none.
     lost: Option<Instant>,
-    /// The nodes that held it last.
+    /// The nodes that last held the charter.
     holders: BTreeSet<PeerId>,
 }
 
 impl PinnedCharter {
-    /// The client is served under this charter.
     pub(crate) fn new(charter: CharterId) -> Self {
         Self {
             charter,
@@ -31,25 +31,25 @@ impl PinnedCharter {
         }
     }
 
-    /// The charter.
     pub(crate) fn charter(&self) -> CharterId {
         self.charter
     }
 
-    /// It has a leader.
+    /// Records that the charter has a leader.
     pub(crate) fn is_led(&mut self) {
         self.lost = None;
     }
 
-    /// It has none now. Until when the client keeps to it.
+    /// Records that the charter has no leader. Returns the time at which the pin expires.
     pub(crate) fn is_lost(&mut self, now: Instant) -> Instant {
         *self.lost.get_or_insert(now) + KEEPS_CHARTER
     }
 
-    /// The charters that may serve the client, by which node holds which one now: this one.
+    /// Returns the charters that may serve the client, given the charter that each node holds.
     ///
-    /// Once no node holds it, those that have taken its place as well: what a node holds that held this one before, and,
-    /// if its log was in memory and is gone, whatever was founded later.
+    /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters
+    /// that its former holders now hold qualify too. If the pinned charter's log was in memory, the
+    /// log is gone, and every later charter also qualifies.
     pub(crate) fn fit(&mut self, held: &[(PeerId, CharterId)]) -> BTreeSet<CharterId> {
         let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
         let holders: BTreeSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
@@ -95,7 +95,7 @@ mod tests {
         let ours = on_disk(5);
         for (ours, expected) in [
             (ours, vec![ours]),
-            // What was in memory does not come back.
+            // An in-memory charter cannot come back.
             (ours.in_memory(), vec![ours.in_memory(), young]),
         ] {
             let mut kept = PinnedCharter::new(ours);
@@ -103,11 +103,11 @@ mod tests {
             let before = [beside[0], beside[1], (peer(3), ours), (peer(4), ours)];
             assert_eq!(kept.fit(&before), [ours].into());
             assert_eq!(kept.fit(&beside), expected.into_iter().collect());
-            // One of its members holds another charter: that of the group that it was founded anew as.
+            // A former holder now holds the charter under which the group was founded again.
             let next = on_disk(10);
             let after = [beside[0], (peer(4), next)];
             assert!(kept.fit(&after).contains(&next) && !kept.fit(&after).contains(&old));
-            assert_eq!(kept.fit(&before), [ours].into(), "it is back");
+            assert_eq!(kept.fit(&before), [ours].into(), "pinned charter is back");
         }
     }
 }
