@@ -1,42 +1,45 @@
-//! For how many a leader waits before it proposes, once what it proposed last is answered; and a node, before it sends
-//! calls that go together.
+//! Decides how many calls to wait for after a batch is answered. Both the proposer and the call
+//! batcher use this.
 //!
-//! Those who were answered together ask again together, a moment later. What came meanwhile is there first: proposed at
-//! once, it would leave the others behind, and they it, so that two halves took turns, with twice the entries, each of
-//! them waiting for the other. So whoever may come is waited for, and the two become one.
+//! Callers that are answered together call again together, a moment later. Other calls have queued
+//! up in the meantime. Sending the queued calls immediately would split the callers into two halves
+//! that take turns. That doubles the number of entries, and each half waits for the other. A short
+//! wait for the returning callers merges the two halves.
 //!
-//! That is a guess: those who are answered may not ask again, or much later, and what comes may come from others all the
-//! time. Each wait is judged by how long it took and by what comes of it, and if it was for nothing, the next ones are
-//! left out, twice as many each time.
-//! What waits for a group commit is the idea of P. Helland et al., *Group Commit Timers and High Volume Transaction
-//! Systems* (1987); the judging is ours.
+//! The wait is a guess: callers may return late or never, and the queued calls may come from a
+//! steady stream of new callers. So each wait is rated by its duration and its result. After a
+//! useless wait, the next waits are skipped, with exponential back-off.
+//!
+//! Delaying a group commit is the idea of P. Helland et al., *Group Commit Timers and High Volume
+//! Transaction Systems* (1987). The rating is our own.
 
 use std::time::Duration;
 
 use crate::rt::Instant;
 
-/// So many there have to be that waiting is considered: few cost little, and want to be fast.
+/// Minimum number of calls for which a wait is considered. Fewer calls cost little and need low
+/// latency.
 const CROWD: usize = 16;
-/// How long is waited at most, but for what the timer takes besides, which is another of it at most.
+/// Maximum duration of a wait. The timer may add up to the same duration again.
 const LIMIT: Duration = Duration::from_millis(1);
-/// Waits that are left out after the first that was for nothing.
+/// Initial back-off: the number of waits that are skipped after the first useless wait.
 const FIRST_PENALTY: u32 = 8;
-/// Most of them.
+/// Maximum back-off, in waits.
 const MAX_PENALTY: u32 = 1024;
 
-/// Whether those who were answered are waited for.
+/// Decides whether the next batch waits for returning callers.
 #[derive(Debug, Default)]
 pub(crate) struct BatchDelay {
     wait: Option<Wait>,
-    /// The entry under way, if it was waited for.
+    /// The batch in flight, if it was delayed.
     tried: Option<DelayedBatch>,
-    /// Waits that were left out last, as they were for nothing.
+    /// The length of the last back-off, in waits.
     penalty: u32,
-    /// Waits that are still to be left out.
+    /// The number of waits that must still be skipped.
     left_out: u32,
 }
 
-/// How many are waited for, and until when.
+/// A wait in progress, for `target` calls.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     target: usize,
@@ -44,7 +47,6 @@ struct Wait {
     until: Instant,
 }
 
-/// An entry that was waited for.
 #[derive(Clone, Copy, Debug)]
 struct DelayedBatch {
     items: usize,
@@ -53,14 +55,16 @@ struct DelayedBatch {
 }
 
 impl BatchDelay {
-    /// An entry of `items` was answered, none if it was lost; nothing else is under way, and `there` have come meanwhile.
+    /// Records that the last batch in flight was answered. `items` is its size, or 0 if it was
+    /// lost. `queued` calls have arrived in the meantime.
     pub(crate) fn answered(&mut self, items: usize, there: usize, now: Instant) {
         let tried = self.tried.take().filter(|_| items > 0);
         if let Some(tried) = tried {
             let took = now.duration_since(tried.proposed);
-            // Two halves that take turns lose nothing by a wait as long as a round. A longer one pays where an entry costs
-            // more than what is in it, so the bound only has to leave commands at a steady rate to the other judgement:
-            // of all that come in a wait and a round, more than a quarter come in the round.
+            // Alternating halves lose nothing by waiting for one round. A longer wait pays off if
+            // an entry costs more than its commands. So this bound only has to ensure that `missed`
+            // detects a steady stream of commands. Within the bound, more than a quarter of such
+            // commands arrive during the round rather than the wait.
             let long = tried.waited > took * 2;
             if long || tried.missed(there) {
                 self.punish();
@@ -69,7 +73,7 @@ impl BatchDelay {
             }
         }
         let all = items + there;
-        // One of eight may do something else.
+        // Allow for one caller in eight not to return.
         let target = all - all / 8;
         self.wait = None;
         if all < CROWD || target <= there {
@@ -86,26 +90,26 @@ impl BatchDelay {
         });
     }
 
-    /// How many have to be there before they are proposed.
+    /// The number of calls to wait for before the next batch is sent.
     pub(crate) fn target(&self) -> usize {
         self.wait.map_or(1, |wait| wait.target)
     }
 
-    /// Until when they are waited for, if they are.
+    /// The deadline of the current wait, if any.
     pub(crate) fn until(&self) -> Option<Instant> {
         self.wait.map(|wait| wait.until)
     }
 
-    /// They did not come in time, and `there` have waited for them.
+    /// Records that the wait timed out after it delayed `queued` calls.
     pub(crate) fn gave_up(&mut self, there: usize) {
         if self.wait.take().is_some() && there > 0 {
             self.punish();
         }
     }
 
-    /// What was there is proposed: so many items.
+    /// Records that a batch of `items` calls was sent.
     pub(crate) fn proposed(&mut self, items: usize, now: Instant) {
-        // It goes beside one that was waited for, and took so long that others did not wait for its end.
+        // This batch may overlap a delayed batch that is slow and still in flight.
         if self.tried.take().is_some_and(|tried| tried.missed(items)) {
             self.punish();
         }
@@ -123,7 +127,8 @@ impl BatchDelay {
 }
 
 impl DelayedBatch {
-    /// Whether so many came while it was under way that it was not all those who come who were in it.
+    /// Whether the number of calls that arrived during the round shows that the wait missed some
+    /// callers.
     fn missed(&self, others: usize) -> bool {
         others > self.items / 4
     }
@@ -134,24 +139,23 @@ mod tests {
     use super::*;
     use crate::rt;
 
-    /// A load, in microseconds.
+    /// A simulated load. Times are in microseconds.
     #[derive(Clone, Copy, Debug, Default)]
     struct Load {
-        /// For how long an entry is under way.
+        /// The time for which an entry is in flight.
         round: u64,
-        /// So many callers ask again and again,
+        /// The number of callers that call in a loop.
         many: usize,
-        /// so long after they were answered,
+        /// The minimum delay between a caller's answer and its next call.
         late: u64,
-        /// or longer by up to this.
+        /// The maximum random addition to that delay.
         spread: u64,
-        /// So many others come in a round, at even intervals.
+        /// The number of other calls per round, at even intervals.
         others: u64,
-        /// So many are there at first.
+        /// The number of calls that are queued at the start.
         burst: usize,
     }
 
-    /// What became of it.
     #[derive(Debug, Default)]
     struct Seen {
         entries: Vec<usize>,
@@ -160,13 +164,13 @@ mod tests {
     }
 
     impl Seen {
-        /// Items in a millisecond.
+        /// Items per millisecond.
         fn rate(&self) -> f64 {
             self.entries.iter().sum::<usize>() as f64 * 1000.0 / self.took as f64
         }
     }
 
-    /// Those who come, and when.
+    /// Simulates the arrival of calls.
     struct Coming {
         load: Load,
         random: u64,
@@ -178,7 +182,7 @@ mod tests {
 
     impl Coming {
         fn new(load: Load) -> Self {
-            // Two halves that take turns, at first.
+            // The callers start as two alternating halves.
             let half = |at: usize| {
                 if at < load.many / 2 {
                     0
@@ -205,7 +209,7 @@ mod tests {
             here.count() + self.others
         }
 
-        /// All who are there make an entry, which is answered after a round.
+        /// Puts all queued calls into one entry, which is answered after a round.
         fn propose(&mut self) -> usize {
             let items = self.there();
             self.others = 0;
@@ -222,7 +226,7 @@ mod tests {
         }
     }
 
-    /// Proposes so many entries.
+    /// Simulates the load until `entries` entries are proposed.
     fn run(batching: &mut BatchDelay, load: Load, entries: usize) -> Seen {
         let (mut coming, mut seen, start) = (Coming::new(load), Seen::default(), rt::now());
         let instant = |micros| start + Duration::from_micros(micros);
@@ -338,7 +342,7 @@ mod tests {
             batching.proposed(1, now);
         }
         assert!((1..=24).contains(&waited), "{waited}");
-        // Those who come back are found out again.
+        // Returning callers are detected again after the back-off.
         for _ in 0..2 * MAX_PENALTY {
             batching.answered(64, 0, now);
             batching.proposed(64, now);

@@ -1,8 +1,8 @@
-//! What comes while something is under way is gathered, and goes together.
+//! Collects the requests that arrive while a batch is in flight, and sends them as the next batch.
 //!
-//! It is gathered for as long as what is under way takes, or [`PATIENCE`] where that is long, and those who are answered
-//! together are waited for where that pays ([`BatchDelay`]); what comes alone waits for nothing. After J. Nagle, *Congestion
-//! Control in IP/TCP Internetworks* (RFC 896).
+//! Requests are collected until the batches in flight complete, or for at most [`PATIENCE`]. If it
+//! pays off, the loop also waits for returning callers ([`BatchDelay`]). A lone request is sent
+//! immediately. This follows J. Nagle, *Congestion Control in IP/TCP Internetworks* (RFC 896).
 
 use std::{future::Future, time::Duration};
 
@@ -11,37 +11,38 @@ use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use super::batch_delay::BatchDelay;
 use crate::rt;
 
-/// How long what comes in is gathered at most while fewer batches are under way.
+/// Maximum time that requests wait for earlier batches, while fewer than `MAX_IN_FLIGHT` batches
+/// are in flight.
 const PATIENCE: Duration = Duration::from_millis(1);
 
-/// Waits for what becomes of a batch: how many of it were applied.
+/// Resolves to the number of calls in a batch that were applied.
 pub(crate) type BatchFuture = BoxFuture<'static, usize>;
 
-/// What is gathered, and where it goes.
+/// A queue of requests that can be sent in batches.
 pub(crate) trait BatchSource {
-    /// One of those that are gathered.
+    /// One element of a batch.
     type Each: Send;
 
-    /// Batches that are under way at once; what comes then is gathered, however long they take.
+    /// Maximum number of batches in flight. At this limit, requests are collected until a batch
+    /// completes.
     const MAX_IN_FLIGHT: usize;
 
-    /// How many are there.
+    /// The number of queued calls.
     fn len(&mut self) -> usize;
 
-    /// How many a batch holds.
+    /// The number of calls in `batch`.
     fn count(batch: &[Self::Each]) -> usize {
         batch.len()
     }
 
-    /// Waits until so many are there, one at least, or as many as a batch holds; what there is then, and `None` once
-    /// nothing comes any more. Nothing is lost if this is dropped while it waits.
+    /// Waits for `target` calls (at least one) or a full batch, and returns the batch. Returns
+    /// `None` once the source has ended. Must be cancel-safe.
     fn next(&mut self, target: usize) -> impl Future<Output = Option<Vec<Self::Each>>> + Send;
 
-    /// Sends a batch.
     fn send(&mut self, batch: Vec<Self::Each>) -> impl Future<Output = BatchFuture> + Send;
 }
 
-/// Sends whatever comes, until nothing does any more and all is answered.
+/// Sends batches until the source ends and all batches are answered.
 pub(crate) async fn gather<G: BatchSource>(mut gathered: G) {
     let mut under_way = FuturesUnordered::new();
     let mut batching = BatchDelay::default();

@@ -1,4 +1,4 @@
-//! This member's clock, and the time of the group that it makes of it while it leads.
+//! This member's clock, and the group time that a leader derives from it.
 
 use std::{
     collections::BTreeSet,
@@ -19,13 +19,13 @@ use crate::{
     rt::{self, Instant, lock, watch},
 };
 
-/// This member's clock, judged by those of the voters at every look. Clones share it.
+/// This member's clock, checked against the voters' clocks on every read. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     me: MemberId,
     clocks: Clocks,
     status: watch::Receiver<Status>,
-    /// Moments are counted from here.
+    /// The origin for monotonic times.
     began: Instant,
     kept: Arc<Mutex<Kept>>,
 }
@@ -57,8 +57,8 @@ impl Clock {
         }
     }
 
-    /// The time of an entry that is proposed now, in milliseconds since 1970. An entry that was applied had the time
-    /// `applied`, at that moment or before.
+    /// The timestamp for a new entry, in milliseconds since 1970. `applied` holds the timestamp of
+    /// an applied entry, and an instant by which that time had been reached.
     pub(crate) fn stamp(&self, applied: Option<(u64, Instant)>) -> u64 {
         let applied = applied.map(|(time, at)| Known {
             time,
@@ -68,12 +68,12 @@ impl Clock {
         lock(&self.kept).time.tell(clock, applied)
     }
 
-    /// Whether the clock is right. That of a member that does not vote is not judged.
+    /// Checks whether the clock is correct. The clock of a non-voter is not checked.
     pub(crate) fn judge(&self) -> Verdict {
         self.look().0
     }
 
-    /// Judges the clock; returns what a right one shows now.
+    /// Checks the clock, and returns the verdict and the corrected time.
     fn look(&self) -> (Verdict, Known) {
         let now = rt::unix_millis();
         let (voters, offsets) = self.voters(now);
@@ -99,7 +99,8 @@ impl Clock {
         at.saturating_duration_since(self.began)
     }
 
-    /// Those who vote in any of the sets, and how far each one's clock is ahead of this, as far as it is known.
+    /// The voters of all current configurations and, where known, how far each voter's clock is
+    /// ahead of the local clock.
     fn voters(&self, now: u64) -> (BTreeSet<MemberId>, Vec<Option<Offset>>) {
         let voters: BTreeSet<MemberId> = {
             let status = self.status.borrow();

@@ -1,8 +1,8 @@
-//! What a leader proposes: the commands of many clients, gathered into few entries.
+//! The leader's proposer, which packs the commands of many clients into few log entries.
 //!
-//! While an entry is under way, what comes in is [gathered](super::batch_loop) for the next one. An entry costs each member
-//! about as much as a hundred commands in it do, so that few large ones are faster than many small ones even to whoever
-//! waits.
+//! While an entry is in flight, new items are [collected](super::batch_loop) for the next entry. An
+//! entry costs each member about as much as a hundred commands. So a few large entries are faster
+//! than many small entries, even for the callers that have to wait.
 
 use std::{
     fmt,
@@ -40,32 +40,31 @@ use crate::{
     wire,
 };
 
-/// Items that wait to be proposed; more wait to be let in.
+/// Capacity of the proposal queue. Further items wait for room.
 const BACKLOG: usize = 4096;
-/// Most items of an entry.
+/// Maximum number of items in an entry.
 const MAX_ITEMS: usize = 1024;
-/// Bytes of items beyond which an entry takes no more: 1 MiB.
+/// The size at which an entry accepts no more items: 1 MiB.
 const MAX_BYTES: usize = 1024 * 1024;
-/// Largest item, in bytes: what an entry holds, less what surrounds it.
+/// Largest item, in bytes: the maximum frame size minus overhead.
 pub(crate) const MAX_ITEM: usize = wire::MAX_FRAME - 64 * 1024;
 
 /// Why an item was not applied, as far as is known.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum SubmitError {
-    /// This member does not lead: not applied.
+    /// This member is not the leader. The item was not applied.
     NotLeader {
-        /// Who does.
         leader: Option<MemberId>,
     },
-    /// Leadership was lost on the way: it may be applied.
+    /// Leadership was lost while the item was in flight. The item may still be applied.
     Unknown,
-    /// The replica has stopped: it may be applied.
+    /// The replica has stopped. The item may still be applied.
     Stopped,
-    /// Too much is under way: not applied.
+    /// Too many requests are in flight. The item was not applied.
     Busy,
-    /// It cannot be decoded here, so the members run different programs: not applied.
+    /// The item cannot be decoded, so the members run different programs. The item was not applied.
     Malformed,
-    /// It holds a command that a voter does not know yet: not applied.
+    /// A voter does not know one of the commands yet. The item was not applied.
     Unsupported {
         /// The command's number.
         command: u64,
@@ -74,19 +73,18 @@ pub(crate) enum SubmitError {
     },
 }
 
-/// What became of an item: where it stands in the log and what it got, or why it does not.
+/// An item's log position and reply, or the reason why it has none.
 pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;
 
-/// Where an item's fate is told.
 pub(crate) type ResultReceiver = oneshot::Receiver<SubmitResult>;
 
-/// An item that is handed over, or may be from now on, until its fate is told.
+/// A future for the result of an item that has been handed over, or may be at any moment.
 pub(crate) enum InFlight {
-    /// To a proposer, here or on another member.
+    /// Sent to the local proposer or to the proposer of another member.
     Proposed(ResultReceiver),
-    /// To another member, and the replica here may tell sooner.
+    /// Sent to another member. The local replica may produce the result first.
     Forwarded(ResultReceiver, ResultFuture),
-    /// To a member that passes it on.
+    /// Sent to a member that forwards the item.
     Passed(BoxFuture<'static, SubmitResult>),
 }
 
@@ -121,20 +119,19 @@ impl fmt::Debug for InFlight {
     }
 }
 
-/// Who is told an item's fate.
+/// The destination for an item's result.
 #[derive(Debug)]
 pub(crate) enum ReplyTo {
-    /// Whoever waits for it here.
+    /// A caller on this node.
     Here(oneshot::Sender<SubmitResult>),
-    /// Whoever asked for it on a stream.
+    /// A remote caller, through its request stream.
     Stream(Responder<(LogId, ItemReply)>),
 }
 
 impl ReplyTo {
-    /// Tells it.
     pub(crate) fn tell(self, fate: SubmitResult) {
         match self {
-            // Who asked may have gone.
+            // The caller may have stopped waiting.
             Self::Here(reply) => drop(reply.send(fate)),
             Self::Stream(ticket) => ticket.tell(fate),
         }
@@ -152,7 +149,7 @@ impl Submission {
         self.admitted.item.size()
     }
 
-    /// How many calls it stands for.
+    /// The number of calls in the item.
     fn calls(&self) -> usize {
         match &self.admitted.item {
             Item::Calls { count, .. } => *count as usize,
@@ -161,14 +158,13 @@ impl Submission {
     }
 }
 
-/// Proposes on one member. Clones share it.
+/// A handle to a member's proposer task. Clones share the task.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Submission>,
 }
 
 impl Proposer {
-    /// Starts proposing.
     pub(crate) fn start(
         node: Node,
         applied: Applied,
@@ -190,12 +186,13 @@ impl Proposer {
         Self { queue }
     }
 
-    /// Hands an item over, waiting for room.
+    /// Queues an item, and waits for room if needed.
     pub(crate) async fn submit(&self, admitted: Admitted) -> ResultReceiver {
         ask(|reply_to| self.hand_over(admitted, reply_to)).await
     }
 
-    /// Hands an item over; where there is no room, once what is returned has waited for some.
+    /// Queues an item. If the queue is full, returns a future that waits for room and then queues
+    /// the item.
     pub(crate) fn hand_over(&self, admitted: Admitted, reply_to: ReplyTo) -> Work {
         match self.queue.try_send(Submission { admitted, reply_to }) {
             Ok(()) => None,
@@ -216,7 +213,7 @@ impl Proposer {
     }
 }
 
-/// Has an item handed over by whoever waits for its fate here.
+/// Runs `hand_over` for a local caller, and returns the receiver for the result.
 pub(crate) async fn ask(hand_over: impl FnOnce(ReplyTo) -> Work) -> ResultReceiver {
     let (reply, told) = oneshot::channel();
     if let Some(waits) = hand_over(ReplyTo::Here(reply)) {
@@ -225,18 +222,18 @@ pub(crate) async fn ask(hand_over: impl FnOnce(ReplyTo) -> Work) -> ResultReceiv
     told
 }
 
-/// What is to be proposed.
+/// Splits the queued submissions into batches that fit in an entry.
 struct SubmissionQueue {
     submissions: mpsc::Receiver<Submission>,
-    /// What was taken from there for the next batch, in its order.
+    /// The submissions taken from the channel for the next batch, in order.
     held: Vec<Submission>,
-    /// Their bytes.
+    /// The total size of `held`.
     bytes: usize,
-    /// How many calls they stand for.
+    /// The number of calls in `held`.
     calls: usize,
-    /// What there was no room for behind them, until they are taken.
+    /// A submission that did not fit in `held` and starts the following batch.
     carried: Option<Submission>,
-    /// Whether others are likely to come with the first.
+    /// Whether more submissions are likely to arrive right after the first.
     crowded: bool,
 }
 
@@ -252,7 +249,7 @@ impl SubmissionQueue {
         }
     }
 
-    /// For how many calls something is there, up to what an entry holds.
+    /// Fills the next batch from the channel without waiting, and returns its number of calls.
     fn calls(&mut self) -> usize {
         while !self.is_full()
             && let Ok(next) = self.submissions.try_recv()
@@ -262,14 +259,15 @@ impl SubmissionQueue {
         self.calls
     }
 
-    /// Waits until so many calls are there, one at least, or as many as an entry holds; what there is then, and `None`
-    /// once nothing comes any more. Nothing is lost if this is dropped while it waits.
+    /// Waits for `target` calls (at least one) or a full entry, and returns the batch. Returns
+    /// `None` once the channel is closed and empty. Cancel-safe.
     async fn next(&mut self, target: usize) -> Option<Vec<Submission>> {
         if self.held.is_empty() {
             let first = self.submissions.recv().await?;
             self.hold(first);
             if self.crowded {
-                // Those who were answered together ask again together: all that can run do so first.
+                // Callers that were answered together call again together, so let all runnable
+                // callers enqueue first.
                 tokio::task::yield_now().await;
             }
         }
@@ -288,7 +286,6 @@ impl SubmissionQueue {
         Some(batch)
     }
 
-    /// Whether an entry holds no more than this.
     fn is_full(&self) -> bool {
         self.held.len() >= MAX_ITEMS || self.bytes >= MAX_BYTES || self.carried.is_some()
     }
@@ -311,9 +308,9 @@ struct ProposerTask {
     applied: Applied,
     clock: Clock,
     gate: Arc<SupportedCommands>,
-    /// The term and the moment of the last entry, which the time of the next counts from.
+    /// The term and instant of the last entry. The next entry's uptime counts from that instant.
     stamped: Option<(u64, Instant)>,
-    /// Up to where the digest was stamped.
+    /// The log index of the last digest that was included in an entry.
     checked: Option<u64>,
 }
 
@@ -334,7 +331,7 @@ impl BatchSource for ProposerTask {
         self.incoming.next(target).await
     }
 
-    /// Proposes an entry. Its outcome is told to whoever is to hear of it.
+    /// Proposes an entry. The returned future delivers the result of each item.
     async fn send(&mut self, batch: Vec<Submission>) -> BatchFuture {
         let calls = Self::count(&batch);
         let (items, reply_targets) =
@@ -361,7 +358,8 @@ impl BatchSource for ProposerTask {
                 return Box::pin(std::future::ready(0));
             }
         };
-        // What a leader proposed that is none any more may never be told of: who asked asks the next one.
+        // A deposed leader may never learn the outcome of its proposal, so the callers retry with
+        // the next leader.
         let lost = self.node.leads_no_longer();
         Box::pin(async move {
             let outcome = tokio::select! {
@@ -374,7 +372,8 @@ impl BatchSource for ProposerTask {
                     let moves_on = reply.moves_on;
                     for (reply, reply_to) in reply.items.into_iter().zip(reply_targets) {
                         reply_to.tell(match reply {
-                            // It was not applied, and has to be sent to the leader of the charter that lives on.
+                            // The item was not applied, and must be sent to the leader of the
+                            // surviving charter.
                             ItemReply::Superseded if moves_on => {
                                 Err(SubmitError::NotLeader { leader: None })
                             }
@@ -400,7 +399,8 @@ impl ProposerTask {
             _ => now,
         };
         let uptime = whole_millis(now.duration_since(since));
-        // What is no whole millisecond is in the next: however many there are in one, none is lost.
+        // Carry fractions of a millisecond over to the next entry, so that no uptime is lost at
+        // high entry rates.
         self.stamped = Some((term, since + Duration::from_millis(uptime)));
         let check = self.applied.check();
         let check = check.filter(|check| self.checked.is_none_or(|at| at < check.at));
@@ -420,7 +420,7 @@ fn whole_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What the gate still lets through, and who is to hear of it; the others are told.
+/// Returns the items that are still supported, with their reply targets. Fails the other items.
 fn still_admitted(
     gate: &SupportedCommands,
     batch: Vec<Submission>,
@@ -442,7 +442,8 @@ fn still_admitted(
     still
 }
 
-/// Why an item was not let through: only a leader can tell that a voter does not know a command.
+/// On a non-leader, turns `Unsupported` into `NotLeader`. Only the leader can determine that a
+/// voter does not know a command.
 pub(crate) fn refused(node: &Node, failed: SubmitError) -> SubmitError {
     let status = node.status();
     let status = status.borrow();
@@ -491,7 +492,7 @@ mod tests {
         SupportedCommands::new(PEER, Arc::new(ErasedMachine::<Sum<2>>::new()))
     }
 
-    /// Somebody else votes who does not know any of these.
+    /// The gaps for one other voter that knows none of these commands.
     fn lacking(commands: &[&str]) -> Gaps {
         let voter = MemberId {
             peer: PeerId::from_bytes([2; 32]),
@@ -536,7 +537,7 @@ mod tests {
         for sequence in 0..=many {
             queue.try_send(submission(sequence, 8)).unwrap();
         }
-        // One that fills an entry, with one that it leaves no room for.
+        // An item that almost fills an entry, then an item that no longer fits.
         queue
             .try_send(submission(many + 1, MAX_ITEM - 256))
             .unwrap();
@@ -565,7 +566,7 @@ mod tests {
         let mut third = handed_over(2).now_or_never().unwrap();
         assert_eq!(sequences(&[submissions.try_recv().unwrap()]), [2]);
 
-        // Nothing is proposed any more.
+        // The proposer task has stopped.
         drop(submissions);
         let last = handed_over(3).now_or_never().unwrap();
         assert_eq!(last.await.unwrap(), Err(SubmitError::Stopped));
@@ -579,13 +580,14 @@ mod tests {
         queue.try_send(submission(0, 8)).unwrap();
         queue.try_send(submission(1, 8)).unwrap();
         assert_eq!(incoming.next(1).await.unwrap().len(), 2);
-        // The last were two: the next is taken and has to wait for others, but not to be forgotten.
+        // The last batch had two items, so `next` takes an item and yields. Cancelling `next` must
+        // not lose that item.
         queue.try_send(submission(2, 8)).unwrap();
         assert!(incoming.next(1).now_or_never().is_none());
         queue.try_send(submission(3, 8)).unwrap();
         let batch = incoming.next(1).now_or_never().flatten().unwrap();
         assert_eq!(sequences(&batch), [2, 3]);
-        // One that comes alone waits once, and then not any more.
+        // The first lone item still yields, but the second does not.
         queue.try_send(submission(4, 8)).unwrap();
         assert_eq!(incoming.next(1).await.unwrap().len(), 1);
         queue.try_send(submission(5, 8)).unwrap();
@@ -605,16 +607,16 @@ mod tests {
         queue.try_send(submission(3, 8)).unwrap();
         let batch = incoming.next(4).now_or_never().flatten().unwrap();
         assert_eq!(sequences(&batch), [0, 1, 2, 3]);
-        // Who gives up waiting takes what there is.
+        // After a cancelled wait, a lower target returns the queued items.
         queue.try_send(submission(4, 8)).unwrap();
         assert!(incoming.next(4).now_or_never().is_none());
         let batch = incoming.next(1).now_or_never().flatten().unwrap();
         assert_eq!(sequences(&batch), [4]);
-        // What fills an entry is not waited with.
+        // A full entry does not wait for the target.
         queue.try_send(submission(5, MAX_BYTES)).unwrap();
         let batch = incoming.next(4).now_or_never().flatten().unwrap();
         assert_eq!(sequences(&batch), [5]);
-        // Nor is the end.
+        // Neither does the last batch of a closed channel.
         queue.try_send(submission(6, 8)).unwrap();
         drop(queue);
         let batch = incoming.next(4).now_or_never().flatten().unwrap();
@@ -633,7 +635,7 @@ mod tests {
             request, commands, ..
         } = joined.admitted.item
         else {
-            panic!("it is a batch");
+            panic!("expected `Item::Commands`");
         };
         joined.admitted.item = Item::Calls {
             request,
@@ -664,7 +666,7 @@ mod tests {
         admit(calls(0, &[("add", 1)]));
         admit(calls(1, &[("add", 1), ("take", 1)]));
         admit(Item::Open { peer: PEER });
-        // Somebody votes by now who does not know all that.
+        // A new voter does not know one of the commands.
         gate.set(lacking(&["take"]));
         let (items, replies) = still_admitted(&gate, batch, |failed| failed);
         assert_eq!(items, [calls(0, &[("add", 1)]), Item::Open { peer: PEER }]);
@@ -674,8 +676,8 @@ mod tests {
             panic!("{refused:?}");
         };
         assert_eq!(command, number("take"));
-        assert!(told[0].try_recv().is_err(), "it is to be proposed");
-        // What is let through as things are is not looked at again.
+        assert!(told[0].try_recv().is_err(), "item is still pending");
+        // If the gaps have not changed, an admitted item is not checked again.
         let admitted = gate.admit_known(calls(2, &[("add", 1)])).unwrap();
         gate.set(lacking(&["take"]));
         assert_eq!(gate.check_again(&admitted), Ok(()));

@@ -1,8 +1,9 @@
-//! How far a replica has to have applied the log before it may answer a linearizable query.
+//! Batches requests for the read index, which a replica must apply before it answers a linearizable
+//! query.
 //!
-//! The leader knows, once a majority has confirmed that it still leads. One such round serves many queries,
-//! but only those that were asked before it was sent: one that joined later might miss what was acknowledged
-//! in between.
+//! The leader knows the read index once a majority has confirmed its leadership. One such round
+//! serves all queries that arrived before the round started. A later query must not join the round,
+//! because it could miss commands that were acknowledged in between.
 
 use std::{
     future::Future,
@@ -14,10 +15,10 @@ use tokio::sync::{Notify, oneshot};
 use super::proposer::SubmitError;
 use crate::rt::{Tasks, lock};
 
-/// Queries that may wait for a round.
+/// Maximum number of queries that wait for a round.
 const MAX_WAITING: usize = 65_536;
 
-/// What a round found: how far the log has to be applied, or why that is not known.
+/// The read index that a round found, or the reason why the round failed.
 pub(crate) type ReadIndexResult = Result<Option<u64>, SubmitError>;
 
 /// Gathers queries into rounds. Clones share it.
@@ -33,7 +34,7 @@ struct Inner {
 }
 
 impl Reads {
-    /// Starts asking by `round`, one round at a time.
+    /// Starts a task that calls `round` for the waiting queries, one round at a time.
     pub(crate) fn start<F: Future<Output = ReadIndexResult> + Send + 'static>(
         round: impl Fn() -> F + Send + 'static,
         tasks: &Tasks,
@@ -51,7 +52,7 @@ impl Reads {
                 }
                 let found = round().await;
                 for query in waiting {
-                    // Who asked may have gone.
+                    // The caller may have stopped waiting.
                     drop(query.send(found.clone()));
                 }
             }
@@ -59,7 +60,7 @@ impl Reads {
         reads
     }
 
-    /// The index up to which the log has to be applied for a query that is asked now.
+    /// Waits for the next round and returns its read index.
     pub(crate) async fn index(&self) -> ReadIndexResult {
         let (found, told) = oneshot::channel();
         {
@@ -83,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    /// A query never joins a round that was sent before it was asked.
+    /// A query never joins a round that started before the query arrived.
     #[tokio::test]
     async fn a_round_serves_only_who_asked_before_it() {
         let tasks = Tasks::new(tracing::Span::none());
@@ -105,7 +106,7 @@ mod tests {
         while rounds.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
-        // The first round is under way: these have to wait for the second, together.
+        // The first round is in flight, so these queries share the second round.
         let mut later: Vec<_> = (0..100).map(|_| Box::pin(reads.index())).collect();
         for query in &mut later {
             assert!(query.as_mut().now_or_never().is_none());

@@ -1,7 +1,9 @@
-//! Answers what members and clients ask on a stream: see [`forward`](crate::groups::client::leader_client).
+//! Serves the request stream of a member or client. The other end is
+//! [`leader_client`](crate::groups::client::leader_client).
 //!
-//! Each request gets a ticket, by which its answer finds the stream. A ticket goes with an item through the proposer, so
-//! that nothing has to wait here for each of thousands of items.
+//! Each request gets a `Responder`, which routes the response back to the stream. The responder
+//! travels with its item through the proposer, so the server needs no future for each of thousands
+//! of items.
 
 use std::{future::pending, marker::PhantomData, pin::pin, sync::Arc, time::Duration};
 
@@ -25,32 +27,33 @@ use crate::{
     wire,
 };
 
-/// Requests of one stream that are under way at once.
+/// Maximum number of requests in flight per stream.
 const MAX_IN_FLIGHT: usize = 8192;
-/// Bytes of the requests of one stream that are under way at once, about: 16 MiB, and one request more.
+/// Approximate limit on the size of the requests in flight per stream: 16 MiB, plus one request.
 const MAX_HELD: usize = 16 * 1024 * 1024;
 
-/// How long an answer waits for others to go with that its asker seldom needs.
+/// How long a response that the caller rarely needs is delayed, so that it can share a write with
+/// other responses.
 const HELD_BACK: Duration = Duration::from_millis(5);
 
-/// What has to run for an answer to be told, if anything has to.
+/// A future that must run for a request to be answered, if one is needed.
 pub(crate) type Work = Option<BoxFuture<'static, ()>>;
 
-/// What answers the requests of a stream.
+/// Handles the requests of a stream.
 pub(crate) trait RequestHandler: Send + Sync + 'static {
-    /// Whether those who ask have replicas, which [tell](crate::groups::machine::local_results) what became of an item that is applied.
+    /// Whether the requesting nodes have replicas, which [produce the
+    /// results](crate::groups::machine::local_results) of applied items locally.
     const CLIENT_HAS_REPLICA: bool;
 
-    /// Has an item applied.
     fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work;
 
-    /// Tells how far the log has to be applied for a query that is asked now. Refused by what holds nothing to apply.
+    /// Responds with the read index. The default refuses, because clients have no log to apply.
     fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
         ticket.tell(Err(SubmitError::Malformed));
         None
     }
 
-    /// Answers a query. Refused by what only members ask, which have states of their own.
+    /// Answers a query. The default refuses, because members query their own state.
     fn answer_query(
         self: &Arc<Self>,
         query: Bytes,
@@ -62,9 +65,8 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     }
 }
 
-/// What is answered.
+/// The payload of a successful response.
 pub(crate) trait Reply: Sized {
-    /// The answer to the request of this number.
     fn response(id: u64, result: Result<Self, SubmitError>) -> Response;
 }
 
@@ -86,7 +88,8 @@ impl Reply for Result<Answer, Unanswered> {
     }
 }
 
-/// Where a request is answered, once. Dropped before, it says that nobody knows what became of the request.
+/// Sends the response to one request. If it is dropped unused, it responds with
+/// `SubmitError::Unknown`.
 #[derive(Debug)]
 pub(crate) struct Responder<T: Reply> {
     id: u64,
@@ -95,11 +98,10 @@ pub(crate) struct Responder<T: Reply> {
     what: PhantomData<fn(T)>,
 }
 
-/// An answer, and the bytes of its request.
+/// A response, and the size of its request in bytes.
 type Answered = (Response, usize);
 
 impl<T: Reply> Responder<T> {
-    /// Tells the answer.
     pub(crate) fn tell(mut self, result: Result<T, SubmitError>) {
         self.put(result);
     }
@@ -107,7 +109,8 @@ impl<T: Reply> Responder<T> {
     fn put(&mut self, result: Result<T, SubmitError>) {
         if let Some(answers) = self.answers.take() {
             let told = answers.try_send((T::response(self.id, result), self.size));
-            // Whoever asked may have gone; there is room for all that are under way.
+            // The stream may be closed. The channel is never full, because it has room for every
+            // request in flight.
             debug_assert!(!matches!(told, Err(TrySendError::Full(_))));
         }
     }
@@ -119,14 +122,14 @@ impl<T: Reply> Drop for Responder<T> {
     }
 }
 
-/// The requests of a stream that are under way.
+/// The requests in flight on one stream.
 struct Requests {
     count: usize,
-    /// Their bytes.
+    /// The total size of the requests, in bytes.
     held: usize,
-    /// What has to run for some of them.
+    /// The futures that some of the requests need to make progress.
     work: FuturesUnordered<BoxFuture<'static, ()>>,
-    /// Each request has one answer, so that there are no more of them than may be under way.
+    /// Each request has one response, so this channel never holds more than `MAX_IN_FLIGHT`.
     answers: mpsc::Receiver<Answered>,
     tell: mpsc::Sender<Answered>,
 }
@@ -143,12 +146,11 @@ impl Requests {
         }
     }
 
-    /// Whether another may come.
     fn has_room(&self) -> bool {
         self.count < MAX_IN_FLIGHT && self.held < MAX_HELD
     }
 
-    /// Has a request answered, for which there is room.
+    /// Passes a request to the handler. The caller must check `has_room` first.
     fn begin(&mut self, service: &Arc<impl RequestHandler>, request: Request) {
         debug_assert!(self.has_room());
         let size = request.size();
@@ -171,7 +173,7 @@ impl Requests {
         }
     }
 
-    /// Waits for an answer, and does meanwhile what has to be done for others.
+    /// Waits for the next response, and drives `work` in the meantime.
     async fn answered(&mut self) -> Response {
         loop {
             tokio::select! {
@@ -183,7 +185,7 @@ impl Requests {
         }
     }
 
-    /// An answer that is there.
+    /// Returns a response if one is ready.
     fn next_answered(&mut self) -> Option<Response> {
         let answered = self.answers.try_recv().ok()?;
         Some(self.end(answered))
@@ -196,7 +198,7 @@ impl Requests {
     }
 }
 
-/// Answers the requests of a stream, and says how the group is doing whenever that changes.
+/// Serves the requests of a stream, and sends a status update whenever the group's status changes.
 pub(crate) async fn serve<S: RequestHandler>(
     service: &Arc<S>,
     halves: Halves,
@@ -237,16 +239,17 @@ pub(crate) async fn serve<S: RequestHandler>(
     }
 }
 
-/// Answers on their way out.
+/// Encoded responses that are not written yet.
 #[derive(Default)]
 struct Answers {
     bytes: Vec<u8>,
-    /// Whether somebody waits for one of them.
+    /// Whether a caller is waiting for one of the responses.
     urgent: bool,
 }
 
 impl Answers {
-    /// Adds one for a node that knows what its own replica tells, or does not.
+    /// Appends a response. The response is urgent unless the peer's own replica produces the same
+    /// result.
     fn add(&mut self, response: &Response, knows: bool) -> Result<(), wire::EncodeError> {
         self.urgent |= !(knows && is_known(response));
         wire::encode_frame_onto(response, wire::MAX_FRAME, &mut self.bytes)
@@ -264,13 +267,13 @@ impl Answers {
     }
 }
 
-/// Whether it says what a replica tells too, as soon as that has applied what the answer is about.
+/// Whether the peer's replica produces the same result when it applies the item.
 fn is_known(response: &Response) -> bool {
     let applied = |(_, reply): &(LogId, ItemReply)| matches!(reply, ItemReply::Applied(_));
     matches!(response, Response::Submitted { result, .. } if result.as_ref().is_ok_and(applied))
 }
 
-/// How the group is doing, once that has changed.
+/// Waits for the next status update.
 async fn changed(standings: &mut Option<Standings>) -> GroupStatusUpdate {
     let next = match standings {
         Some(standings) => standings.next().await,
@@ -294,7 +297,7 @@ mod tests {
         rt::lock,
     };
 
-    /// Keeps the tickets of items, and says to a read how many there are.
+    /// Holds the responders of submitted items, and answers a read with their count.
     #[derive(Debug, Default)]
     struct Kept {
         tickets: Mutex<Vec<Responder<(LogId, ItemReply)>>>,
@@ -350,7 +353,7 @@ mod tests {
         let tickets = std::mem::take(&mut *lock(&service.tickets));
         let at = LogId { term: 1, index: 9 };
         for (id, ticket) in tickets.into_iter().enumerate() {
-            // Of the third nobody knows what became.
+            // The third responder is dropped, so its result is unknown.
             if id != 2 {
                 ticket.tell(Ok((at, ItemReply::Withdrawn)));
             }

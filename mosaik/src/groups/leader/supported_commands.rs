@@ -1,4 +1,4 @@
-//! Which commands this member may propose, as its driver last saw it.
+//! The set of commands that this member may propose, as last updated by its driver.
 
 use std::sync::{
     Arc, Mutex,
@@ -15,35 +15,35 @@ use crate::{
     rt::lock,
 };
 
-/// Which commands this member may propose: all that it knows, but for [`Gaps`].
+/// The commands that this member may propose: all commands that it knows, except for the [`Gaps`].
 ///
-/// The driver changes it when it hears of another membership or of what a member knows, and before it makes anybody
-/// a voter. What was let through before waits in a queue meanwhile, so it is looked at again where it is proposed, if
-/// the gate has changed since: what is proposed after a change of the gate is what that lets through.
+/// The driver updates the set when it learns of a new membership or of a member's commands, and
+/// before it promotes a voter. Items that were admitted earlier may still be queued. If the set has
+/// changed, the proposer checks these items again, so every proposal respects the latest set.
 ///
-/// A leader that is new may still act before its driver has looked at the membership that it leads by. That harms
-/// nobody's state: a replica never skips a command that it does not know, it stops with an error that says so, and
-/// goes on once it is updated.
+/// A new leader may propose before its driver has seen the current membership. This cannot corrupt
+/// any state, because a replica never skips an unknown command. The replica stops with an error
+/// that explains the cause, and continues once its program is updated.
 #[derive(Debug)]
 pub(crate) struct SupportedCommands {
     me: PeerId,
-    /// Reads commands.
+    /// Used to decode commands.
     machine: Arc<dyn Machine>,
     narrow: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
     changes: AtomicU64,
 }
 
-/// An item that a gate let through.
+/// An item that passed the check for supported commands.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) item: Item,
-    /// How often the gate had changed before it looked.
+    /// The value of the change counter before the check.
     change: u64,
 }
 
 impl SupportedCommands {
-    /// Lets all commands through that `machine`, the program of `me`, knows.
+    /// Initially admits all commands that `machine`, the program of `me`, knows.
     pub(crate) fn new(me: PeerId, machine: Arc<dyn Machine>) -> Self {
         Self {
             me,
@@ -54,7 +54,6 @@ impl SupportedCommands {
         }
     }
 
-    /// From now on.
     pub(crate) fn set(&self, gaps: Gaps) {
         let narrow = !gaps.is_empty();
         let mut held = lock(&self.gaps);
@@ -66,15 +65,16 @@ impl SupportedCommands {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Lets an item through if this member and all voters know its commands.
+    /// Admits an item if this member and all voters know its commands.
     pub(crate) fn admit(&self, item: Item) -> Result<Admitted, SubmitError> {
-        // Before it is looked at.
+        // Read the counter before the check, so that a concurrent change causes another check.
         let change = self.change();
         self.check(&item)?;
         Ok(Admitted { item, change })
     }
 
-    /// The same, of an item whose commands this member knows: there is nothing to look at where all voters do.
+    /// Like `admit`, for an item whose commands this member knows. If there are no gaps, skips the
+    /// check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
         if self.narrow.load(Ordering::Acquire) {
@@ -83,7 +83,7 @@ impl SupportedCommands {
         Ok(Admitted { item, change })
     }
 
-    /// Whether what was let through once may be proposed now.
+    /// Checks that an item that was admitted earlier may still be proposed.
     pub(crate) fn check_again(&self, admitted: &Admitted) -> Result<(), SubmitError> {
         match admitted.change == self.change() {
             true => Ok(()),
@@ -125,7 +125,8 @@ impl SupportedCommands {
         }
     }
 
-    /// What not all voters know; `None`, which costs nothing, if they all know everything.
+    /// The commands that some voter does not know. If there are none, returns `None` without
+    /// locking.
     fn gaps(&self) -> Option<Arc<Gaps>> {
         let narrow = self.narrow.load(Ordering::Acquire);
         narrow.then(|| lock(&self.gaps).clone())
