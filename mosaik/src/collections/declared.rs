@@ -37,7 +37,7 @@ impl<D: DeclaredCollections<Collections: StoredList> + 'static> Replicated for D
 
 /// A type with `#[mosaik::replicated]`.
 pub trait DeclaredStore: Replicated {
-    /// Returns the declaration of the store's group.
+    /// Its declaration.
     fn declaration() -> GroupDecl;
 
     /// Returns the declared options.
