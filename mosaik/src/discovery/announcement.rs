@@ -1,4 +1,4 @@
-//! What peers announce by gossip, and how often.
+//! Gossip announcements and their pacing.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use super::proto::{
 };
 use crate::{id::PeerId, rt::Instant, wire};
 
-/// Largest entry that is announced in full, in bytes: 3.5 KiB, what fits a gossip message.
+/// Largest entry that is announced in full: 3.5 KiB, so that it fits a gossip message.
 pub(super) const MAX_INLINE: usize = 3584;
-/// How long changes are gathered before they are announced.
+/// How long changes are coalesced before they are announced.
 const COALESCE: Duration = Duration::from_millis(10);
-/// Mean time between announcements of one peer that changes all the time, for each peer of the network: all of them
-/// together announce up to 200 changes a second.
+/// Mean time between announcements of a constantly changing entry, per peer in the network. This
+/// limits the whole network to 200 announcements a second.
 const INTERVAL_PEER: Duration = Duration::from_millis(5);
-/// Longest mean time between them: that in a network of 50 peers or more.
+/// Upper bound of the announcement interval, reached at 50 peers.
 const MAX_INTERVAL: Duration = Duration::from_millis(250);
-/// Announcements that may follow each other faster than that.
+/// Number of announcements that may exceed the steady rate.
 const BURST: u32 = 8;
 /// Time between refreshes of an unchanged entry in a small network.
 const REFRESH: Duration = Duration::from_secs(15);
@@ -29,32 +29,26 @@ const REFRESH_PEER: Duration = Duration::from_millis(1500);
 /// Longest time between refreshes: a quarter of the time to expiry. Exchanges make up for a lost refresh.
 const MAX_REFRESH: Duration = Duration::from_secs(EXPIRE.as_secs() / 4);
 
-/// A payload of the gossip.
+/// A gossip payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Announcement {
-    /// Tells equal announcements apart, which gossip would suppress. Zero where that is wanted.
+    /// Distinguishes equal announcements, which gossip would deduplicate. Zero if deduplication is
+    /// wanted.
     pub(super) nonce: u64,
-    /// What is announced.
     pub(super) news: News,
 }
 
-/// What is announced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum News {
-    /// A peer's entry.
     Entry(SignedEntry),
-    /// That there is an entry, which is too large to be announced.
+    /// The peer has an entry that is too large to announce and must be fetched.
     Hint {
-        /// The peer.
         peer: PeerId,
-        /// How new its entry is.
         version: Version,
     },
-    /// That a boot of a peer did not answer.
+    /// An incarnation of the peer did not answer.
     Suspect {
-        /// The peer.
         peer: PeerId,
-        /// Its boot.
         boot: u64,
     },
 }
@@ -73,7 +67,6 @@ impl Announcement {
         Self { nonce, news }
     }
 
-    /// Its encoding.
     pub(super) fn encode(&self) -> Result<Bytes, wire::EncodeError> {
         wire::encode(self).map(Bytes::from)
     }
@@ -88,31 +81,31 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Nothing was announced yet.
     pub(super) fn new(now: Instant) -> Self {
         Self { theoretical: now }
     }
 
-    /// How long what has changed now waits to be announced, in a network of `peers` others.
+    /// Returns the delay before a new change is announced. `peers` is the number of other peers.
     pub(super) fn delay(&self, now: Instant, peers: usize) -> Duration {
         let ahead = self.theoretical.saturating_duration_since(now);
         ahead.saturating_sub(interval(peers) * BURST).max(COALESCE)
     }
 
-    /// Notes an announcement.
     pub(super) fn announced(&mut self, now: Instant, peers: usize) {
         self.theoretical = self.theoretical.max(now) + interval(peers);
     }
 }
 
-/// Mean time between announcements of one peer in a network of `peers` others: each peer's gossip load is bounded.
+/// Mean time between announcements of one peer. The interval grows with `peers` to bound the gossip
+/// load.
 fn interval(peers: usize) -> Duration {
     let peers = u32::try_from(peers).unwrap_or(u32::MAX);
     let grown = INTERVAL_PEER.saturating_mul(peers);
     grown.clamp(COALESCE, MAX_INTERVAL)
 }
 
-/// Time between refreshes in a network of `peers`: up to 50 peers, each peer's gossip load stays the same.
+/// Time between refreshes. Up to 50 peers, the interval grows so that each peer's gossip load stays
+/// constant.
 pub(super) fn refresh_interval(peers: usize) -> Duration {
     let peers = u32::try_from(peers).unwrap_or(u32::MAX);
     REFRESH_PEER

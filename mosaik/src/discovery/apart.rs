@@ -1,11 +1,12 @@
-//! Why two nodes that have found each other do not connect: neither can dial the other.
+//! Diagnoses two nodes that have discovered each other but cannot dial in either direction.
 
 use std::net::SocketAddr;
 
 use super::local_entry::{PRIVATE, PUBLIC, reach};
 use crate::{id::PeerAddr, transport::ConnectError};
 
-/// Says why a dial from `me` to `peer` failed, and whether the two can only connect inside one local network.
+/// Describes a failed dial from `me` to `peer`. Adds a hint if the nodes can only connect within a
+/// local network.
 ///
 /// `shares_relay` says whether this node uses a relay of the peer.
 pub(super) fn explain(
@@ -69,10 +70,10 @@ mod tests {
         check(&[home], &[office, "100.64.0.1:1", "[fe80::1]:1"], true);
         check(&[home], &[office, "203.0.113.7:1"], false);
         check(&["203.0.113.7:1"], &[office], false);
-        // One of the two has no IPv6.
+        // One node has no IPv6.
         check(&[home], &[office, "[2001:db8::1]:1"], true);
         check(&[home, "[2001:db8::2]:1"], &["[2001:db8::1]:1"], false);
-        // Where the peer is was never known.
+        // The peer has no known address.
         check(&[home], &[], false);
     }
 

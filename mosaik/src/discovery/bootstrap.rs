@@ -1,4 +1,4 @@
-//! Keeps a bootstrap peer known: dials it for ever while it is not.
+//! Redials a bootstrap peer indefinitely while it is missing from the catalog.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,13 +9,14 @@ use crate::{
     transport::ConnectError,
 };
 
-/// First wait after a dial that failed.
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-/// Longest wait after a dial that failed.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Dials a bootstrap peer at once, and again whenever it is neither connected nor in the catalog: that
-/// is what joins the parts of a network after a partition. Its status is there from the start.
+/// Dials a bootstrap peer immediately, and again whenever it is neither connected nor in the
+/// catalog.
+///
+/// The redials reconnect a network after a partition. The peer's status is registered before the
+/// future is first polled.
 pub(super) fn keep(shared: Arc<Shared>, addr: PeerAddr) -> impl Future<Output = ()> {
     let status = BootstrapStatus::default();
     shared.status().bootstrap.insert(addr.peer, status);
@@ -51,7 +52,7 @@ async fn dial(shared: Arc<Shared>, addr: PeerAddr) {
         }
         rt::sleep(rt::jitter(backoff)).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
-        // Who is known by now has come another way.
+        // The peer may have been discovered by another route in the meantime.
         if snapshots.borrow().contains(&peer) {
             update(&shared, &peer, reached);
         }

@@ -1,4 +1,4 @@
-//! How discovery is started.
+//! Discovery configuration.
 
 use std::path::PathBuf;
 
@@ -7,27 +7,26 @@ use super::rendezvous::dht;
 use super::{hosts, proto::entry::AccessTicket};
 use crate::id::PeerAddr;
 
-/// Options of discovery.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     /// Peers to dial at the start, and again whenever they are not known; default none.
     pub(crate) bootstrap: Vec<PeerAddr>,
-    /// What is known by host name; default nothing.
+    /// Bootstrapping by host name; default off.
     pub(crate) hosts: Option<hosts::Config>,
-    /// Tags to carry from the start; default none.
+    /// Initial tags; default none.
     pub(crate) tags: Vec<String>,
-    /// Access tickets to carry from the start; default none.
+    /// Initial access tickets; default none.
     pub(crate) tickets: Vec<AccessTicket>,
     /// Whether processes of this user on this host find each other through a directory; default true.
     pub(crate) local_rendezvous: bool,
-    /// The directory for that; default those that `local/places.rs` chooses.
+    /// The host-local rendezvous directory. By default `local/places.rs` chooses the directories.
     pub(crate) rendezvous_dir: Option<PathBuf>,
-    /// How peers are looked for in the DHT; default not at all.
+    /// Peer lookup in the DHT; default off.
     #[cfg(feature = "dht")]
     pub(crate) dht: Option<dht::Config>,
     /// The data directory, in which peers are remembered; default none.
     pub(crate) data_dir: Option<PathBuf>,
-    /// What seals and opens the announcements on the LAN; default none, and nothing is sent there.
+    /// Keys for LAN announcements; default none, which disables LAN discovery.
     #[cfg(feature = "lan")]
     pub(crate) lan: Option<super::lan::Keys>,
 }

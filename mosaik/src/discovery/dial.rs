@@ -1,4 +1,4 @@
-//! A dial that was asked for by hand.
+//! The future of a dial that the user requested.
 
 use std::{
     fmt,
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::DialError;
 use crate::transport::ConnectError;
 
-/// A dial that is under way, whether anybody waits for it or not. Awaiting it yields how it ended.
+/// A dial in flight. Await it for the result; the dial continues even if it is never awaited.
 pub struct Dial {
     outcome: oneshot::Receiver<Result<(), DialError>>,
 }

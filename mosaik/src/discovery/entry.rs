@@ -1,4 +1,4 @@
-//! What users see of a peer.
+//! The public view of a peer's entry.
 
 use std::{
     fmt,
@@ -20,12 +20,12 @@ pub struct Entry {
     rtt: Option<Duration>,
 }
 
-/// What a peer does with a topic.
+/// The role of a peer in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// It sends datums.
+    /// The peer sends datums.
     Producer,
-    /// It receives datums.
+    /// The peer receives datums.
     Consumer,
 }
 
@@ -34,7 +34,7 @@ impl Entry {
         Self { record, rtt }
     }
 
-    /// That of a peer which carries these tickets.
+    /// Creates the entry of a peer that carries `tickets`.
     #[cfg(test)]
     pub(crate) fn carrying(tickets: Vec<AccessTicket>, key: &SecretKey) -> Self {
         let mut body = Body::new([7; 32], PeerAddr::new(key.peer()), 1, 1);
@@ -43,87 +43,87 @@ impl Entry {
         Self::new(Arc::new(record), None)
     }
 
-    /// The peer.
+    /// The id of the peer that signed this entry.
     pub fn peer(&self) -> PeerId {
         self.record.peer()
     }
 
-    /// Where it can be reached.
+    /// The addresses at which the peer can be reached.
     pub fn addr(&self) -> &PeerAddr {
         &self.record.body().addr
     }
 
-    /// Its tags, in alphabetical order.
+    /// The peer's tags, in alphabetical order.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
         self.record.body().tags.iter().map(String::as_str)
     }
 
-    /// Whether it carries a tag.
+    /// Whether the peer carries `tag`.
     pub fn has_tag(&self, tag: impl AsRef<str>) -> bool {
         self.record.body().tags.contains(tag.as_ref())
     }
 
-    /// The topics that it produces and consumes.
+    /// The topics that the peer produces, followed by the topics that it consumes.
     pub fn topics(&self) -> impl Iterator<Item = (Role, &TopicInfo)> {
         let body = self.record.body();
         let produces = body.produces.iter().map(|topic| (Role::Producer, topic));
         produces.chain(body.consumes.iter().map(|topic| (Role::Consumer, topic)))
     }
 
-    /// What it says of a topic that it produces, if it does.
+    /// Returns the peer's description of `topic`, or `None` if the peer does not produce it.
     pub fn produces(&self, topic: TopicId) -> Option<&TopicInfo> {
         self.record.produces(topic)
     }
 
-    /// What it says of a topic that it consumes, if it does.
+    /// Returns the peer's description of `topic`, or `None` if the peer does not consume it.
     pub fn consumes(&self, topic: TopicId) -> Option<&TopicInfo> {
         self.record.consumes(topic)
     }
 
-    /// The groups that it takes part in.
+    /// The groups that the peer takes part in.
     pub fn groups(&self) -> &[GroupInfo] {
         &self.record.body().groups
     }
 
-    /// What it says of a group that it takes part in, if it does.
+    /// Returns the peer's description of `group`, or `None` if the peer does not take part in it.
     pub fn group(&self, group: GroupId) -> Option<&GroupInfo> {
         self.record.group(group)
     }
 
-    /// The access tickets that it carries; nobody has checked them yet.
+    /// The access tickets that the peer carries. They have not been validated.
     pub fn tickets(&self) -> &[AccessTicket] {
         &self.record.body().tickets
     }
 
-    /// When it started, by its own clock.
+    /// When the peer started, by its own clock.
     pub fn started(&self) -> SystemTime {
         let since = Duration::from_millis(self.record.version().started);
         UNIX_EPOCH.checked_add(since).unwrap_or(UNIX_EPOCH)
     }
 
-    /// The number of its boot: random, another one after each start of the peer.
+    /// The peer's incarnation: a random number that changes with each start.
     pub fn boot(&self) -> u64 {
         self.record.body().boot
     }
 
-    /// Name and version of its software.
+    /// The name and version of the peer's software.
     pub fn software(&self) -> &str {
         &self.record.body().software
     }
 
-    /// The smoothed round-trip time to it, if there was a connection to measure it on.
+    /// The smoothed round-trip time to the peer, or `None` if no connection has measured it.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt
     }
 
-    /// The signed entry, for [`Discovery::feed`](super::Discovery::feed) elsewhere.
+    /// Encodes the signed entry for [`Discovery::feed`](super::Discovery::feed) on another node.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.record.signed().to_bytes()
     }
 }
 
 impl PartialEq for Entry {
-    /// Whether the two are the same signed entry; round-trip times are not compared.
+    /// Compares the signed entries and ignores round-trip times.
     fn eq(&self, other: &Self) -> bool {
         self.record == other.record
     }

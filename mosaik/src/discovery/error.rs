@@ -1,4 +1,4 @@
-//! What can go wrong, one error an operation.
+//! Discovery errors, one type per operation.
 
 pub use super::proto::entry::EntryError;
 use crate::transport::{CloseCode, ConnectError, LinkError};
@@ -7,7 +7,8 @@ use crate::transport::{CloseCode, ConnectError, LinkError};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DialError {
-    /// The peer was not reached, or one of the two refused; the cause says which and what to do.
+    /// The peer was unreachable, or either side refused the connection. The cause gives details and
+    /// a remedy.
     #[error(transparent)]
     Connect(#[from] ConnectError),
 }
@@ -22,10 +23,10 @@ pub enum SyncError {
     /// The peer is too slow or hangs; try again, or another peer.
     #[error("the peer did not complete the exchange in time")]
     TimedOut,
-    /// The exchange broke off; try again, or another peer.
+    /// The exchange was interrupted; try again, or try another peer.
     #[error("the exchange broke off: {0}")]
     Broken(String),
-    /// Nothing can be exchanged any more; build a new network.
+    /// The network is shut down; build a new network.
     #[error("this network is shut down")]
     ShutDown,
 }
@@ -42,29 +43,31 @@ impl From<LinkError> for SyncError {
     }
 }
 
-/// What was refused.
+/// Why an entry, a connection or a message was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// An entry that the peer passed on; mend the peer that signed it.
+    /// The peer forwarded an invalid entry; fix the peer that signed it.
     #[error("entry refused: {0}")]
     Entry(#[source] EntryError),
-    /// A dial, by the peer or by us; the cause says what to do.
+    /// A dial from this node was refused by either side; the cause gives a remedy.
     #[error("{0}")]
     Dial(#[source] DialError),
-    /// A connection that the peer opened to us, before it was used for anything; the cause says what to do.
+    /// An incoming connection was refused before any use; the cause gives a remedy.
     #[error("its connection was not admitted: {0}")]
     Incoming(#[source] DialError),
-    /// What the peer sent on its connection, which was closed; run the same release on both.
+    /// The peer sent a malformed message, so its connection was closed; run the same release on
+    /// both nodes.
     #[error("connection closed: {0}")]
     Malformed(String),
-    /// One more entry: the catalog holds 65,536 already. Split the network.
+    /// An entry did not fit into the catalog, which holds at most 65,536 entries. Split the
+    /// network.
     #[error("the catalog is full")]
     CatalogFull,
 }
 
 impl Refusal {
-    /// Whether the refused one of two live nodes has the secret key of the other.
+    /// Whether a node was refused because another live node has the same secret key.
     pub(super) fn is_identity_in_use(&self) -> bool {
         let (Self::Dial(DialError::Connect(error)) | Self::Incoming(DialError::Connect(error))) =
             self

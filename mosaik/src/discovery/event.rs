@@ -1,4 +1,4 @@
-//! What listeners are told: events, and snapshots of the catalog.
+//! Streams of discovery events and catalog snapshots.
 
 use std::{
     fmt,
@@ -13,43 +13,44 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use super::{Catalog, DepartReason, Entry, Refusal};
 use crate::{id::PeerId, rt::watch};
 
-/// Events that a listener may be behind; beyond, it is told [`Event::Missed`].
+/// Number of events that a listener may lag behind before it receives [`Event::Missed`].
 pub(super) const EVENT_BACKLOG: usize = 1024;
 
-/// Something that discovery found. The catalog contains it already when the event arrives.
+/// A discovery event. The catalog already reflects the event when it arrives.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Event {
     /// A peer appeared.
     Discovered(Entry),
-    /// A peer says something new: an address, a tag, a topic, or that it was restarted.
+    /// A peer changed its entry (such as an address, a tag or a topic) or restarted.
     Updated(Entry),
-    /// A peer is gone.
+    /// A peer was removed from the catalog.
     Departed {
-        /// The peer.
+        /// The removed peer.
         peer: PeerId,
-        /// Why.
+        /// Why the peer was removed.
         reason: DepartReason,
     },
-    /// A peer's clock is ahead of ours. Nothing depends on it, but set one of the two.
+    /// A peer's clock is ahead of ours. Discovery still works, but one of the clocks should be
+    /// corrected.
     ClockSkew {
-        /// The peer.
+        /// The peer whose clock is ahead.
         peer: PeerId,
-        /// By how much at least.
+        /// A lower bound of the skew.
         ahead: Duration,
     },
-    /// Something was refused.
+    /// An entry, a connection or a message was refused.
     Refused {
-        /// The peer that it came from, or that was dialed.
+        /// The sender, or the peer that was dialed.
         peer: PeerId,
-        /// What and why.
+        /// The kind and cause of the refusal.
         reason: Refusal,
     },
-    /// This listener was too slow, and lost this many events; read the catalog anew.
+    /// This listener was too slow and lost this many events; read the catalog again.
     Missed(u64),
 }
 
-/// Events as they happen: a stream that ends with the network.
+/// A stream of discovery events. The stream ends when the network shuts down.
 pub struct Events {
     inner: BoxStream<'static, Event>,
 }
@@ -90,8 +91,9 @@ impl fmt::Debug for Events {
     }
 }
 
-/// Snapshots of the catalog: first the present one, then the latest each time that it changes. Those in
-/// between are skipped. Ends with the network.
+/// A stream of catalog snapshots: first the current snapshot, then the latest after each change.
+///
+/// Intermediate snapshots are skipped. The stream ends when the network shuts down.
 pub struct Snapshots {
     inner: BoxStream<'static, Catalog>,
 }

@@ -1,4 +1,4 @@
-//! Carries out a catalog exchange over a stream.
+//! Runs a catalog exchange over a stream.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,12 +19,10 @@ use crate::{
     transport::{CloseCode, Connection, LinkError, LinkReceiver},
 };
 
-/// How long an exchange may take.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
-/// Signatures that are checked without a pause.
+/// Number of signatures that are verified before the task yields.
 const VERIFY_BATCH: usize = 32;
 
-/// Begins an exchange on a connection.
 pub(super) async fn begin(shared: &Arc<Shared>, connection: &Connection) -> Result<(), SyncError> {
     let exchange = async {
         let link = FrameLink::open(connection, MAX_FRAME).await?;
@@ -58,8 +56,8 @@ async fn run(
     let FrameLink { mut tx, mut rx } = link;
     let (mut exchange, mut out) = (Exchange::new(), Vec::new());
     exchange.handle(first, &holdings, &mut out);
-    // Hello and ranges first, one step at a time; then both directions stream at once, or two full windows
-    // would wait for each other.
+    // Hello and ranges alternate in lockstep. The entries then stream in both directions
+    // concurrently, because two full flow-control windows would otherwise deadlock.
     let (ours, mut finished) = 'greeted: loop {
         for output in out.drain(..) {
             match output {
@@ -86,7 +84,7 @@ async fn run(
             tx.send(&Frame::Sync(Message::Done)).await?;
         }
         match tx.finish().await {
-            // The other side is through, and did not wait for more than our end mark.
+            // The peer has finished, and closed the stream right after our `Done`.
             Err(LinkError::Stream(CloseCode::Done)) => Ok(()),
             finished => finished.map_err(SyncError::from),
         }
@@ -124,8 +122,10 @@ async fn receive(rx: &mut LinkReceiver<Frame>) -> Result<Message, SyncError> {
     }
 }
 
-/// We are buried at `from` under this entry. Only what we have signed is worth an answer: a version that
-/// somebody made up could be one that there is nothing above.
+/// Refutes `entry`, under which `from` has declared this node dead.
+///
+/// Only entries with our own signature are refuted, because a forged version could be too high to
+/// supersede.
 async fn refute(shared: &Arc<Shared>, from: PeerId, entry: SignedEntry) {
     match shared.verify(entry) {
         Ok(record) if record.peer() == shared.me() => {
@@ -142,11 +142,12 @@ async fn refute(shared: &Arc<Shared>, from: PeerId, entry: SignedEntry) {
     }
 }
 
-/// Verifies entries and hands them on. Those that we hold just so are not verified again.
+/// Verifies entries and passes them to the driver. Entries that we already hold byte for byte are
+/// not verified again.
 async fn merge(shared: &Arc<Shared>, from: PeerId, entries: Vec<Aged>, holdings: &Holdings) {
     let mut verified = Vec::with_capacity(entries.len());
     for (i, aged) in entries.into_iter().enumerate() {
-        // A full batch takes a while, in which others want to run too.
+        // Verifying a full batch is slow, so let other tasks run.
         if i % VERIFY_BATCH == VERIFY_BATCH - 1 {
             tokio::task::yield_now().await;
         }
@@ -175,7 +176,7 @@ fn known_or_verified(
 }
 
 impl Holdings {
-    /// The entry that we hold with just these signed bytes.
+    /// Returns our record with exactly these signed bytes.
     fn by_signature(&self, entry: &SignedEntry) -> Option<&Arc<Record>> {
         let peer = entry.claimed_peer()?;
         let (record, _) = self.entries.get(&peer)?;

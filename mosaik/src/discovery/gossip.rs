@@ -1,11 +1,12 @@
 //! HyParView and PlumTree over our own links: the adapter of `iroh_gossip::proto`.
 //!
 //! That state machine is driven here rather than by the crate's ready-made actor, so that a frozen
-//! peer stalls nobody and one message that is too large wedges nothing. Peers are introduced with a
+//! peer or an oversized message cannot stall gossip with other peers. Peers are introduced with a
 //! few of their addresses, so that a newcomer can be dialed before its entry has arrived.
 //!
-//! Its state is bounded whatever peers send: no message carries more than an honest one, what the state
-//! machine never forgets is counted beside it ([`memory`]), and when that is too much, it begins anew.
+//! The state is bounded regardless of what peers send. Messages that carry more than an honest peer
+//! would send are refused. [`memory_budget`] tracks the data that the state machine never frees. If
+//! the budget is exceeded, the state machine is restarted.
 
 mod memory_budget;
 mod message_limits;
@@ -29,55 +30,52 @@ use crate::{
 use memory_budget::Memory;
 use message_limits::Shape;
 
-/// Neighbours that a peer aims for (HyParView's active view).
+/// Target number of neighbours (HyParView's active view).
 const ACTIVE_VIEW: usize = 5;
-/// Largest message that carries a payload or promises, in bytes: 4 KiB.
+/// Largest message that carries a payload or promises (PlumTree's `IHave`): 4 KiB.
 const MAX_MESSAGE: usize = 4096;
-/// Largest message that is taken in: 16 KiB, more than the introductions in any honest answer to a shuffle.
+/// Largest accepted message: 16 KiB, more than the introductions in any honest shuffle reply.
 const MAX_RECEIVED: usize = 16 * 1024;
-/// Neighbours, and others, that a peer tells of when views are shuffled.
+/// Number of peers from the active and the passive view that a shuffle includes.
 const SHUFFLED: (usize, usize) = (3, 4);
 /// Time between shuffles. Each costs a new connection, and the catalog has spare neighbours too.
 const SHUFFLE_INTERVAL: Duration = Duration::from_secs(600);
-/// Most peers that a message introduces: those, and its sender.
+/// Maximum number of peers that a message introduces: the shuffled peers and the sender.
 const MAX_PEERS: usize = SHUFFLED.0 + SHUFFLED.1 + 1;
-/// Most payloads that a message promises: as many ids and hops as fit one.
+/// Maximum number of promises in a message: the pairs of id and hop count that fit `MAX_MESSAGE`.
 const MAX_PROMISES: usize = MAX_MESSAGE / 33;
-/// Longest random walk that is gone along with; ours are of six steps.
+/// Longest accepted random walk. Our own walks have six steps.
 const MAX_TTL: u16 = 16;
-/// Socket addresses that a peer is introduced with.
+/// Number of socket addresses in an introduction.
 pub(super) const INTRODUCED_IPS: usize = 6;
 /// Largest introduction that is read, in bytes.
 const MAX_INTRODUCTION: usize = 1024;
 /// How long a peer that was asked to be a neighbour has to answer, dial included.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
-/// Hops beyond which a message is taken for nonsense: the counter is 16 bits and must not overflow.
+/// Messages with more hops are ignored, because the 16-bit hop counter must not overflow.
 const MAX_HOPS: u16 = 4096;
 
-/// A timer of the protocol.
 #[derive(Clone, Debug)]
 pub(super) struct Timer {
-    /// Which life of the protocol set it; those of earlier ones mean nothing.
+    /// The generation of the state machine that set the timer. Timers of earlier generations are
+    /// ignored.
     life: u64,
     timer: proto::Timer<PeerId>,
 }
 
-/// What the protocol wants done or known.
+/// Actions and notifications for the driver.
 #[derive(Debug)]
 pub(super) enum Output {
-    /// Send this to a peer, which may have to be dialed.
+    /// Send a message to a peer, dialing it if necessary.
     Send(PeerId, Bytes),
-    /// Come back after this long.
     SetTimer(Duration, Timer),
-    /// Nothing more is to be sent to a peer.
+    /// Close the gossip link to a peer.
     Release(PeerId),
-    /// A peer became a neighbour.
     NeighbourUp(PeerId),
-    /// A peer is a neighbour no longer.
     NeighbourDown(PeerId),
-    /// An announcement arrived by way of a peer.
+    /// An announcement, and the peer that forwarded it.
     Received(PeerId, Bytes),
-    /// Where a peer may be.
+    /// An unverified address of a peer.
     Introduced(PeerAddr),
 }
 
@@ -85,7 +83,7 @@ pub(super) enum Output {
 #[derive(Debug)]
 pub(super) struct Gossip {
     state: State<PeerId, StdRng>,
-    /// How often the state began.
+    /// Number of times that the state machine was restarted.
     life: u64,
     memory: Memory,
     me: PeerAddr,
@@ -94,7 +92,7 @@ pub(super) struct Gossip {
 }
 
 impl Gossip {
-    /// The gossip of `network`, alone.
+    /// Starts the gossip of `network` without neighbours.
     pub(super) fn new(network: NetworkId, me: &PeerAddr, out: &mut Vec<Output>) -> Self {
         let topic = blake3::derive_key("mosaik/discovery/gossip/1", network.as_bytes());
         let mut gossip = Self {
@@ -109,26 +107,24 @@ impl Gossip {
         gossip
     }
 
-    /// The peers that messages are exchanged with.
     pub(super) fn neighbours(&self) -> &BTreeSet<PeerId> {
         &self.neighbours
     }
 
-    /// Joins by way of these peers.
+    /// Joins the overlay through `peers`.
     pub(super) fn join(&mut self, peers: Vec<PeerId>, out: &mut Vec<Output>) {
         self.command(Command::Join(peers), out);
     }
 
-    /// Tells everybody.
     pub(super) fn broadcast(&mut self, content: Bytes, out: &mut Vec<Output>) {
         self.keep(&content);
         self.command(Command::Broadcast(content, Scope::Swarm), out);
     }
 
-    /// Takes in a message.
+    /// Handles a message from a peer.
     ///
     /// # Errors
-    /// When it is none, or one that no peer of this version sends.
+    /// Fails if the message is malformed, or exceeds what a peer of this version sends.
     pub(super) fn receive(
         &mut self,
         from: PeerId,
@@ -145,12 +141,12 @@ impl Gossip {
             tracing::debug!("gossip message with an absurd number of hops ignored");
             return Ok(());
         }
-        // To join ourselves would be to wait for an answer of our own.
+        // If this node joined itself, it would wait for its own answer.
         if shape.joins == Some(*self.me.peer.as_bytes()) {
             return Ok(());
         }
         if !self.has_room(from, &shape) {
-            // As if it were lost on its way, which exchanges make up for.
+            // Treat the message as lost. Exchanges repair the loss.
             counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
             return Ok(());
         }
@@ -159,7 +155,7 @@ impl Gossip {
         Ok(())
     }
 
-    /// Whether there is room for what a message makes the protocol remember; then it is taken.
+    /// Charges the message to the memory budget. Returns false if it does not fit.
     fn has_room(&mut self, from: PeerId, shape: &Shape) -> bool {
         let now = rt::now();
         (!shape.payload || self.memory.takes_payload(now))
@@ -167,12 +163,12 @@ impl Gossip {
             && (shape.promises.is_empty() || self.memory.promise(from, &shape.promises, now))
     }
 
-    /// Forgets what is of no use any more, while `live` peers are known to live; call now and then.
+    /// Frees expired state. `live` is the number of live peers. Call periodically.
     pub(super) fn sweep(&mut self, live: usize, out: &mut Vec<Output>) {
         let now = rt::now();
         self.memory.live(live);
         if self.memory.sweep(now) {
-            // A message that was promised and never came leaves something behind, until anybody is gone.
+            // The state machine frees unfulfilled promises only when some peer disconnects.
             self.handle(InEvent::PeerDisconnected(self.me.peer), out);
         }
         if self.memory.is_full(now) {
@@ -181,11 +177,11 @@ impl Gossip {
         }
     }
 
-    /// Forgets everybody, and joins the neighbours again.
+    /// Resets the state machine and rejoins the current neighbours.
     fn begin_anew(&mut self, out: &mut Vec<Output>) {
-        tracing::debug!("gossip begins anew: it has heard of too many peers that are gone");
-        // The neighbours must forget us first, or they would take our joining for what they have answered.
-        // Their links stay, and keep both in order.
+        tracing::debug!("restarting gossip: its state holds too many departed peers");
+        // The neighbours must forget us first, or they would treat the join as already answered.
+        // The links stay open, so the quit arrives before the join.
         let mut parting = Vec::new();
         self.command(Command::Quit, &mut parting);
         out.extend(parting.extract_if(.., |output| !matches!(output, Output::Release(_))));
@@ -202,20 +198,19 @@ impl Gossip {
         self.memory.keep_payload(id, content.len(), rt::now());
     }
 
-    /// A timer is due.
     pub(super) fn timer_fired(&mut self, timer: Timer, out: &mut Vec<Output>) {
         if timer.life == self.life {
             self.handle(InEvent::TimerExpired(timer.timer), out);
         }
     }
 
-    /// A peer cannot be reached, or its connection is gone.
+    /// Reports that a peer is unreachable or its connection has closed.
     pub(super) fn disconnected(&mut self, peer: PeerId, out: &mut Vec<Output>) {
         self.memory.forget(&peer);
         self.handle(InEvent::PeerDisconnected(peer), out);
     }
 
-    /// Our own addresses have changed.
+    /// Updates the addresses in this node's introduction.
     pub(super) fn introduce(&mut self, me: &PeerAddr, out: &mut Vec<Output>) {
         self.me = me.clone();
         self.handle(InEvent::UpdatePeerData(introduction(me)), out);
@@ -260,7 +255,6 @@ impl Gossip {
     }
 }
 
-/// Why a message was not taken in.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(super) enum ReceiveError {
@@ -270,28 +264,23 @@ pub(super) enum ReceiveError {
     /// The peer is faulty.
     #[error("a gossip message of {len} bytes is over the limit")]
     TooLarge {
-        /// Its size in bytes.
         len: usize,
     },
     /// The peer is faulty.
     #[error("{count} {what} in a gossip message are over the limit of {limit}")]
     TooMany {
-        /// What there is too much of.
         what: &'static str,
-        /// How many.
         count: usize,
-        /// How many there may be.
         limit: usize,
     },
     /// The peer is faulty.
     #[error("a walk of {ttl} steps through the network is over the limit of {MAX_TTL}")]
     TooFar {
-        /// The steps that it wants.
         ttl: u16,
     },
 }
 
-/// The protocol at its beginning.
+/// Creates the initial protocol state.
 fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
     let mut config = proto::Config {
         max_message_size: MAX_MESSAGE,
@@ -308,7 +297,7 @@ fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
     State::new(me.peer, introduction(me), config, rng)
 }
 
-/// Checks that a message carries no more than one of ours would.
+/// Checks that a message carries no more than this node would send.
 fn check(shape: &Shape, len: usize) -> Result<(), ReceiveError> {
     if (shape.payload || !shape.promises.is_empty()) && len > MAX_MESSAGE {
         return Err(ReceiveError::TooLarge { len });

@@ -1,4 +1,4 @@
-//! What users hold.
+//! The public `Discovery` handle.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,17 +26,17 @@ use crate::{
     transport::{CloseCode, ConnectError, Connection, Endpoint, NotAdmitted, Pool},
 };
 
-/// How long a graceful shutdown waits for peers to take the news.
+/// How long a graceful shutdown waits for peers to receive the tombstone.
 const FAREWELL: Duration = Duration::from_millis(250);
 
-/// Discovery of a network: its catalog, and what this peer says of itself. Clones share it.
+/// A handle to the catalog of a network and to this node's own entry. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Discovery {
     shared: Arc<Shared>,
 }
 
-/// Whether we refused a connection because of what the peer is or does. That one of two connections gives way,
-/// or that a dialer gives up, is as it should be.
+/// Whether we refused a connection because of the peer's identity or behaviour. Duplicate
+/// connections and abandoned dials are normal and do not count.
 fn is_refusal(error: &ConnectError) -> bool {
     matches!(
         error,
@@ -54,10 +54,10 @@ fn is_refusal(error: &ConnectError) -> bool {
 }
 
 impl Discovery {
-    /// Starts discovery on `endpoint`. Waits for nothing.
+    /// Starts discovery on `endpoint` and returns immediately.
     ///
     /// # Errors
-    /// When the tags or tickets that it should carry from the start break a limit.
+    /// Fails if the initial tags or tickets exceed a limit.
     pub(crate) fn start(
         config: Config,
         endpoint: Endpoint,
@@ -128,31 +128,32 @@ impl Discovery {
         Ok(Self { shared })
     }
 
-    /// The other live peers, as they are now.
+    /// Returns a snapshot of the other live peers.
     pub fn catalog(&self) -> Catalog {
         self.shared.snapshots.borrow().clone()
     }
 
-    /// Snapshots of the catalog: the present one, and the latest whenever it changes.
+    /// Returns a stream of catalog snapshots: the current snapshot, then the latest after each
+    /// change.
     pub fn watch(&self) -> Snapshots {
         Snapshots::new(self.shared.snapshots.clone())
     }
 
-    /// What happens from now on.
+    /// Subscribes to the events that occur from now on.
     pub fn events(&self) -> Events {
         let sender = self.shared.events.upgrade();
         Events::new(sender.map(|sender| sender.subscribe()))
     }
 
-    /// What this peer says of itself.
+    /// Returns this node's own entry.
     pub fn me(&self) -> Entry {
         Entry::new(self.shared.own().record().clone(), None)
     }
 
-    /// Carries these tags from now on.
+    /// Adds tags to this node's entry.
     ///
     /// # Errors
-    /// When there are too many, or one is too long; then none is added.
+    /// Fails if there are too many tags or a tag is too long. No tag is added in that case.
     pub fn add_tags<T: Into<String>>(
         &self,
         tags: impl IntoIterator<Item = T>,
@@ -160,7 +161,7 @@ impl Discovery {
         self.edit(|body| body.tags.extend(tags.into_iter().map(Into::into)))
     }
 
-    /// Carries these tags no longer.
+    /// Removes tags from this node's entry.
     pub fn remove_tags<T: AsRef<str>>(&self, tags: impl IntoIterator<Item = T>) {
         self.reduce(|body| {
             for tag in tags {
@@ -169,10 +170,10 @@ impl Discovery {
         });
     }
 
-    /// Carries this access ticket from now on.
+    /// Adds an access ticket to this node's entry.
     ///
     /// # Errors
-    /// When there are too many, or it is too large.
+    /// Fails if there are too many tickets or the ticket is too large.
     pub fn add_ticket(&self, ticket: AccessTicket) -> Result<(), EntryError> {
         self.edit(|body| {
             if !body.tickets.contains(&ticket) {
@@ -181,13 +182,15 @@ impl Discovery {
         })
     }
 
-    /// Carries no ticket of this class any longer.
+    /// Removes all tickets of `class` from this node's entry.
     pub fn remove_tickets(&self, class: impl AsRef<str>) {
         self.reduce(|body| body.tickets.retain(|t| t.class != class.as_ref()));
     }
 
-    /// Connects to a peer, which makes both known to each other. The dial begins at once; await it to learn
-    /// how it ends: with an error when the peer is not reached, or refuses, or is refused.
+    /// Connects to a peer, so that the two nodes discover each other.
+    ///
+    /// The dial starts immediately; await it for the result. The dial fails if the peer is
+    /// unreachable or either side refuses the connection.
     pub fn dial(&self, addr: impl Into<PeerAddr>) -> Dial {
         let (reply, outcome) = oneshot::channel();
         let (shared, addr) = (self.shared.clone(), addr.into());
@@ -200,21 +203,22 @@ impl Discovery {
         Dial::new(outcome)
     }
 
-    /// Exchanges catalogs with a peer; returns when what it knows is in ours.
+    /// Exchanges catalogs with a peer. Returns once the peer's entries are merged into the local
+    /// catalog.
     ///
     /// # Errors
-    /// When the peer is not reached or does not complete the exchange.
+    /// Fails if the peer is unreachable or does not complete the exchange.
     pub async fn sync_with(&self, addr: impl Into<PeerAddr>) -> Result<(), SyncError> {
         let (reply, outcome) = oneshot::channel();
         self.shared.tell(Input::SyncWith(addr.into(), reply)).await;
         outcome.await.unwrap_or(Err(SyncError::ShutDown))
     }
 
-    /// Takes in a signed entry that was obtained elsewhere ([`Entry::to_bytes`]); returns when it is
-    /// merged.
+    /// Adds a signed entry that was obtained out of band ([`Entry::to_bytes`]). Returns once the
+    /// entry is merged.
     ///
     /// # Errors
-    /// When it is damaged, forged, or of another network or version.
+    /// Fails if the entry is corrupt or forged, or belongs to another network or protocol version.
     pub async fn feed(&self, entry: &[u8]) -> Result<(), EntryError> {
         let record = self.shared.verify(SignedEntry::from_bytes(entry)?)?;
         let merge = Input::Merge(vec![(record, Duration::ZERO)], None);
@@ -224,25 +228,24 @@ impl Discovery {
         merged.await.map_err(|_| EntryError::ShutDown)
     }
 
-    /// Takes in a measurement of the round-trip time to a peer, from connections of other protocols.
+    /// Records a round-trip time that a connection of another protocol has measured.
     pub(crate) fn observe_rtt(&self, peer: PeerId, sample: Duration) {
         self.shared.rtts.observe(peer, sample);
     }
 
-    /// The catalog, for those who follow it.
     pub(crate) fn snapshots(&self) -> watch::Receiver<Catalog> {
         self.shared.snapshots.clone()
     }
 
-    /// Tells when what this peer says of itself is edited.
+    /// Returns a counter that increases with each edit of the local entry.
     pub(crate) fn edits(&self) -> watch::Receiver<u64> {
         self.shared.edits.subscribe()
     }
 
-    /// Produces and consumes these topics from now on, and no others.
+    /// Replaces the topics in the local entry.
     ///
     /// # Errors
-    /// When there are too many of them, or names are too long.
+    /// Fails if there are too many topics or a name is too long.
     pub(crate) fn set_topics(
         &self,
         produces: Vec<TopicInfo>,
@@ -254,23 +257,27 @@ impl Discovery {
         })
     }
 
-    /// Takes part in these groups from now on, and in no others.
+    /// Replaces the groups in the local entry.
     ///
     /// # Errors
-    /// When there are too many of them, or names are too long.
+    /// Fails if there are too many groups or a name is too long.
     pub(crate) fn set_groups(&self, groups: Vec<GroupInfo>) -> Result<(), EntryError> {
         self.edit(|body| body.groups = groups)
     }
 
-    /// Whether every source of peers has looked for some once, and those were dialed; it has 5 s for that. A group with
-    /// one founder waits for it, or two nodes that start together would found a group each.
+    /// Whether every source has finished its first lookup and the peers found were dialed, or 5 s
+    /// have passed.
+    ///
+    /// A group with one founder waits for this condition. Otherwise two nodes that start together
+    /// would each found a group.
     pub(crate) fn has_looked(&self) -> bool {
         let catalog = self.catalog();
         let is_known = |peer: &PeerId| catalog.contains(peer);
         self.shared.rendezvous.has_looked(is_known)
     }
 
-    /// The source that made a peer known; none for a peer that others introduced, or that connected to this one.
+    /// The source that discovered a peer. `None` if another peer introduced it, or if it dialed
+    /// this node.
     #[cfg(feature = "cli")]
     pub(crate) fn source(&self, peer: &PeerId) -> Option<Source> {
         let is_given = self.shared.status().bootstrap.contains_key(peer);
@@ -278,7 +285,6 @@ impl Discovery {
         given.or_else(|| self.shared.rendezvous.source(peer))
     }
 
-    /// How discovery is doing.
     pub(crate) fn status(&self) -> DiscoveryStatus {
         let mut status = self.shared.status().clone();
         let catalog = self.catalog();
@@ -292,7 +298,7 @@ impl Discovery {
         status
     }
 
-    /// A connection that somebody opened to us, whatever its protocol, was not admitted.
+    /// Records that an incoming connection of any protocol was not admitted.
     pub(crate) async fn not_admitted(&self, refused: NotAdmitted) {
         let NotAdmitted { peer, error } = refused;
         tracing::debug!(%error, "a connection was not admitted");
@@ -304,7 +310,7 @@ impl Discovery {
         }
     }
 
-    /// Says good-bye to the peers, waiting at most 250 ms for them to take it. Idempotent.
+    /// Sends our tombstone to the peers and waits at most 250 ms for its delivery. Idempotent.
     pub(crate) async fn shutdown(&self) {
         self.shared.leaving.cancel();
         let (reply, left) = oneshot::channel();
@@ -314,18 +320,17 @@ impl Discovery {
         };
         match rt::timeout(FAREWELL, farewell).await {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => tracing::debug!("discovery was shut down before"),
-            Err(_) => tracing::debug!("not every peer took the farewell in time"),
+            Ok(Err(_)) => tracing::debug!("discovery was already shut down"),
+            Err(_) => tracing::debug!("not every peer received the tombstone in time"),
         }
     }
 
-    /// What entries carry in place of the network id.
+    /// The digest that entries carry instead of the network id.
     #[cfg(test)]
     pub(super) fn network_digest(&self) -> &[u8; 32] {
         &self.shared.network
     }
 
-    /// What meters a peer.
     #[cfg(test)]
     pub(super) fn meter(&self, peer: PeerId) -> Arc<super::rate_limit::Meter> {
         self.shared.meters.of(peer)
@@ -339,7 +344,8 @@ impl Discovery {
         Ok(())
     }
 
-    /// An edit that only takes away, which breaks no limit; after shutdown it changes nothing.
+    /// Applies an edit that only removes data and so cannot exceed a limit. Does nothing after
+    /// shutdown.
     fn reduce(&self, edit: impl FnOnce(&mut Body)) {
         if let Err(error) = self.edit(edit) {
             tracing::debug!(%error, "own entry not changed");

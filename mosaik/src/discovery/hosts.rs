@@ -1,7 +1,8 @@
-//! Peers that are known by host name and port, as containers and clusters know each other.
+//! Bootstrapping by host name and port, as is usual in containers and clusters.
 //!
-//! A node that starts from host names, and is bound to an address of the user's choice, listens on the TCP port of the same
-//! number, too. There it tells members of its network which peer it is: without that, nobody can dial it.
+//! A dial needs the peer id, which a host name does not provide. If a node bootstraps from host
+//! names and binds a user-chosen address, it also listens on the TCP port with the same number. On
+//! that port it reveals its peer id to members of its network.
 
 mod question;
 
@@ -29,31 +30,32 @@ use crate::{
     rt,
 };
 
-/// How long the look-up of a name may take, and how long a host may take to answer.
+/// Timeout for resolving a name, and for the answer of a host.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Wait after the first look. It doubles with each.
+/// Delay after the first lookup. The delay doubles with each lookup.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
-/// Longest wait between two looks: a container that starts again has another address, and often another key.
+/// Maximum delay between lookups. A restarted container has a new address, and often a new key.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// Most addresses of one name that are asked.
+/// Maximum number of addresses that are queried per name.
 const MAX_ADDRS: usize = 64;
-/// Questions that are answered at once; more wait.
+/// Maximum number of questions that are answered concurrently. Further connections wait.
 const MAX_QUESTIONS: usize = 16;
 
-/// What is known by host name.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// What only members of the network know.
+    /// Authenticates questions and answers. Only members of the network can derive this key.
     pub(crate) key: Key,
-    /// The same under other secrets that the node accepts. It answers to them, too.
+    /// The keys of the other secrets that the node accepts. Questions under these keys are answered
+    /// too.
     pub(crate) also_answered: Vec<Key>,
     /// The hosts to start from, as `name:port`.
     pub(crate) names: Vec<String>,
-    /// Whether this node says which peer it is.
+    /// Whether this node answers questions for its peer id.
     pub(crate) answers: bool,
 }
 
-/// Looks for the peers at the hosts that are given, and says which peer is here, until `shared` leaves.
+/// Spawns the tasks that query the configured hosts and answer questions. The tasks run until this
+/// node leaves.
 pub(super) fn start(shared: &Arc<Shared>, config: Option<Config>) {
     let Some(Config {
         key,
@@ -74,7 +76,7 @@ pub(super) fn start(shared: &Arc<Shared>, config: Option<Config>) {
     }
 }
 
-/// Reports the peers at these hosts, again and again, until dropped.
+/// Periodically reports the peers at these hosts, until dropped.
 async fn look(finder: Finder, key: Key, names: Vec<String>) {
     let (mut wait, mut is_first) = (FIRST_WAIT, true);
     loop {
@@ -87,7 +89,8 @@ async fn look(finder: Finder, key: Key, names: Vec<String>) {
             }
         }
         match failed {
-            // Hosts that start at the same moment need a moment to answer. Until then no group is founded.
+            // Hosts that start simultaneously may not answer yet. Leaving the first lookup
+            // unfinished delays the founding of groups.
             Some(_) if is_first => {}
             Some(error) => finder.failed(error),
             None => finder.looked(),
@@ -98,7 +101,7 @@ async fn look(finder: Finder, key: Key, names: Vec<String>) {
     }
 }
 
-/// The peers at the addresses of a host; an error if there is none.
+/// Returns the peers at the addresses of a host. Fails if no peer answers.
 async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
     let host = name.to_owned();
     let resolve = move || {
@@ -144,10 +147,10 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
     peer.ok_or_else(|| io::Error::other("no node of this network answers there"))
 }
 
-/// Answers at the TCP ports of the same numbers as the UDP ports of this node, until dropped.
+/// Answers questions on the TCP ports that match this node's UDP ports, until dropped.
 async fn answer(shared: Arc<Shared>, keys: Arc<[Key]>) {
     let mut sockets = shared.endpoint.sockets();
-    // A socket for all IPv6 addresses is one for IPv4 on most machines, too.
+    // On most machines an IPv6 wildcard socket also accepts IPv4.
     sockets.sort_by_key(SocketAddr::is_ipv4);
     let mut listeners: Vec<TcpListener> = Vec::new();
     let mut ports = BTreeSet::new();
@@ -159,7 +162,7 @@ async fn answer(shared: Arc<Shared>, keys: Arc<[Key]>) {
             }
             Err(_) if ports.contains(&addr.port()) => {}
             Err(error) => {
-                tracing::warn!(%addr, %error, "nobody can start from this node by its host name: its TCP port is not free");
+                tracing::warn!(%addr, %error, "peers cannot bootstrap from this node by host name: its TCP port is not free");
             }
         }
     }
@@ -177,7 +180,7 @@ async fn serve(shared: &Shared, keys: &Arc<[Key]>, listener: &TcpListener) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::debug!(%error, "a question which peer this is was not accepted");
+                tracing::debug!(%error, "failed to accept a peer id request");
                 rt::sleep(FIRST_WAIT).await;
                 continue;
             }
@@ -189,7 +192,7 @@ async fn serve(shared: &Shared, keys: &Arc<[Key]>, listener: &TcpListener) {
                 Ok(Ok(()))
             ) {
                 tracing::debug!(
-                    "somebody asked which peer this is, and did not wait for the answer"
+                    "peer id request failed or timed out"
                 );
             }
             drop(place);

@@ -1,8 +1,8 @@
-//! Whom a source reports where it sees many peers at once, as on one machine or one LAN.
+//! Limits the peers that a source reports when it sees many at once, as on one machine or one LAN.
 //!
-//! One peer that is reached introduces all others. If fifty nodes that start together all dialed each other, they would be
-//! busy with nothing else. So a node that knows nobody reports few peers at a time, the same as all others do, and a node
-//! that knows somebody leaves it to the newcomers to dial.
+//! One reachable peer introduces all other peers. If fifty nodes that start together all dialed
+//! each other, the dials would saturate them. So a node without peers reports only a few at a time,
+//! and all nodes choose the same few. A node that already has peers lets the newcomers dial.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,14 +11,14 @@ use crate::{
     rt::Instant,
 };
 
-/// Peers that are expected to introduce all others.
+/// Number of peers that are reported at a time.
 const INTRODUCERS: usize = 3;
-/// How long they have for it before as many more are tried.
+/// How long the reported peers get to introduce the rest before the next peers are tried.
 const INTRODUCTION: Duration = Duration::from_secs(1);
-/// How long a node that knows others waits for a newcomer to be introduced by them.
+/// How long a node that has peers waits for them to introduce a newcomer.
 const NEWCOMER: Duration = Duration::from_secs(3);
 
-/// The strangers that a source sees, and whom of them it has reported.
+/// The unknown peers that a source sees, and when each was reported.
 #[derive(Debug, Default)]
 pub(super) struct Introducers(BTreeMap<PeerId, Stranger>);
 
@@ -31,7 +31,7 @@ struct Stranger {
 }
 
 impl Introducers {
-    /// Chooses whom to report of all strangers that are seen now.
+    /// Chooses which of the currently visible unknown peers to report.
     pub(super) fn choose(
         &mut self,
         mut strangers: Vec<PeerAddr>,
@@ -76,7 +76,7 @@ mod tests {
             let chosen = introducers.choose(strangers().collect(), is_alone, now + after);
             chosen.len()
         };
-        // Other processes introduce those who have just come.
+        // A node that has peers waits for them to introduce the newcomers.
         assert_eq!(choose(Duration::ZERO, false), 0);
         assert_eq!(choose(Duration::ZERO, true), INTRODUCERS);
         assert_eq!(choose(INTRODUCTION / 2, true), INTRODUCERS);

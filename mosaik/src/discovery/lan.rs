@@ -1,8 +1,8 @@
-//! The LAN: nodes of one network hear of each other by multicast DNS (RFC 6762 and 6763).
+//! LAN discovery through multicast DNS (RFC 6762 and 6763).
 //!
-//! Each node announces a service under a random name. Who the node is and at which port it listens is sealed, so only
-//! members of the network can tell. The addresses are those that multicast DNS gives with the service: they change with
-//! the interfaces of the machine.
+//! Each node announces a service under a random name. The peer id and ports are sealed, so only
+//! members of the network can read them. The IP addresses come from multicast DNS itself, so they
+//! follow changes of the machine's interfaces.
 
 mod seal;
 
@@ -22,22 +22,22 @@ use crate::{
 
 /// The type of the service, the same for all networks.
 const SERVICE: &str = "_mosaik._udp.local.";
-/// The property that says who announces it.
+/// The service property that holds the sealed announcement.
 const PROPERTY: &str = "m";
-/// How long the first look takes: whoever is there answers within 200 ms.
+/// Duration of the first lookup. Nodes on the LAN answer within 200 ms.
 const FIRST_LOOK: Duration = Duration::from_secs(1);
-/// Time between looks while strangers are heard.
+/// Polling interval while unknown peers are announced.
 const LOOK: Duration = Duration::from_secs(1);
-/// Time between questions to the LAN while nobody answers, after which it is said so.
+/// After this time without any answer, the source reports a failure and queries the LAN again.
 const SILENCE: Duration = Duration::from_secs(60);
 /// Time from a failure to the next attempt.
 const RETRY: Duration = Duration::from_secs(30);
-/// How long a node is heard of that ended without a good-bye, in seconds.
+/// How long the announcement of a crashed node stays valid, in seconds.
 const TTL: u32 = 120;
-/// Most peers of the LAN that are remembered.
+/// Maximum number of LAN peers that are remembered.
 const MAX_HEARD: usize = 1024;
 
-/// Announces this node on the LAN, and reports those that are heard there, until dropped.
+/// Announces this node on the LAN and reports the peers announced there, until dropped.
 pub(super) async fn run(shared: Arc<Shared>, finder: Finder, keys: Keys) {
     loop {
         if let Err(error) = listen(&shared, &finder, &keys).await {
@@ -48,7 +48,8 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, keys: Keys) {
 }
 
 async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Result<()> {
-    // Made there, so that it ends if nobody waits any more.
+    // The guard is created inside the closure, so that the daemon stops even if this future is
+    // dropped.
     let daemon = rt::blocking(|| ServiceDaemon::new().map(Daemon)).await?;
     let endpoint = &shared.endpoint;
     let listed = Listed::new(shared.me(), &endpoint.sockets(), &endpoint.external());
@@ -75,7 +76,7 @@ async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Resul
         } else if now >= silent + SILENCE {
             silent = now;
             finder.failed("announced, and nobody was heard in 60 s; multicast may be blocked");
-            // Left to itself the daemon would ask ever less often, in the end once an hour.
+            // Otherwise the daemon would back off to one query per hour.
             events = daemon.0.browse(SERVICE)?;
         }
         let wait = if is_busy { LOOK } else { SILENCE };
@@ -91,25 +92,26 @@ async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Resul
     }
 }
 
-/// The service that says what is sealed. All its names are random: they tell neither the machine nor the peer.
+/// Builds the service for a sealed announcement. Its names are random, so they reveal neither the
+/// machine nor the peer.
 fn service(sealed: &[u8]) -> mdns_sd::Result<ServiceInfo> {
     let name = HEXLOWER.encode(&rt::random_bytes::<16>());
     let host = format!("{name}.local.");
     let properties = [(PROPERTY, BASE64URL_NOPAD.encode(sealed))];
     let mut service = ServiceInfo::new(SERVICE, &name, &host, "", 0, &properties[..])?;
-    // Nobody else has the name.
+    // A random name cannot conflict.
     service.set_requires_probe(false);
     service.set_other_ttl(TTL)?;
     Ok(service.enable_addr_auto())
 }
 
-/// The thread that speaks multicast DNS. It says good-bye and ends when this is dropped.
+/// The multicast DNS thread. On drop, the thread withdraws the service and stops.
 struct Daemon(ServiceDaemon);
 
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown() {
-            tracing::debug!(%error, "the LAN is not told that this node leaves");
+            tracing::debug!(%error, "failed to withdraw the LAN announcement");
         }
     }
 }
@@ -134,7 +136,7 @@ impl Heard {
         }
     }
 
-    /// Those that are not known, each peer once.
+    /// Returns the announced peers that are not known, without duplicates.
     fn strangers(&self, is_known: impl Fn(&PeerId) -> bool) -> Vec<PeerAddr> {
         let strangers = self.0.values().filter(|addr| !is_known(&addr.peer));
         let strangers: BTreeMap<_, _> = strangers.map(|addr| (addr.peer, addr)).collect();
@@ -142,7 +144,7 @@ impl Heard {
     }
 }
 
-/// Where the peer is that a service announces, if it is of this network.
+/// Returns the address that a service announces, if the service belongs to this network.
 fn addr(service: &ResolvedService, keys: &Keys) -> Option<PeerAddr> {
     let sealed = service.get_property_val_str(PROPERTY)?;
     let listed = keys.open(&BASE64URL_NOPAD.decode(sealed.as_bytes()).ok()?)?;
@@ -153,7 +155,7 @@ fn addr(service: &ResolvedService, keys: &Keys) -> Option<PeerAddr> {
             ScopedIp::V4(ip) if listed.v4 != 0 => {
                 addr.ips.insert((*ip.addr(), listed.v4).into());
             }
-            // An address of the link alone means something only together with the interface, which iroh drops.
+            // A link-local address is only usable with its interface, which iroh drops.
             ScopedIp::V6(ip) if listed.v6 != 0 && !ip.addr().is_unicast_link_local() => {
                 addr.ips.insert((*ip.addr(), listed.v6).into());
             }

@@ -1,10 +1,11 @@
 //! Host-local rendezvous: processes of one user on one host find each other through directories.
 //!
-//! Each process holds one file, named by its peer id, with its signed entry; nothing goes over any
-//! network until a peer found there is dialed. The file is locked while its process lives, so that the
-//! file of one that crashed is recognised by a lock that can be had, and removed. The directory must
-//! belong to this user alone, and networks are told apart by a digest of their id, which is a
-//! capability and is never written down.
+//! Each process holds one file that is named after its peer id and contains its signed entry. No
+//! network traffic occurs until a discovered peer is dialed. A process keeps its file locked, so an
+//! unlocked file is left from a crash and is removed.
+//!
+//! The directory must be private to the user. Networks are distinguished by a digest of their id,
+//! because the id is a capability and is never written to disk.
 
 mod directory;
 mod files;
@@ -23,18 +24,17 @@ use super::{
 };
 use crate::{id::PeerId, rt};
 
-/// Time between looks at first, and while no peer is known.
+/// Polling interval at startup, and while no peer is known.
 const EAGER_POLL: Duration = Duration::from_millis(100);
-/// For how long the first looks are eager, peers or not.
+/// How long eager polling lasts after startup, even if peers are known.
 const EAGER_FOR: Duration = Duration::from_secs(3);
-/// For how long the looks of a process that is alone are eager.
+/// How long eager polling lasts while no peer is known.
 const EAGER_ALONE: Duration = Duration::from_secs(60);
-/// Time between its looks after that.
+/// Polling interval of a process without peers after `EAGER_ALONE`.
 const ALONE_POLL: Duration = Duration::from_secs(1);
-/// Longest time between looks.
 const MAX_POLL: Duration = Duration::from_secs(2);
 
-/// Posts our address and reports those that others post, until dropped.
+/// Posts our address and reports the addresses that other processes post, until dropped.
 pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: Option<PathBuf>) {
     let network = data_encoding::HEXLOWER.encode(&shared.network[..16]);
     let mut places = Places::new(dir, &network);
@@ -75,7 +75,8 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: Option<PathBuf
     }
 }
 
-/// Posts our entry, and finds the peers that are posted and not known: a file of a known peer is not even read.
+/// Posts our entry and returns the unknown peers that are posted. The files of known peers are not
+/// read.
 fn look(places: &mut Places, shared: &Shared) -> Looked {
     let own = shared.own().record().clone();
     let known = shared.snapshots.borrow().clone();

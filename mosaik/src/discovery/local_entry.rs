@@ -1,4 +1,4 @@
-//! Our own entry: what we say of ourselves, signed anew at each change.
+//! This node's own entry, which is signed again after each change.
 
 use std::{
     collections::BTreeSet,
@@ -9,8 +9,11 @@ use std::{
 use super::proto::entry::{Body, EntryError, MAX_ADDRS, MAX_NAME, Record, Version};
 use crate::{id::PeerAddr, rt, transport::Identity};
 
-/// Starts and updates beyond which no life of a peer gets, and above which there must be room. What our clock
-/// shows is no measure for a start: it may have been set back by years since an earlier life.
+/// Upper bound for both fields of a version to supersede. No real peer reaches it, and it leaves
+/// room for higher versions.
+///
+/// The local clock cannot bound the start time, because it may have been set back by years since an
+/// earlier incarnation.
 const MAX_VERSION: u64 = u64::MAX / 2;
 
 /// The signer of our own entry.
@@ -21,7 +24,7 @@ pub(super) struct LocalEntry {
 }
 
 impl LocalEntry {
-    /// The first entry of this boot.
+    /// Signs the first entry of this incarnation.
     pub(super) fn new(
         identity: Arc<Identity>,
         network: [u8; 32],
@@ -35,20 +38,18 @@ impl LocalEntry {
         Ok(Self { identity, record })
     }
 
-    /// The entry as it is.
     pub(super) fn record(&self) -> &Arc<Record> {
         &self.record
     }
 
-    /// Whether we have left.
     pub(super) fn departed(&self) -> bool {
         self.record.body().departed
     }
 
-    /// Changes it; says whether it is another one then.
+    /// Applies `edit` and returns whether the entry changed.
     ///
     /// # Errors
-    /// When it would break a limit; it stays as it was.
+    /// Fails if the result would exceed a limit. The entry then stays unchanged.
     pub(super) fn edit(&mut self, edit: impl FnOnce(&mut Body)) -> Result<bool, EntryError> {
         if self.departed() {
             return Err(EntryError::ShutDown);
@@ -63,13 +64,13 @@ impl LocalEntry {
         Ok(true)
     }
 
-    /// Our addresses are these from now on; says whether they were others. Where there are more than an entry
-    /// holds, those that most peers can use are announced.
+    /// Replaces our addresses and returns whether they changed. If not all addresses fit, the most
+    /// widely reachable ones are announced.
     pub(super) fn relocate(&mut self, addr: PeerAddr) -> Result<bool, EntryError> {
         self.edit(|body| body.addr = announced(addr))
     }
 
-    /// Signs it anew as it is, so that it does not expire elsewhere.
+    /// Signs the same content with a new version, so that the entry does not expire on other nodes.
     pub(super) fn refresh(&mut self) -> Result<(), EntryError> {
         let body = Body {
             version: self.next(),
@@ -78,15 +79,16 @@ impl LocalEntry {
         self.sign(body)
     }
 
-    /// Signs it with a version above `version`, which somebody holds as the last of this boot, of an
-    /// earlier one whose clock was ahead, or of another process with our key. Says whether that was
-    /// necessary.
+    /// Signs the entry with a version above `version`, and returns whether that was necessary.
+    ///
+    /// `version` may come from this incarnation, from an earlier incarnation whose clock was ahead,
+    /// or from another process with our key.
     pub(super) fn supersede(&mut self, version: Version) -> Result<bool, EntryError> {
         if self.departed() || version < self.record.version() {
             return Ok(false);
         }
         if version.started > MAX_VERSION || version.update > MAX_VERSION {
-            tracing::warn!(?version, "an absurd version of our own entry is not outbid");
+            tracing::warn!(?version, "ignoring an implausibly high version of the local entry");
             return Ok(false);
         }
         let version = if version.started == self.record.version().started {
@@ -128,7 +130,7 @@ impl LocalEntry {
     }
 }
 
-/// What an entry has room for of our addresses.
+/// Truncates our addresses to the limits of an entry.
 fn announced(addr: PeerAddr) -> PeerAddr {
     if addr.ips.len() > MAX_ADDRS || addr.relays.len() > MAX_ADDRS {
         tracing::debug!("this peer has more addresses than it can announce");
@@ -142,13 +144,13 @@ fn announced(addr: PeerAddr) -> PeerAddr {
     }
 }
 
-/// The `count` of these addresses that most peers can use.
+/// Returns the `count` most widely reachable addresses.
 pub(super) fn widest(ips: &BTreeSet<SocketAddr>, count: usize) -> BTreeSet<SocketAddr> {
     offered(ips, &BTreeSet::new(), count)
 }
 
-/// The `count` of these addresses to tell others: first the external ones, because somebody asked for them, then those
-/// that most peers can use.
+/// Chooses `count` addresses to advertise. External addresses come first because they were
+/// configured explicitly, then the most widely reachable ones.
 pub(super) fn offered(
     ips: &BTreeSet<SocketAddr>,
     external: &BTreeSet<SocketAddr>,
@@ -164,7 +166,7 @@ pub(super) const PUBLIC: u8 = 0;
 /// The reach of a private address, which local networks route.
 pub(super) const PRIVATE: u8 = 1;
 
-/// From how far an address can be used, the farthest first.
+/// Ranks an address by how widely it is reachable. Lower is wider.
 pub(super) fn reach(ip: IpAddr) -> u8 {
     let (private, link_local) = match ip {
         // Providers share 100.64.0.0/10 among their customers (RFC 6598).
@@ -217,7 +219,7 @@ mod tests {
             }
         };
         check(&LocalEntry::new(identity, [0; 32], many(peer), |_| {}).unwrap());
-        // The same when there are more later.
+        // Addresses that are added later are truncated too.
         let mut later = own();
         let peer = later.record().peer();
         assert_eq!(later.relocate(many(peer)), Ok(true));
@@ -268,11 +270,12 @@ mod tests {
         let mut own = own();
         let mine = own.record().version();
         assert_eq!(own.supersede(Version::default()), Ok(false));
-        // This boot, buried by somebody: it started when it did.
+        // A peer has declared this incarnation dead. The start time stays the same.
         assert_eq!(own.supersede(mine), Ok(true));
         assert_eq!(own.record().version().started, mine.started);
         assert!(own.record().version() > mine);
-        // An earlier boot, whose clock was an hour ahead, and one from before our clock lost its date.
+        // An earlier incarnation whose clock was an hour ahead, and another from before our clock
+        // was reset.
         for ahead in [3_600_000, 60 * 365 * 24 * 3_600_000] {
             let ahead = Version {
                 started: mine.started + ahead,

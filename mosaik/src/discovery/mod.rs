@@ -1,20 +1,30 @@
-//! Discovery: who is in the network, what they carry and produce, and whether they live.
+//! Discovery tracks the peers of a network, their tags and topics, and whether they are alive.
 //!
-//! Every peer signs an [`Entry`] that says where it is and what it does. Entries spread three ways:
-//! by **gossip** (HyParView and PlumTree) when they change, by **sync** (anti-entropy between two
-//! peers) when peers meet and now and then after, and by hand ([`Discovery::feed`]). What a node knows
-//! is its [`Catalog`]: immutable snapshots of the other live peers, watchable, with [`Event`]s.
+//! Every peer signs an [`Entry`] with its addresses, tags, topics and groups. Entries spread by:
 //!
-//! Peers meet through **bootstrap** addresses, through the **host-local rendezvous** (processes of one
-//! user on one machine find each other through a directory, without any network traffic), on the **LAN**, through the
-//! **Mainline DHT** (nodes anywhere find each other by nothing but the network's id), through the peers that the data
-//! directory **remembers**, by the **names of hosts**, or by [`Discovery::dial`].
+//! - **gossip** (HyParView and PlumTree), when they change;
+//! - **sync** (anti-entropy between two peers), on first contact and periodically afterwards;
+//! - explicit calls to [`Discovery::feed`].
 //!
-//! A peer that leaves gracefully signs a tombstone and is gone within a round trip. One whose
-//! connections break or fall silent is probed, and gone if it does not answer. No clocks are compared: entries age by
-//! what has passed since their version last increased, and expire after five minutes.
+//! A [`Catalog`] is an immutable snapshot of the other live peers. You can watch the snapshots or
+//! subscribe to [`Event`]s.
 //!
-//! Inside, `proto` decides and the `driver` acts; `handle` is what users hold.
+//! Peers find each other through:
+//!
+//! - **bootstrap** addresses or **host names**;
+//! - the **host-local rendezvous**, a directory that one user's processes on one machine share,
+//!   without any network traffic;
+//! - the **LAN**;
+//! - the **Mainline DHT**, where nodes anywhere need only the network id;
+//! - the peers **remembered** in the data directory;
+//! - [`Discovery::dial`].
+//!
+//! A peer that leaves gracefully signs a tombstone and is removed within a round trip. A peer whose
+//! connections break or fall silent is probed, and removed if it does not answer. Clocks are never
+//! compared: an entry expires five minutes after its version last increased.
+//!
+//! Internally, `proto` holds the state machines, `driver` executes their outputs, and `handle` is
+//! the public API.
 
 mod announcement;
 mod apart;

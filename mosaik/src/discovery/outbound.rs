@@ -1,4 +1,4 @@
-//! What is asked of and sent to peers, each a task of its own under a deadline.
+//! Outgoing requests and messages. Each runs in its own task under a deadline.
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,25 +27,25 @@ use crate::{
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a suspect has to answer a probe, dial included.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Mean wait after a dial of a lost peer that failed.
+/// Mean delay between failed dials of a lost peer.
 const REDIAL_PAUSE: Duration = Duration::from_millis(250);
 /// How long a fetch may take, dial included.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often an entry is asked for that was promised.
+/// Maximum number of attempts to fetch a hinted entry.
 const FETCH_ATTEMPTS: u32 = 5;
-/// Mean wait before it is asked for again; it doubles each time.
+/// Mean delay before the first retry of a fetch. The delay doubles with each retry.
 const FETCH_RETRY: Duration = Duration::from_millis(100);
-/// Pages that a peer is asked for at once.
+/// Maximum number of concurrent page requests to one peer.
 const PAGES_AT_ONCE: usize = 8;
-/// Gossip messages that wait for one neighbour; more are dropped.
+/// Maximum number of gossip messages queued for one neighbour. Further messages are dropped.
 pub(super) const GOSSIP_QUEUE: usize = 128;
 
-/// Whom we dial, and what was known of the peer then: a dial that fails says nothing of a later boot.
+/// A peer to dial, as known when the dial starts. A failed dial is no evidence against a later
+/// incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
-    /// The peer and where it is looked for.
     pub(super) addr: PeerAddr,
-    /// The boot whose entry says that it is there.
+    /// The incarnation whose entry lists `addr`.
     pub(super) boot: Option<u64>,
 }
 
@@ -78,7 +78,8 @@ async fn send_gossip(
     Ok(link.tx.finish().await?)
 }
 
-/// Exchanges catalogs with a peer, and says how it went; `due` says that the driver began it by itself.
+/// Exchanges catalogs with a peer and reports the result to the driver. `due` is true if the driver
+/// scheduled the exchange.
 pub(super) async fn sync(shared: Arc<Shared>, target: Target, due: bool) -> Result<(), SyncError> {
     let outcome = match shared.dial(&target.addr).await {
         Ok(connection) => exchange::begin(&shared, &connection).await,
@@ -94,8 +95,8 @@ pub(super) async fn sync(shared: Arc<Shared>, target: Target, due: bool) -> Resu
     outcome
 }
 
-/// Whether a dial that failed shows that the peer lives: it answered, with its key, that it has no use for
-/// the connection.
+/// Whether a failed dial proves that the peer is alive, because the peer authenticated and then
+/// declined the connection.
 pub(super) fn proves_life(error: &DialError) -> bool {
     let DialError::Connect(error) = error;
     matches!(
@@ -110,22 +111,22 @@ pub(super) fn proves_life(error: &DialError) -> bool {
     )
 }
 
-/// Asks a neighbour whether it lives: its connection would break too, but later.
+/// Pings a neighbour, to detect a failure before the connection times out.
 pub(super) async fn heartbeat(shared: Arc<Shared>, connection: Connection) {
     let answer = rt::timeout_awake(HEARTBEAT_TIMEOUT, ask(&connection, &Frame::Ping)).await;
-    // A broken link says so by itself; only silence is news.
+    // A broken connection is reported separately, so only a timeout matters here.
     if answer.is_none() {
         let missed = Input::Missed(connection.peer(), connection.boot());
         shared.tell(missed).await;
     }
 }
 
-/// Asks a suspect whether it lives.
+/// Pings a suspect and reports whether it is alive.
 pub(super) async fn probe(shared: Arc<Shared>, addr: PeerAddr, probe: Probe) {
     let ask = async {
         if let Some(open) = shared.pool.get(&addr.peer) {
             match ask(&open, &Frame::Ping).await {
-                // The peer may live and have closed an idle or duplicate connection, so it is dialed.
+                // A live peer may have closed an idle or duplicate connection, so dial it.
                 Err(LinkError::Connection(closed))
                     if matches!(
                         closed.code,
@@ -162,7 +163,8 @@ pub(super) async fn redial(shared: Arc<Shared>, addr: PeerAddr) {
     shared.tell(Input::Redialed(peer)).await;
 }
 
-/// Fetches a peer's entry from `source`, which gets it itself in a moment if it has not yet.
+/// Fetches a peer's entry from `source`. Retries, because `source` may still be fetching the entry
+/// itself.
 pub(super) async fn fetch(shared: Arc<Shared>, wanted: PeerId, version: Version, source: PeerAddr) {
     for attempt in 0..FETCH_ATTEMPTS {
         if attempt > 0 {
@@ -234,7 +236,8 @@ pub(super) async fn pages(
     shared.tell(Input::Pages(peer, pages)).await;
 }
 
-/// Sends our tombstone to all of `connections`; completes when all have taken it or are gone.
+/// Sends our tombstone on all `connections`. Completes when every peer has received it or
+/// disconnected.
 pub(super) async fn farewell(connections: Vec<Connection>, tombstone: Arc<Record>) {
     let frame = Frame::Departed(tombstone.signed().clone());
     let send = |connection: Connection| {
@@ -248,7 +251,7 @@ pub(super) async fn farewell(connections: Vec<Connection>, tombstone: Arc<Record
     let mut sending: FuturesUnordered<_> = connections.into_iter().map(send).collect();
     while let Some(sent) = sending.next().await {
         if let Err(error) = sent {
-            tracing::debug!(%error, "a peer did not take the farewell");
+            tracing::debug!(%error, "failed to send the tombstone to a peer");
         }
     }
 }

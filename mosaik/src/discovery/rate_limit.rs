@@ -1,4 +1,4 @@
-//! How much of a peer is taken in, over whatever connections and streams it comes.
+//! Limits the incoming traffic of each peer, across all its connections and streams.
 
 use std::{
     collections::BTreeMap,
@@ -11,34 +11,34 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// Mean time between gossip messages of a peer that are taken in: 500 a second.
+/// Mean time between accepted gossip messages of a peer: 500 a second.
 const GOSSIP_INTERVAL: Duration = Duration::from_millis(2);
-/// Messages that may come faster than that, as when much changes at once.
+/// Number of messages that may exceed the steady rate, as when many entries change at once.
 const GOSSIP_BURST: u32 = 2000;
-/// Bytes of gossip that count for a message, so that 512 KiB a second are taken in, and 2 MiB at once.
+/// Bytes of gossip that count as one message. This allows 512 KiB a second, and bursts of 2 MiB.
 const GOSSIP_UNIT: usize = 1024;
-/// Mean time between streams of a peer that are accepted.
+/// Mean time between accepted streams of a peer.
 const STREAM_INTERVAL: Duration = Duration::from_millis(5);
-/// Streams that may come faster than that.
+/// Number of streams that may exceed the steady rate.
 const STREAM_BURST: u32 = 400;
 /// Mean time between exchanges that a peer begins: each costs a copy of the catalog's index.
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(250);
-/// Exchanges that may begin faster than that.
+/// Number of exchanges that may exceed the steady rate.
 const EXCHANGE_BURST: u32 = 16;
 
-/// The meters of all peers.
+/// The rate limiters of all peers.
 #[derive(Debug, Default)]
 pub(super) struct RateLimits {
     peers: Mutex<BTreeMap<PeerId, Arc<Meter>>>,
 }
 
 impl RateLimits {
-    /// The meter of a peer, whatever connection it has.
+    /// Returns the limiter that all connections of `peer` share.
     pub(super) fn of(&self, peer: PeerId) -> Arc<Meter> {
         self.peers().entry(peer).or_default().clone()
     }
 
-    /// Forgets those that are not in use and would admit everything anyway; call now and then.
+    /// Removes unused limiters whose burst allowance has fully recovered. Call periodically.
     pub(super) fn sweep(&self) {
         let now = rt::now();
         self.peers()
@@ -50,7 +50,6 @@ impl RateLimits {
     }
 }
 
-/// The meter of one peer.
 #[derive(Debug)]
 pub(super) struct Meter {
     rates: Mutex<Rates>,
@@ -77,7 +76,7 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Whether a gossip message of `len` bytes is taken in.
+    /// Charges a gossip message of `len` bytes. Returns false if the message must be dropped.
     pub(super) fn admits_gossip(&self, len: usize) -> bool {
         let units = u32::try_from(len / GOSSIP_UNIT).unwrap_or(u32::MAX).max(1);
         self.rates().gossip.admit(rt::now(), units)
@@ -111,7 +110,7 @@ impl Meter {
 struct Rate {
     interval: Duration,
     burst: u32,
-    /// When what came so far would have come at the steady rate.
+    /// When the traffic so far would have finished at the steady rate.
     theoretical: Instant,
 }
 
@@ -124,7 +123,7 @@ impl Rate {
         }
     }
 
-    /// Whether so much may come now.
+    /// Charges `units`, or returns false if the burst allowance is used up.
     fn admit(&mut self, now: Instant, units: u32) -> bool {
         let theoretical = self.theoretical.max(now);
         let admitted = theoretical - now < self.interval * self.burst;
@@ -134,7 +133,7 @@ impl Rate {
         admitted
     }
 
-    /// How long one more has to wait, which comes then.
+    /// Reserves one unit and returns how long the caller must wait for it.
     fn reserve(&mut self, now: Instant) -> Duration {
         let theoretical = self.theoretical.max(now);
         self.theoretical = theoretical + self.interval;

@@ -1,4 +1,5 @@
-//! Why this node has not found others, in one sentence: what errors, warnings and `explain()` have in common.
+//! One-sentence diagnoses of why this node has not found peers, shared by errors, warnings and
+//! `explain()`.
 
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use crate::{
     transport::{CloseCode, ConnectError},
 };
 
-/// How long a refusal may be the cause of something. Who is kept away tries again sooner.
+/// How long a refusal is reported as a cause. A refused peer retries within this time.
 const LATELY: Duration = Duration::from_secs(60);
 
 impl Discovery {
-    /// What keeps this node and another one apart until somebody corrects it, such as different shared secrets. Only
-    /// peers count that `concerns` is true of, and that are not live.
+    /// Describes a misconfiguration that separates this node from a peer, such as different shared
+    /// secrets. Only considers peers that match `concerns` and are not in the catalog.
     pub(crate) fn fault(&self, concerns: impl Fn(&PeerId) -> bool) -> Option<String> {
         let catalog = self.catalog();
         let is_apart = |peer: &PeerId| concerns(peer) && !catalog.contains(peer);
@@ -42,7 +43,8 @@ impl Discovery {
         is_alone.then(|| self.status().alone())
     }
 
-    /// The first node in whose entry `find` finds something, this node included, and what it finds.
+    /// Returns the first node, including this node, for whose entry `find` yields a value, together
+    /// with that value.
     pub(crate) fn find<T>(&self, find: impl Fn(&Entry) -> Option<T>) -> Option<(PeerId, T)> {
         let catalog = self.catalog();
         let mut entries = catalog.iter().chain([self.me()]);
@@ -51,8 +53,8 @@ impl Discovery {
 }
 
 impl DiscoveryStatus {
-    /// What keeps this node and another one apart until somebody corrects it. Of the refusals only the latest minute's
-    /// count, and only of peers that `is_apart` is true of.
+    /// Describes a misconfiguration that separates this node from a peer. Only considers refusals
+    /// from the last minute whose peer matches `is_apart`.
     pub(crate) fn fault(&self, is_apart: impl Fn(&PeerId) -> bool) -> Option<String> {
         if let Some(rival) = self.rival.as_ref().filter(|rival| rival.gives_way) {
             return Some(rival.text.clone());
@@ -102,7 +104,7 @@ impl DiscoveryStatus {
     }
 }
 
-/// A refusal that lasts until somebody changes what the two nodes are given.
+/// Describes the refusal if it will persist until a node is reconfigured.
 fn lasting_refusal(refusal: &RefusalStatus) -> Option<String> {
     let peer = refusal.peer.short();
     let (who, error) = match &refusal.reason {
@@ -139,7 +141,7 @@ mod tests {
         let peer = PeerId::from_bytes([1; 32]);
         assert!(status.alone().contains("start one"));
         status.refuse(peer, refused(CloseCode::NotAdmitted, "the secrets differ"));
-        // One of two connections gave way, which is as it should be.
+        // Closing a duplicate connection is normal.
         status.refuse(peer, refused(CloseCode::Duplicate, "another stands"));
         let expected = format!("{} refused this node: the secrets differ", peer.short());
         assert_eq!(status.fault(|_| true).as_ref(), Some(&expected));
@@ -148,7 +150,7 @@ mod tests {
         rt::sleep(LATELY).await;
         assert_eq!(status.fault(|_| true), None);
         assert!(status.alone().contains("start one"));
-        // Who tries again is named again.
+        // A repeated refusal is reported again.
         status.refuse(peer, refused(CloseCode::NotAdmitted, "the secrets differ"));
         assert_eq!(status.alone(), expected);
     }

@@ -1,7 +1,9 @@
-//! Remembered peers: after an outage of a whole network its nodes find each other by the addresses that they had.
+//! Remembered peers: after a network-wide outage, the nodes find each other at their previous
+//! addresses.
 //!
-//! The file `peers` in the data directory has a ticket a line. A ticket has a checksum, so damage costs no more than the
-//! lines that it is in. A node that knows nobody reports all peers of the file. Nothing in it is trusted.
+//! The file `peers` in the data directory has one ticket per line. Tickets have checksums, so
+//! corruption only loses the affected lines. A node without peers reports all peers in the file.
+//! The file's content is not trusted.
 
 use std::{
     collections::BTreeSet,
@@ -19,11 +21,11 @@ use crate::{
 
 /// The file's name inside the data directory.
 const FILE: &str = "peers";
-/// Most peers that are remembered.
 const MAX_REMEMBERED: usize = 32;
 /// Shortest time between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the peers are reported while nobody is known: candidates that nobody reports again are forgotten.
+/// How often the remembered peers are reported while the catalog is empty. Candidates expire unless
+/// they are reported again.
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Reports the peers of the file in `dir` while no peer is known, and keeps the file up to date, until dropped.
@@ -66,7 +68,8 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: PathBuf) {
     }
 }
 
-/// Whom to remember: the peers that live, those that have lived for longest first, and then those that were remembered.
+/// Chooses the peers to remember: live peers, the longest-running first, then the previously
+/// remembered peers.
 fn update(remembered: &[PeerAddr], catalog: &Catalog) -> Vec<PeerAddr> {
     let mut live: Vec<_> = catalog.iter().collect();
     live.sort_by_key(|entry| (entry.started(), entry.peer()));
@@ -92,7 +95,7 @@ fn read(dir: &Path) -> io::Result<Vec<PeerAddr>> {
     }
 }
 
-/// The peers in a file. Lines that are damaged are left out.
+/// Parses the file and skips corrupt lines.
 fn parse(bytes: &[u8]) -> Vec<PeerAddr> {
     let lines = bytes
         .split(|byte| *byte == b'\n')
@@ -157,7 +160,7 @@ mod tests {
             let at = at.index(bytes.len());
             let line = |at| bytes[..at].iter().filter(|byte| **byte == b'\n').count();
             let first = line(at);
-            // Behind the last line that is touched, all is whole again.
+            // All lines after the last damaged line are intact.
             let last = match damage {
                 Damage::Truncate => written.len(),
                 Damage::Remove(count) => line((at + count).min(bytes.len())),

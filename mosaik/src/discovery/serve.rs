@@ -18,12 +18,13 @@ use crate::{
     transport::{CloseCode, Connection, LinkError},
 };
 
-/// Streams of one connection that are served at once; more wait to be accepted.
+/// Maximum number of streams served concurrently per connection. Further streams wait to be
+/// accepted.
 const MAX_SERVED: usize = 32;
-/// How long the first frame of a stream, and the end of a short one, may take.
+/// Timeout for the first frame of a stream, and for finishing a short-lived stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves a connection until it ends, and says that it did.
+/// Serves a connection until it closes, then notifies the driver.
 pub(super) async fn connection(shared: Arc<Shared>, connection: Connection) {
     let permits = Arc::new(Semaphore::new(MAX_SERVED));
     let meter = shared.meters.of(connection.peer());
@@ -132,14 +133,14 @@ async fn farewell(
                 .await;
         }
     }
-    // Reading the end tells the sender that all was taken.
+    // Reading to the end acknowledges the tombstone to the sender.
     match rt::timeout(STREAM_TIMEOUT, link.rx.recv()).await {
         Ok(end) => end.map(|_| ()),
         Err(_) => Ok(()),
     }
 }
 
-/// A stream ended with an error: harmless, unless the peer sent what nobody understands.
+/// Handles a stream error. Only a decoding error closes the connection.
 async fn broke(shared: &Arc<Shared>, connection: &Connection, error: &LinkError) {
     match error {
         LinkError::Decode(error) => malformed(shared, connection, &error.to_string()).await,
@@ -147,7 +148,7 @@ async fn broke(shared: &Arc<Shared>, connection: &Connection, error: &LinkError)
     }
 }
 
-/// Closes a connection over which came what nobody understands; others are not touched.
+/// Closes the connection that delivered a malformed message. Other connections are not affected.
 async fn malformed(shared: &Arc<Shared>, connection: &Connection, what: &str) {
     connection.close(CloseCode::Malformed, what);
     let refusal = Refusal::Malformed(what.into());

@@ -1,4 +1,4 @@
-//! What the handle, the driver and its tasks share.
+//! The state that the handle, the driver and its tasks share.
 
 use std::{
     collections::BTreeMap,
@@ -30,63 +30,61 @@ use crate::{
     transport::{Closed, ConnectError, Connection, Endpoint, Pool},
 };
 
-/// Inputs that wait for the driver; tasks that have more wait, and with them their peers.
+/// Capacity of the driver's input queue. A full queue applies backpressure to the tasks, and
+/// through them to the peers.
 pub(super) const INPUT_BACKLOG: usize = 1024;
 
-/// What handles and tasks tell the driver.
+/// A message from a handle or task to the driver.
 pub(super) enum Input {
     /// Exchange catalogs with a peer.
     SyncWith(PeerAddr, oneshot::Sender<Result<(), SyncError>>),
-    /// Leave.
+    /// Leave the network.
     Depart(oneshot::Sender<()>),
-    /// Verified entries with their ages, and the peer that sent them over a connection, whose own
-    /// entry among them is first-hand.
+    /// Verified entries with their ages, and their sender if they came over a connection. The
+    /// sender's own entry counts as first-hand.
     Merge(Vec<(Arc<Record>, Duration)>, Option<PeerId>),
-    /// A peer said that it leaves.
+    /// The tombstone of a peer that is leaving.
     Farewell(Arc<Record>),
-    /// Say when all that was told before is merged and visible.
+    /// Reply once all earlier inputs are merged and published.
     Flush(oneshot::Sender<()>),
-    /// We are thought dead under this version, which we have signed.
+    /// A peer has declared this node dead at this version, which we have signed.
     Refute(Version),
-    /// What we hold, for an exchange with a peer.
+    /// Reply with a copy of the catalog, for an exchange with the peer.
     Holdings(PeerId, oneshot::Sender<Holdings>),
-    /// The entry of a peer, for somebody who asked.
+    /// Reply with the peer's entry, to answer a fetch.
     Lookup(PeerId, oneshot::Sender<Option<Aged>>),
-    /// An exchange of ours ended.
+    /// An outgoing exchange ended.
     Synced {
-        /// With whom.
         target: Target,
-        /// Whether the driver began it by itself, and holds a place for it.
+        /// Whether the driver scheduled the exchange, which then counts towards its concurrency
+        /// limit.
         due: bool,
-        /// How it went.
         result: Result<(), SyncError>,
     },
-    /// An exchange ended that a peer began.
+    /// An incoming exchange ended.
     Answered(PeerId, Result<(), SyncError>),
     /// A gossip message arrived.
     Gossip(PeerId, bytes::Bytes),
-    /// Something was refused.
     Refused(PeerId, Refusal),
-    /// A connection is over.
     ConnectionEnded(Connection, Closed),
-    /// A gossip link is over; the number tells it from its successors. Whether the peer refused it, and
-    /// so lives.
+    /// A gossip link ended. The number distinguishes it from later links. The flag is true if the
+    /// peer refused the link and is thus alive.
     LinkEnded(PeerId, u64, bool),
-    /// A boot of a peer did not answer a heartbeat.
+    /// An incarnation of a peer did not answer a heartbeat.
     Missed(PeerId, u64),
-    /// A probe is over: the peer answered or not.
+    /// A probe finished. The flag is true if the peer answered.
     Probed(Probe, bool),
-    /// A peer has buried these under these versions.
+    /// Another node has declared these peers dead at these versions.
     Gone(Vec<(PeerId, Version)>),
-    /// A lost peer is dialed no longer: it answered, or it did not come back soon.
+    /// Redialing a lost peer ended with a connection or a timeout.
     Redialed(PeerId),
-    /// A fetch is over.
+    /// The fetch of a peer's entry finished.
     Fetched(PeerId),
-    /// A fetch of pages is over, which are of this peer's entry.
+    /// The fetch of a peer's pages finished.
     Pages(PeerId, Vec<Arc<Page>>),
 }
 
-/// What the handle, the driver and its tasks share.
+/// The state that the handle, the driver and its tasks share.
 pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
     pub(super) pool: Pool,
@@ -98,13 +96,13 @@ pub(super) struct Shared {
     /// Counts the edits of our own entry.
     pub(super) edits: watch::Sender<u64>,
     pub(super) snapshots: watch::Receiver<Catalog>,
-    /// The driver holds the strong end, so that listeners end with it.
+    /// The driver holds the strong sender, so that event streams end when the driver stops.
     pub(super) events: broadcast::WeakSender<Event>,
     pub(super) rtts: Rtts,
     pub(super) meters: RateLimits,
-    /// What ends when we leave: nothing is dialed or posted any more.
+    /// Tasks that are cancelled when this node leaves, so that dialing and posting stop.
     pub(super) leaving: Tasks,
-    /// Who was found, and by which source.
+    /// The sources, and the peers that they have found.
     pub(super) rendezvous: Rendezvous,
     started: Instant,
     own: Mutex<LocalEntry>,
@@ -147,7 +145,6 @@ impl Shared {
         }
     }
 
-    /// This peer.
     pub(super) fn me(&self) -> PeerId {
         self.endpoint.peer()
     }
@@ -170,14 +167,14 @@ impl Shared {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the driver. It may be gone, at shutdown; then nobody needs to know.
+    /// Sends an input to the driver. After shutdown the input is dropped.
     pub(super) async fn tell(&self, input: Input) {
         if self.inputs.send(input).await.is_err() {
             tracing::trace!("discovery is shut down");
         }
     }
 
-    /// This peer with `count` of its socket addresses: the external ones first.
+    /// Limits `addr` to `count` socket addresses, preferring external addresses.
     pub(super) fn offered(&self, addr: &PeerAddr, count: usize) -> PeerAddr {
         PeerAddr {
             ips: offered(&addr.ips, &self.endpoint.external(), count),
@@ -185,13 +182,12 @@ impl Shared {
         }
     }
 
-    /// Why a dial failed, in words.
+    /// Describes a failed dial for the user.
     pub(super) fn explain_failure(&self, addr: &PeerAddr, error: &ConnectError) -> String {
         let me = self.endpoint.addr().borrow().clone();
         apart::explain(&me, addr, self.endpoint.shares_relay(addr), error)
     }
 
-    /// Verifies an entry.
     pub(super) fn verify(&self, signed: SignedEntry) -> Result<Arc<Record>, EntryError> {
         Record::verify(signed, &self.network).map(Arc::new)
     }
@@ -215,7 +211,6 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// An empty catalog.
 pub(super) fn empty_snapshot(rtts: &Rtts) -> Catalog {
     Catalog::new(BTreeMap::new(), rtts.clone())
 }

@@ -1,12 +1,13 @@
 //! Names that are probably meant to be the same.
 
-/// Shortest name, in bytes, in which one wrong byte is taken for a slip.
+/// Shortest name, in bytes, in which one wrong byte counts as a typo.
 const MIN_LEN: usize = 4;
 
 /// Whether two different names probably mean the same.
 ///
-/// They do if they differ only in what stands before the last `/` or `:`, in case, or in punctuation, or if one byte is
-/// wrong, missing or too many. A digit is no slip: `trades-1` and `trades-2` are two topics.
+/// Names are similar if they differ only in case, in punctuation, or before the last `/` or `:`.
+/// Names are also similar if one byte is wrong, missing or extra. A digit is not a typo: `trades-1`
+/// and `trades-2` are two topics.
 pub(crate) fn is_similar(one: &str, other: &str) -> bool {
     if one == other {
         return false;

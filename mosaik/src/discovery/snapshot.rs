@@ -15,7 +15,8 @@ use crate::id::PeerId;
 
 /// The other live peers of the network at one moment; this peer itself is not among them.
 ///
-/// Immutable, and cheap to clone. Only round-trip times are filled in as they are at the query.
+/// A catalog is immutable and cheap to clone. Only round-trip times are read at the time of the
+/// query.
 #[derive(Clone)]
 pub struct Catalog {
     entries: Arc<BTreeMap<PeerId, Arc<Record>>>,
@@ -45,12 +46,12 @@ impl Catalog {
         self.entries.values().map(|record| self.entry(record))
     }
 
-    /// A peer.
+    /// Returns the entry of `peer`, or `None` if it is not in this snapshot.
     pub fn get(&self, peer: &PeerId) -> Option<Entry> {
         self.entries.get(peer).map(|record| self.entry(record))
     }
 
-    /// Whether a peer is in it.
+    /// Whether `peer` is in this snapshot.
     pub fn contains(&self, peer: &PeerId) -> bool {
         self.entries.contains_key(peer)
     }

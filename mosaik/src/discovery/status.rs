@@ -1,4 +1,4 @@
-//! What `explain` asks: how discovery is doing.
+//! The status of discovery, as `explain` reports it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,13 +14,11 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// Refusals that are remembered, each different one once; the oldest goes first.
+/// Maximum number of distinct refusals that are kept. The oldest is evicted first.
 pub(super) const MAX_REFUSALS: usize = 16;
 
-/// How discovery is doing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DiscoveryStatus {
-    /// The bootstrap peers.
     pub(crate) bootstrap: BTreeMap<PeerId, BootstrapStatus>,
     /// Gossip neighbours.
     pub(crate) neighbours: Vec<PeerId>,
@@ -28,11 +26,11 @@ pub(crate) struct DiscoveryStatus {
     pub(crate) peers: usize,
     /// Open discovery connections.
     pub(crate) connections: usize,
-    /// How the host-local rendezvous is doing.
+    /// The status of the host-local rendezvous.
     pub(crate) rendezvous: RendezvousStatus,
-    /// How the other sources of peers are doing.
+    /// The status of the other sources of peers.
     pub(crate) sources: Vec<SourceStatus>,
-    /// A few of the peers that they have found and that cannot be reached.
+    /// A few of the peers that sources have found but that are unreachable.
     pub(crate) unreached: Vec<Unreached>,
     /// The latest refusals, oldest first.
     pub(crate) refusals: VecDeque<RefusalStatus>,
@@ -43,55 +41,48 @@ pub(crate) struct DiscoveryStatus {
 /// Another live node that has this node's secret key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RivalStatus {
-    /// What is known of it, in words.
+    /// A description of the conflict for the user.
     pub(crate) text: String,
-    /// Whether this node gives way to it.
+    /// Whether this node yields to the rival.
     pub(crate) gives_way: bool,
 }
 
-/// Something that was refused, lately or again and again.
+/// A recent refusal, with its number of repetitions.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusalStatus {
-    /// The peer that it came from, or that was dialed.
+    /// The sender, or the peer that was dialed.
     pub(crate) peer: PeerId,
-    /// What and why.
     pub(crate) reason: Refusal,
-    /// How often.
     pub(crate) count: u64,
-    /// When it was last.
+    /// The time of the latest occurrence.
     pub(super) at: Instant,
 }
 
-/// How one bootstrap peer is doing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BootstrapStatus {
-    /// Whether it is this peer itself.
+    /// Whether the bootstrap peer is this node itself.
     pub(crate) myself: bool,
-    /// Whether there is a connection to it, whoever dialed.
+    /// Whether a connection is open, in either direction.
     pub(crate) connected: bool,
-    /// Whether it is in the catalog.
+    /// Whether the peer is in the catalog.
     pub(crate) known: bool,
-    /// Whether it is being dialed.
     pub(crate) dialing: bool,
-    /// Dials that have failed since it was last reached.
+    /// Number of failed dials since the peer was last reached.
     pub(crate) failures: u64,
     /// Why the last dial failed, if none has succeeded since.
     pub(crate) last_error: Option<String>,
 }
 
-/// How the host-local rendezvous is doing.
+/// The status of the host-local rendezvous.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RendezvousStatus {
-    /// It is turned off.
     #[default]
     Off,
-    /// It is about to start.
     Starting,
-    /// It watches these directories.
+    /// The directories that are being scanned.
     Watching(Vec<PathBuf>),
-    /// Another live process of this machine has this node's secret key, and was there first; the text says so.
+    /// An earlier live process on this machine has this node's secret key. Holds the error message.
     Taken(String),
-    /// It does not work, for this reason.
     Failed(String),
 }
 

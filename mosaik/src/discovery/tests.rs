@@ -1,4 +1,4 @@
-//! Discovery as a whole, on both carriers: how peers meet, hear of each other, and are missed.
+//! End-to-end tests of discovery on both carriers: joining, dissemination and failure detection.
 
 mod faults;
 mod growth;
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// Far above what any step here takes.
+/// Far longer than any step of these tests takes.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 struct Node {
@@ -44,7 +44,7 @@ impl Node {
         known.unwrap().clone()
     }
 
-    /// Waits until the catalog is as wanted.
+    /// Waits until the catalog satisfies `wanted`.
     async fn until(&self, what: &str, mut wanted: impl FnMut(&Catalog) -> bool) {
         let mut snapshots = self.discovery.snapshots();
         let reached = rt::timeout(DEADLINE, snapshots.wait_for(|c| wanted(c))).await;
@@ -127,13 +127,13 @@ fn loopback() -> CarrierConfig {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("in time")
+    rt::timeout(DEADLINE, future).await.expect("deadline exceeded")
 }
 
 async fn event<T>(events: &mut Events, mut wanted: impl FnMut(Event) -> Option<T>) -> T {
     within(async {
         loop {
-            let event = events.next().await.expect("the network lives");
+            let event = events.next().await.expect("the event stream ended");
             if let Some(found) = wanted(event) {
                 return found;
             }
@@ -142,7 +142,7 @@ async fn event<T>(events: &mut Events, mut wanted: impl FnMut(Event) -> Option<T
     .await
 }
 
-/// `n` nodes, all but the first with the first as their bootstrap peer, that know each other.
+/// Starts `n` nodes that bootstrap from the first node, and waits until all know each other.
 async fn network(carrier: &CarrierConfig, n: usize) -> Vec<Node> {
     let first = node(carrier, quiet()).await;
     let addr = first.addr().await;
@@ -174,7 +174,7 @@ async fn two_nodes_meet_through_bootstrap_and_tags_follow() {
         assert_eq!(entry.peer(), b.id());
         assert_eq!(entry.boot(), b.endpoint.identity().boot());
         assert!(entry.has_tag("early"));
-        // The snapshot contains what the event is about.
+        // The snapshot already reflects the event.
         assert!(a.discovery.catalog().contains(&b.id()));
         b.until("the other is known", |c| c.contains(&a.id())).await;
         b.discovery.add_tags(["x", "y"]).unwrap();
@@ -267,9 +267,9 @@ async fn a_graceful_departure_is_seen_as_one() {
         let id = nodes[3].id();
         nodes[3].close().await;
         for node in &nodes[..3] {
-            node.until("it is gone", |c| !c.contains(&id)).await;
+            node.until("the peer is gone", |c| !c.contains(&id)).await;
         }
-        // One that is only missed has another reason.
+        // The failure detector would report a different reason.
         let reason = event(&mut events, |event| match event {
             Event::Departed { peer, reason } if peer == id => Some(reason),
             _ => None,
@@ -292,7 +292,7 @@ async fn a_crash_is_seen_by_all_and_a_restart_supersedes() {
     nodes[3].tasks.cancel();
     fabric.crash_peer(id);
     for node in &nodes[..3] {
-        node.until("it is gone", |c| !c.contains(&id)).await;
+        node.until("the peer is gone", |c| !c.contains(&id)).await;
     }
     let reason = event(&mut events, |event| match event {
         Event::Departed { peer, reason } if peer == id => Some(reason),
@@ -305,7 +305,7 @@ async fn a_crash_is_seen_by_all_and_a_restart_supersedes() {
     let boot = again.endpoint.identity().boot();
     let back = |c: &Catalog| c.get(&id).is_some_and(|e| e.boot() == boot);
     for node in &nodes[..3] {
-        node.until("it is back", back).await;
+        node.until("the peer is back", back).await;
     }
 }
 
@@ -315,13 +315,13 @@ async fn a_peer_that_hangs_is_missed_within_seconds() {
     let nodes = network(&carrier, 4).await;
     let id = nodes[3].id();
     let hung = rt::now();
-    // Its tasks are gone, its endpoint still acknowledges: no connection breaks.
+    // The peer's tasks stop, but its endpoint still acknowledges packets, so no connection breaks.
     nodes[3].tasks.cancel();
     for node in &nodes[..3] {
-        node.until("it is gone", |c| !c.contains(&id)).await;
+        node.until("the peer is gone", |c| !c.contains(&id)).await;
     }
     let took = rt::now() - hung;
-    // Usually below six; a loaded machine takes longer.
+    // Usually below six seconds; a loaded machine takes longer.
     assert!(took < Duration::from_secs(15), "{took:?}");
 }
 
@@ -334,9 +334,9 @@ async fn a_peer_that_was_taken_for_dead_comes_back_by_itself() {
     fabric.cut(ids[2], ids[0]);
     fabric.cut(ids[2], ids[1]);
     for node in &nodes[..2] {
-        node.until("it is gone", |c| !c.contains(&ids[2])).await;
+        node.until("the peer is gone", |c| !c.contains(&ids[2])).await;
     }
-    nodes[2].until("it is alone", Catalog::is_empty).await;
+    nodes[2].until("the catalog is empty", Catalog::is_empty).await;
     fabric.heal(ids[2], ids[0]);
     fabric.heal(ids[2], ids[1]);
     for node in &nodes {
@@ -468,7 +468,7 @@ async fn an_unreachable_bootstrap_peer_is_retried_and_explained() {
         }
     });
     assert!(!failed.await.is_empty());
-    // It is found once it is there, by its dialing us or our dialing it.
+    // Once the peer starts, a dial in either direction discovers it.
     let config = bootstrap(a.addr().await);
     let late = node_as(&carrier, config, key, "test").await;
     a.until("the late peer is known", |c| c.contains(&late.id()))
@@ -537,7 +537,7 @@ async fn processes_on_one_host_meet_without_being_told() {
         .await;
     };
     assert!(!posted().is_empty());
-    // Gracefully, and by being dropped.
+    // Both a graceful shutdown and a drop remove the file.
     let (a_id, b_id) = (a.id(), b.id());
     a.close().await;
     gone(a_id).await;

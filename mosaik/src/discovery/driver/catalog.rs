@@ -1,4 +1,4 @@
-//! The driver's catalog: what goes in, what comes out, what others are told of it.
+//! Feeds the driver's catalog and publishes its snapshots and events.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl Driver {
-    /// Tells the catalog a fact, and carries out what follows.
+    /// Passes an input to the catalog and executes the outputs.
     pub(super) fn update_catalog(&mut self, input: Input) {
         let mut out = Vec::new();
         self.catalog.handle(self.shared.time(), input, &mut out);
@@ -71,7 +71,8 @@ impl Driver {
         }
     }
 
-    /// Merges entries; the one that `from` itself sent of itself is proof of its life.
+    /// Merges entries into the catalog. If `from` sent its own entry, that entry proves that `from`
+    /// is alive.
     pub(super) fn merge(&mut self, entries: Vec<(Arc<Record>, Duration)>, from: Option<PeerId>) {
         let unix_millis = rt::unix_millis();
         let mut buried = Vec::new();
@@ -108,8 +109,10 @@ impl Driver {
         }
     }
 
-    /// Whether an entry of this peer is to be outbid, if it is newer than ours. Names another live node that has signed
-    /// it.
+    /// Whether to supersede `record`, an entry with our peer id, if it is newer than ours.
+    ///
+    /// If another live node has signed the entry, the key conflict is logged and shown in the
+    /// status.
     fn speaks_for_us(&mut self, record: &Record) -> bool {
         let own = self.shared.own().record().clone();
         let boot = record.body().boot;
@@ -141,7 +144,7 @@ impl Driver {
         !gives_way
     }
 
-    /// What we hold, for an exchange with `peer`.
+    /// Replies with a copy of the catalog for an exchange with `peer`.
     pub(super) fn answer_holdings(&self, peer: PeerId, reply: oneshot::Sender<Holdings>) {
         let now = self.shared.time();
         let entries = self.catalog.shared(now);
@@ -155,11 +158,11 @@ impl Driver {
             gone: burials.iter_latest().collect(),
         };
         if reply.send(holdings).is_err() {
-            tracing::trace!("an exchange gave up before it began");
+            tracing::trace!("exchange cancelled before it started");
         }
     }
 
-    /// The entry of `peer`, for somebody who asked.
+    /// Replies with the entry of `peer`, or with the page whose digest equals `peer`.
     pub(super) fn answer_lookup(&self, peer: PeerId, reply: oneshot::Sender<Option<Aged>>) {
         let now = self.shared.time();
         let found = self.catalog.lookup(&peer, now).map(|(record, born)| Aged {
@@ -168,7 +171,7 @@ impl Driver {
         });
         let found = found.or_else(|| self.find_page(peer.as_bytes()));
         if reply.send(found).is_err() {
-            tracing::trace!("who asked for an entry is gone");
+            tracing::trace!("entry lookup cancelled");
         }
     }
 
@@ -185,7 +188,7 @@ impl Driver {
         self.shared.status().refuse(peer, reason.clone());
         if matches!(reason, Refusal::Incoming(_)) {
             counter!(names::CONNECTIONS_REFUSED).increment(1);
-            // Who may not even connect must not be able to flood the listeners.
+            // A peer that is not admitted must not be able to flood the event listeners.
             let now = rt::now();
             if self.turned_away.contains(&peer, now) {
                 return;
@@ -197,7 +200,7 @@ impl Driver {
         self.pending.push(Event::Refused { peer, reason });
     }
 
-    /// Makes what has changed visible: first the snapshot, then the events about it.
+    /// Publishes pending changes: first the snapshot, then the events that describe it.
     pub(super) fn publish(&mut self) {
         if std::mem::take(&mut self.changed) {
             let live = self.catalog.iter_live();
@@ -208,12 +211,12 @@ impl Driver {
             self.snapshots.send_replace(snapshot);
         }
         for event in self.pending.drain(..) {
-            // An error says that nobody listens.
+            // Sending only fails if there are no listeners.
             self.events.send(event).unwrap_or_default();
         }
         for flushed in self.flushes.drain(..) {
             if flushed.send(()).is_err() {
-                tracing::trace!("nobody waits for the merge any more");
+                tracing::trace!("flush cancelled");
             }
         }
     }

@@ -1,13 +1,13 @@
-//! What happened lately, so that it does not happen again too soon.
+//! Tracks recent actions so that they are not repeated too soon.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::rt::Instant;
 
-/// Most things remembered; what was noted first goes first.
+/// Maximum number of keys. The oldest key is evicted first.
 const MAX_RECENT: usize = 4096;
 
-/// Things that happened within the last `span`.
+/// The keys that were recorded within the last `span`.
 #[derive(Debug)]
 pub(super) struct Cooldown<K> {
     span: Duration,
@@ -15,7 +15,6 @@ pub(super) struct Cooldown<K> {
 }
 
 impl<K: Ord + Copy> Cooldown<K> {
-    /// Nothing has happened. What does is remembered for `span`.
     pub(super) fn new(span: Duration) -> Self {
         Self {
             span,
@@ -23,7 +22,7 @@ impl<K: Ord + Copy> Cooldown<K> {
         }
     }
 
-    /// It happened now.
+    /// Starts or restarts the cooldown of `key`.
     pub(super) fn note(&mut self, key: K, now: Instant) {
         self.at.insert(key, now);
         if self.at.len() > MAX_RECENT {
@@ -34,7 +33,7 @@ impl<K: Ord + Copy> Cooldown<K> {
         }
     }
 
-    /// For how long it still counts as recent; zero if it does not.
+    /// Returns the remaining cooldown of `key`, or zero.
     pub(super) fn left(&self, key: &K, now: Instant) -> Duration {
         let at = self.at.get(key);
         at.map_or(Duration::ZERO, |at| {
@@ -42,12 +41,11 @@ impl<K: Ord + Copy> Cooldown<K> {
         })
     }
 
-    /// Whether it happened lately.
     pub(super) fn contains(&self, key: &K, now: Instant) -> bool {
         !self.left(key, now).is_zero()
     }
 
-    /// Forgets what is long past; call now and then.
+    /// Removes expired keys. Call periodically.
     pub(super) fn sweep(&mut self, now: Instant) {
         let span = self.span;
         self.at.retain(|_, at| *at + span > now);

@@ -1,4 +1,4 @@
-//! How the driver spreads our entry and hears of others': announcements and exchanges.
+//! Disseminates entries through gossip announcements and catalog exchanges.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,36 +22,38 @@ use crate::{
     metrics as names, rt, wire,
 };
 
-/// Mean wait before exchanges with all neighbours, in a small network. It grows by as much for every 50 peers.
+/// Mean delay before exchanges with all neighbours in a small network. Every 50 peers add the same
+/// amount again.
 const SETTLE: Duration = Duration::from_millis(250);
-/// One in this many periodic exchanges is with any peer, which finds a split of the gossip overlay. The others are with a
-/// neighbour, because a new connection costs far more than an exchange.
+/// One in this many periodic exchanges picks a random peer, to detect a split of the gossip
+/// overlay. All other exchanges pick a neighbour, because a new connection costs far more than an
+/// exchange.
 const ANY_PEER_ONE_IN: u64 = 12;
-/// Exchanges that we have under way at once.
+/// Maximum number of outgoing exchanges in flight.
 const MAX_SYNCS: usize = 4;
-/// Peers that wait for an exchange; periodic exchanges make up for the rest.
+/// Maximum number of peers queued for an exchange. Periodic exchanges cover any overflow.
 const MAX_SYNC_QUEUE: usize = 256;
-/// Entries that are fetched at once; exchanges make up for the rest.
+/// Maximum number of entry fetches in flight. Exchanges cover any overflow.
 const MAX_FETCHES: usize = 8;
-/// Shortest time between two defences of our own entry, so that two processes with one key do not
-/// drive each other at full speed.
+/// Minimum time between two refutations. Without this limit, two processes with the same key would
+/// supersede each other's entries in a tight loop.
 const SUPERSEDE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a hint waits at least that cannot be followed at once.
+/// Minimum delay of a hint whose entry cannot be fetched immediately.
 const HINT_WAIT: Duration = Duration::from_millis(100);
-/// Hints that wait because their peers' entries were fetched just before; exchanges make up for the rest.
+/// Maximum number of delayed hints. Exchanges cover any overflow.
 const MAX_HINTED: usize = 256;
 
 impl Driver {
-    /// Our entry was signed anew, by the handle or here.
+    /// Called after the handle or the driver has signed a new local entry.
     pub(super) fn on_own_changed(&mut self) {
         let own = self.shared.own().record().clone();
         self.update_catalog(catalog::Input::Signed(own));
         self.announce_soon();
-        // Who watches snapshots may look at our own entry too.
+        // Snapshot watchers may also read the local entry.
         self.changed = true;
     }
 
-    /// Our addresses have changed.
+    /// Announces the changed addresses of this node.
     pub(super) fn on_address(&mut self, addr: &PeerAddr) {
         let mut out = Vec::new();
         let introduced = self.shared.offered(addr, INTRODUCED_IPS);
@@ -66,8 +68,8 @@ impl Driver {
         }
     }
 
-    /// Signs our entry above `version`, which somebody holds though it is not of this life of ours: now,
-    /// or when the last time is long enough ago.
+    /// Signs the local entry with a version above `version`, which another node holds for our peer
+    /// id. Signs at most once per `SUPERSEDE_INTERVAL`, and defers earlier requests.
     pub(super) fn supersede(&mut self, version: Version) {
         let waits = self.superseding.is_some();
         self.superseding = self.superseding.max(Some(version));
@@ -88,7 +90,7 @@ impl Driver {
         let superseded = self.shared.own().supersede(version);
         if self.signed(superseded) {
             self.superseded = Some(rt::now());
-            tracing::info!("own entry signed anew: others thought this peer dead or another");
+            tracing::info!("local entry signed again after a suspicion or conflict");
         }
     }
 
@@ -100,7 +102,7 @@ impl Driver {
         }
     }
 
-    /// Whether our entry was signed anew, which is then announced.
+    /// Announces the local entry and returns true if a new version was signed.
     fn signed(&mut self, outcome: Result<bool, EntryError>) -> bool {
         match outcome {
             Ok(true) => {
@@ -109,13 +111,13 @@ impl Driver {
             }
             Ok(false) => false,
             Err(error) => {
-                tracing::warn!(%error, "own entry not signed anew");
+                tracing::warn!(%error, "failed to sign the local entry");
                 false
             }
         }
     }
 
-    /// Announces our entry in a moment, along with what else changes until then.
+    /// Schedules an announcement of the local entry. Further changes until then are coalesced.
     pub(super) fn announce_soon(&mut self) {
         if !std::mem::replace(&mut self.announcing, true) {
             let delay = self.pace.delay(rt::now(), self.catalog.live_len());
@@ -145,7 +147,7 @@ impl Driver {
         }
     }
 
-    /// An announcement arrived by way of `from`.
+    /// Handles an announcement that `from` forwarded.
     pub(super) fn on_announcement(&mut self, from: PeerId, content: &Bytes) {
         let Ok(announcement) = wire::decode::<Announcement>(content) else {
             tracing::debug!(peer = %from.short(), "malformed announcement ignored");
@@ -161,13 +163,16 @@ impl Driver {
         }
     }
 
-    /// A peer said good-bye to us. Those whom it was not connected to hear it from us; the nonce is the
-    /// same for all who pass it on, so that gossip carries it once.
+    /// Handles the tombstone of a departing peer, and gossips it to reach the nodes that were not
+    /// connected to that peer.
+    ///
+    /// All forwarders use the same nonce, so gossip carries the tombstone only once.
     pub(super) fn on_farewell(&mut self, tombstone: Arc<Record>) {
         let news = self.catalog.live(&tombstone.peer()).is_some();
         self.merge(vec![(tombstone.clone(), Duration::ZERO)], None);
         if self.catalog.live(&tombstone.peer()).is_none() {
-            // It listens to no gossip any more, and is not to be dialed for that once its connection is closed.
+            // The peer has left the overlay, so gossip must not redial it after its connection
+            // closes.
             self.part_from(tombstone.peer());
         }
         if news {
@@ -175,9 +180,10 @@ impl Driver {
         }
     }
 
-    /// Somebody says that there is a newer entry, which was too large to be announced. It is fetched from
-    /// who says so, who has it or gets it in a moment: if all asked the peer itself, it would be dialed by
-    /// all.
+    /// Fetches a newer entry that was too large to announce.
+    ///
+    /// The entry is fetched from the sender of the hint, which has it or will have it shortly.
+    /// Otherwise every node would dial the entry's owner.
     pub(super) fn on_hint(&mut self, peer: PeerId, version: Version, from: PeerId) {
         let known = self.catalog.record(&peer).map(|record| record.version());
         let stale = known.is_some_and(|known| known >= version);
@@ -206,7 +212,7 @@ impl Driver {
     fn on_suspicion(&mut self, peer: PeerId, boot: u64) {
         if peer != self.shared.me() {
             if self.catalog.burials().refutable(&peer).is_some() {
-                // One announcement serves all nodes that have buried the peer.
+                // One announcement serves all nodes that have declared the peer dead.
                 self.disputed.note(peer, rt::now());
             }
             self.on_hearsay(peer, boot);
@@ -214,12 +220,12 @@ impl Driver {
         }
         let own = self.shared.own().record().clone();
         if own.body().boot == boot && !self.departed {
-            // We live: a newer entry says so.
+            // Refute the suspicion with a newer entry.
             self.supersede(own.version());
         }
     }
 
-    /// Exchanges catalogs with a peer as soon as there is room.
+    /// Queues a catalog exchange with `peer`.
     pub(super) fn sync_soon(&mut self, peer: PeerId) {
         if self.to_sync.len() < MAX_SYNC_QUEUE {
             self.to_sync.insert(peer);
@@ -265,7 +271,7 @@ impl Driver {
             let target = Target { addr, boot };
             let outcome = outbound::sync(shared, target, false).await;
             if reply.send(outcome).is_err() {
-                tracing::trace!("nobody waits for the exchange any more");
+                tracing::trace!("exchange result dropped: the caller stopped waiting");
             }
         });
     }
@@ -299,7 +305,7 @@ impl Driver {
         }
     }
 
-    /// An exchange of ours ended.
+    /// Handles the end of an outgoing exchange.
     pub(super) fn on_synced(&mut self, target: &Target, due: bool, outcome: Result<(), SyncError>) {
         let peer = target.addr.peer;
         if due {
@@ -314,7 +320,7 @@ impl Driver {
         self.begin_syncs();
     }
 
-    /// An exchange ended, ours or a peer's.
+    /// Records the result of an incoming or outgoing exchange.
     pub(super) fn on_answered(&mut self, peer: &PeerId, outcome: &Result<(), SyncError>) {
         self.touch(peer);
         match outcome {

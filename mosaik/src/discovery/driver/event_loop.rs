@@ -1,4 +1,4 @@
-//! The loop itself: one `select!`, and who handles what it yields.
+//! The driver's state, its `select!` loop, and the dispatch of inputs and timers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,48 +26,49 @@ use crate::{
     transport::Connection,
 };
 
-/// Time between looks after connections, round-trip times and neighbours.
+/// Time between maintenance passes over connections, round-trip times and neighbours.
 pub(super) const MAINTENANCE: Duration = Duration::from_secs(1);
-/// Mean time between heartbeats, each to the next neighbour. They find a peer that hangs while its keep-alives continue.
+/// Mean time between heartbeats, which go to the neighbours in turn. Heartbeats detect a peer that
+/// hangs while its keep-alives continue.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Mean time between periodic exchanges.
 pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20);
-/// How long hearsay about a peer waits that has proved to live.
+/// How long suspicions from other nodes are deferred after the suspect has proved to be alive.
 const ANSWERED: Duration = Duration::from_secs(5);
-/// Time between tellings that a boot of a peer cannot be dialed.
+/// Minimum time between announcements that one incarnation cannot be dialed.
 const TELL_INTERVAL: Duration = Duration::from_secs(60);
-/// Time between suspicions of one buried peer that neighbours still list.
+/// Minimum time between suspicions of a peer that this node has declared dead but neighbours still
+/// list.
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between fetches of one peer's entry.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between tellings that a peer's connections are not admitted.
+/// Minimum time between events for the refused connections of one peer.
 const TURNED_AWAY_INTERVAL: Duration = Duration::from_secs(10);
-/// Inputs that are taken in before what they changed is published.
+/// Maximum number of inputs that are handled before their changes are published.
 const INPUT_BATCH: usize = 128;
 
-/// What the driver does at a later time.
 #[derive(Debug)]
 pub(super) enum Timer {
     Gossip(gossip::Timer),
     Liveness(liveness::Timer),
     /// Announce our entry, which has changed.
     Announce,
-    /// Sign our entry anew, so that it does not expire.
+    /// Sign our entry again, so that it does not expire.
     Refresh,
     /// Exchange catalogs with some peer.
     Sync,
-    /// Look for a peer that was lost.
+    /// Try to reach a lost peer.
     Revisit,
-    /// Sign our entry above what others hold, which was done too recently before.
+    /// Sign a superseding entry that the rate limit has deferred.
     Supersede,
-    /// Look again at a hint that came too soon: the peer, its version, and who says so.
+    /// Retry a deferred hint: the peer, its version, and the sender of the hint.
     Hint(PeerId, Version, PeerId),
     /// Exchange catalogs with all neighbours.
     Settle,
     Maintain,
-    /// Ask the next neighbour whether it lives.
+    /// Ping the next neighbour.
     Heartbeat,
-    /// Look for connections whose keep-alives have stopped.
+    /// Check for connections whose keep-alives have stopped.
     CheckSilence,
 }
 
@@ -80,56 +81,58 @@ pub(in crate::discovery) struct Driver {
     pub(super) catalog: catalog::Catalog,
     pub(super) gossip: Gossip,
     pub(super) liveness: liveness::Liveness,
-    /// Where peers may be whose entries are not here yet.
+    /// Addresses from gossip introductions, for peers whose entries have not arrived yet.
     pub(super) introduced: BTreeMap<PeerId, PeerAddr>,
     pub(super) connected: BTreeMap<PeerId, Connected>,
     pub(super) links: BTreeMap<PeerId, GossipLink>,
     pub(super) next_link: u64,
     pub(super) syncing: BTreeSet<PeerId>,
-    /// Peers to exchange catalogs with as soon as there is room.
+    /// Peers queued for a catalog exchange.
     pub(super) to_sync: BTreeSet<PeerId>,
-    /// The neighbour that was asked last whether it lives.
+    /// The neighbour that was sent the last heartbeat.
     pub(super) asked: Option<PeerId>,
     /// Whether exchanges with all neighbours are due.
     pub(super) settling: bool,
     pub(super) fetching: BTreeSet<PeerId>,
-    /// Whose entries were fetched lately, and whose hints wait because of it.
+    /// Peers whose entries were fetched recently. Their hints are deferred and tracked in `hinted`.
     pub(super) fetched: Cooldown<PeerId>,
     pub(super) hinted: BTreeSet<PeerId>,
-    /// Whose pages are being fetched.
+    /// Peers whose pages are being fetched.
     pub(super) paging: BTreeSet<PeerId>,
-    /// Those whose pages are fetched later, and who sent their entries.
+    /// Peers queued for a page fetch, each with the sender of its entry.
     pub(super) unpaged: BTreeMap<PeerId, Option<PeerId>>,
-    /// Who is dialed for a question alone.
+    /// Peers that were dialed only for a probe or a fetch.
     pub(super) asking: Cooldown<PeerId>,
-    /// Who has proved to live.
+    /// Peers that recently proved to be alive.
     pub(super) answered: Cooldown<PeerId>,
-    /// Of which boots the others were told that they are suspected.
+    /// Incarnations that this node recently announced as suspects.
     pub(super) told: Cooldown<(PeerId, u64)>,
-    /// Buried peers whose suspicion was announced again lately.
+    /// Peers declared dead whose suspicion was recently announced again.
     pub(super) disputed: Cooldown<PeerId>,
-    /// Whose connections were not admitted, which listeners were told of.
+    /// Peers whose refused connections were recently reported to event listeners.
     pub(super) turned_away: Cooldown<PeerId>,
-    /// Lost peers that are dialed without a pause.
+    /// Lost peers that are being redialed continuously.
     pub(super) redialed: BTreeSet<PeerId>,
-    /// The peer that was lost and looked for last, when the next one is, and the wait after that.
+    /// The lost peer that was retried last. The next two fields hold the time of the next retry and
+    /// the back-off after it.
     pub(super) revisited: Option<PeerId>,
     pub(super) revisit_at: Option<rt::Instant>,
     pub(super) revisit_wait: Duration,
-    /// Peers that gossip could not be sent to, and whether gossip is being told.
+    /// Gossip recipients without a known address. `carrying` is set while they are reported to
+    /// gossip as disconnected.
     pub(super) unaddressed: BTreeSet<PeerId>,
     pub(super) carrying: bool,
     pub(super) pace: announcement::Pace,
     pub(super) announcing: bool,
     pub(super) superseded: Option<rt::Instant>,
-    /// What is to be outbid once that is long enough ago.
+    /// The version to supersede once the rate limit allows it.
     pub(super) superseding: Option<Version>,
     pub(super) departed: bool,
-    /// Who else signs our entry.
+    /// Detects another live node with our secret key.
     pub(super) rival: Rival,
     /// Whether an exchange with another node was completed.
     pub(super) has_joined: bool,
-    /// Whether the snapshot is out of date, and what to tell listeners once it is not.
+    /// Whether the snapshot is stale. The `pending` events are sent after it is updated.
     pub(super) changed: bool,
     pub(super) pending: Vec<Event>,
     pub(super) flushes: Vec<oneshot::Sender<()>>,
@@ -170,7 +173,7 @@ impl Driver {
             hinted: BTreeSet::new(),
             paging: BTreeSet::new(),
             unpaged: BTreeMap::new(),
-            // The connection may be told of later than what was asked on it.
+            // The driver may learn of a connection only after the request on it has finished.
             asking: Cooldown::new(PROBE_TIMEOUT * 2),
             answered: Cooldown::new(ANSWERED),
             told: Cooldown::new(TELL_INTERVAL),
@@ -202,7 +205,8 @@ impl Driver {
         driver
     }
 
-    /// Runs until the network ends. After the farewell it only serves what peers still ask.
+    /// Runs until the network shuts down. After departing, the driver only answers requests from
+    /// peers.
     pub(in crate::discovery) async fn run(
         mut self,
         mut inputs: mpsc::Receiver<Input>,
@@ -214,7 +218,7 @@ impl Driver {
         let mut batch = Vec::with_capacity(INPUT_BATCH);
         loop {
             let due = self.due();
-            // What is rare comes first, so that nothing has to wait for ever.
+            // Rare events come first, so that no branch starves.
             tokio::select! {
                 biased;
                 () = rt::sleep_until(due) => self.on_due(),
@@ -243,7 +247,7 @@ impl Driver {
             .deadline()
             .map(|time| self.shared.instant(time));
         let due = self.timers.due().into_iter().chain(expiry).min();
-        // Maintenance is always set; this is for the case that it is being handled.
+        // The maintenance timer is always set, except while it is being handled.
         due.unwrap_or_else(|| rt::now() + MAINTENANCE)
     }
 

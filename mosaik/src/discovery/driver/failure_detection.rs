@@ -1,4 +1,5 @@
-//! The driver's suspicions: heartbeats, silent connections, probes, hearsay, burials, and looking for those who were lost.
+//! Drives the failure detector: heartbeats, silent connections, probes, suspicions, and retries of
+//! lost peers.
 
 use std::time::Duration;
 
@@ -19,31 +20,35 @@ use crate::{
     transport::{CloseCode, KEEP_ALIVE},
 };
 
-/// How late a keep-alive may be before its peer is suspected. Three round trips are added, for a packet that is sent again.
+/// How late a keep-alive may be before its peer is suspected. Three round trips are added to allow
+/// for a retransmission.
 const KEEP_ALIVE_GRACE: Duration = Duration::from_millis(400);
-/// Around this long a suspicion that was heard waits for a probe of our own, in a small network.
+/// Mean delay from receiving a suspicion to probing the suspect, in a small network.
 const SUSPECT_JITTER: Duration = Duration::from_millis(100);
-/// By this much it grows for every peer, so that a suspect that lives has refuted before most have
-/// probed it.
+/// The probe delay per live peer. The delay grows so that a live suspect refutes before most nodes
+/// probe it.
 const SUSPECT_JITTER_PEER: Duration = Duration::from_millis(5);
-/// Around this long it waits at most.
+/// Upper bound of the mean probe delay.
 const MAX_SUSPECT_JITTER: Duration = Duration::from_secs(5);
-/// How long hearsay about a peer waits that was heard on its connection just now.
+/// How long suspicions from other nodes are deferred after a message from the suspect arrived.
 const HEARD: Duration = Duration::from_secs(2);
-/// Time from a loss to the first look for who was lost, in a network of no peers; it doubles with each
-/// look that follows, up to [`SYNC_INTERVAL`]. [`LIVE_PER_LOST`] lengthens it further.
+/// Base delay from losing a peer to the first retry. The delay doubles with each retry, up to
+/// [`SYNC_INTERVAL`]. [`LIVE_PER_LOST`] lengthens it further.
 const REVISIT: Duration = Duration::from_secs(2);
-/// Peers at which the first look comes after twice that time.
+/// Number of live peers at which the first delay is twice `REVISIT`.
 const REVISIT_PEERS: u32 = 50;
-/// Where more peers than this live for each lost peer, the waits after the first grow in proportion: all dial the same peers.
+/// Above this ratio of live to lost peers, the delays after the first grow in proportion, because
+/// all nodes dial the same peers.
 const LIVE_PER_LOST: u32 = 2;
-/// The largest factor by which those waits grow.
+/// Maximum factor by which `LIVE_PER_LOST` lengthens the delays.
 const MAX_REVISIT_FACTOR: u32 = 15;
-/// Most lost peers that are dialed without a pause. The others are looked for one at a time.
+/// Maximum number of lost peers that are redialed continuously. Further lost peers are retried one
+/// at a time.
 const MAX_REDIALED: usize = 64;
 
 impl Driver {
-    /// A dial to a peer failed. That is evidence against the boot that was to be there, if it still says so.
+    /// Handles a failed dial. Suspects the dialed incarnation if its entry still lists the dialed
+    /// address.
     pub(super) fn on_unreached(&mut self, target: &Target) {
         let Some(boot) = target
             .boot
@@ -52,18 +57,19 @@ impl Driver {
             return;
         };
         let peer = target.addr.peer;
-        // The fault may be ours or the way's: who says so again and again makes the others probe.
+        // The fault may lie with this node or the route. Repeated announcements would make other
+        // nodes probe each time.
         let tell = !self.told.contains(&(peer, boot), rt::now());
         self.lost(peer, boot, tell);
     }
 
-    /// The boot of a live peer whose entry says that it is just there.
+    /// Returns the incarnation of the live peer whose entry lists exactly `addr`.
     pub(super) fn boot_at(&self, addr: &PeerAddr) -> Option<u64> {
         let live = self.catalog.live(&addr.peer).map(|record| record.body());
         live.filter(|body| body.addr == *addr).map(|body| body.boot)
     }
 
-    /// There is evidence that a boot of a peer is gone.
+    /// Suspects an incarnation on first-hand evidence.
     pub(super) fn lost(&mut self, peer: PeerId, boot: u64, tell: bool) {
         if let Some(version) = self.lives_as(&peer, boot) {
             self.suspect(liveness::Input::Lost {
@@ -75,9 +81,9 @@ impl Driver {
         }
     }
 
-    /// Asks the next neighbour whether it lives.
+    /// Pings the next neighbour.
     pub(super) fn heartbeat(&mut self) {
-        // Jitter keeps the heartbeats of several neighbours from falling together.
+        // Jitter keeps the heartbeats of several neighbours from synchronizing.
         self.timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
         let neighbours = self.gossip.neighbours();
         let next = self
@@ -109,7 +115,7 @@ impl Driver {
         }
     }
 
-    /// Somebody says that a boot of another peer did not answer.
+    /// Handles a second-hand report that an incarnation of another peer did not answer.
     pub(super) fn on_hearsay(&mut self, peer: PeerId, boot: u64) {
         let Some(version) = self.lives_as(&peer, boot) else {
             return;
@@ -117,8 +123,8 @@ impl Driver {
         let now = rt::now();
         let grown = SUSPECT_JITTER_PEER.saturating_mul(self.live_len());
         let jitter = rt::jitter(grown.clamp(SUSPECT_JITTER, MAX_SUSPECT_JITTER));
-        // Our own knowledge is worth more while it is fresh; hearsay that is wrong costs one probe a
-        // while, however often it is repeated.
+        // Recent first-hand contact outweighs the report. The added delay also limits the rate of
+        // probes, however often a false report is repeated.
         let heard = self.connected.get(&peer).map_or(Duration::ZERO, |c| {
             HEARD.saturating_sub(now.duration_since(c.heard))
         });
@@ -131,7 +137,8 @@ impl Driver {
         });
     }
 
-    /// Another peer has buried these under these versions. What we hold that is newer speaks for itself.
+    /// Suspects the peers that another node has declared dead, unless we hold a newer version of
+    /// their entry.
     pub(super) fn on_gone(&mut self, gone: Vec<(PeerId, Version)>) {
         for (peer, version) in gone {
             let held = self.catalog.live(&peer);
@@ -142,7 +149,7 @@ impl Driver {
         }
     }
 
-    /// Something came from a peer on its connection.
+    /// Records that a message arrived on the peer's connection.
     pub(super) fn on_heard(&mut self, peer: PeerId) {
         if let Some(connected) = self.connected.get_mut(&peer) {
             connected.heard = rt::now();
@@ -150,14 +157,14 @@ impl Driver {
         }
     }
 
-    /// There is proof that a peer lives.
+    /// Clears any suspicion of a peer that has proved to be alive.
     pub(super) fn on_alive(&mut self, peer: PeerId) {
         if self.liveness.suspects(&peer) {
             self.suspect(liveness::Input::Alive { peer });
         }
     }
 
-    /// Tells the rule of suspicion a fact, and carries out what follows.
+    /// Passes an input to the failure detector and executes the outputs.
     pub(super) fn suspect(&mut self, input: liveness::Input) {
         let mut out = Vec::new();
         self.liveness.handle(input, &mut out);
@@ -177,9 +184,10 @@ impl Driver {
         }
     }
 
-    /// Announces suspicions of peers that are buried here and that a neighbour lists.
+    /// Announces suspicions of peers that this node has declared dead but a neighbour still lists.
     ///
-    /// A live peer signs a newer entry then. So a node that was cut off lists its peers again without dialing each.
+    /// A live peer refutes with a newer entry. A node that was cut off thus recovers its catalog
+    /// without dialing every peer.
     pub(super) fn dispute(&mut self, mut buried: Vec<(PeerId, u64)>) {
         let now = rt::now();
         buried.retain(|(peer, _)| !self.disputed.contains(peer, now));
@@ -199,7 +207,6 @@ impl Driver {
         self.broadcast(&Announcement { nonce, news });
     }
 
-    /// A probe is over.
     pub(super) fn on_probed(&mut self, probe: liveness::Probe, alive: bool) {
         let input = if alive {
             self.answered.note(probe.peer, rt::now());
@@ -210,8 +217,8 @@ impl Driver {
         self.suspect(input);
     }
 
-    /// Looks for one of those who were lost: a network that was parted has no other way to be one again
-    /// if nobody's bootstrap address is on the other side.
+    /// Tries to reach a random lost peer. If no node has a bootstrap peer across a partition, only
+    /// these retries reconnect the network.
     pub(super) fn revisit(&mut self) {
         let now = rt::now();
         if self.revisit_at.is_none_or(|at| now < at) {
@@ -238,14 +245,14 @@ impl Driver {
         }
     }
 
-    /// Somebody was lost: looks for the lost are frequent again.
+    /// Resets the retry back-off after a peer is lost.
     pub(super) fn revisit_soon(&mut self) {
         let grown = REVISIT + REVISIT.saturating_mul(self.live_len()) / REVISIT_PEERS;
         self.revisit_wait = grown.min(SYNC_INTERVAL);
         self.revisit_in(rt::jitter(self.revisit_wait));
     }
 
-    /// Sets the timer, unless it is set to come sooner.
+    /// Sets the retry timer, unless it is already due sooner.
     fn revisit_in(&mut self, delay: Duration) {
         let at = rt::now() + delay;
         if self.revisit_at.is_none_or(|set| at < set) {
@@ -254,7 +261,7 @@ impl Driver {
         }
     }
 
-    /// The version of a peer's entry, if it lives as this boot.
+    /// Returns the version of the peer's entry if the peer is live with this incarnation.
     fn lives_as(&self, peer: &PeerId, boot: u64) -> Option<Version> {
         let record = self.catalog.live(peer)?;
         (record.body().boot == boot).then(|| record.version())
@@ -264,7 +271,8 @@ impl Driver {
         u32::try_from(self.catalog.live_len()).unwrap_or(u32::MAX)
     }
 
-    /// A boot of a peer did not answer a probe. `witnessed` says that this node lost a connection to the peer itself.
+    /// Declares an incarnation dead after an unanswered probe. `witnessed` means that this node
+    /// itself lost a connection to the peer.
     fn bury(&mut self, peer: PeerId, boot: u64, witnessed: bool) {
         if self.lives_as(&peer, boot).is_none() {
             return;
@@ -280,10 +288,10 @@ impl Driver {
         }
     }
 
-    /// Dials a lost peer without a pause for a while: the peer may live, and the link to it be back soon.
+    /// Redials a lost peer continuously for a short time, in case only the link is briefly down.
     ///
-    /// Peers that were never connected to this node leave that to those that were. The lost peer signs a newer entry as
-    /// soon as one of them reaches it.
+    /// Only nodes that were connected to the lost peer redial it. The lost peer signs a newer entry
+    /// as soon as any node reaches it.
     fn redial(&mut self, peer: PeerId) {
         let lost = self.catalog.burials().lost(&peer);
         let addr = lost.map(|record| record.body().addr.clone());
@@ -299,7 +307,7 @@ impl Driver {
 
     fn probe(&mut self, probe: liveness::Probe) {
         let peer = probe.peer;
-        // Who has departed meanwhile needs no probe.
+        // A peer that has departed in the meantime needs no probe.
         let is_live = !self.departed && self.catalog.live(&peer).is_some();
         let addr = self.addr(&peer).filter(|_| is_live);
         match addr {

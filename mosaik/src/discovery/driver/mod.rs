@@ -1,10 +1,16 @@
-//! The driver: the one task that owns discovery's state, feeds it facts and carries out what it wants.
+//! The driver: the single task that owns discovery's state machines, feeds them inputs and executes
+//! their outputs.
 //!
-//! It never waits for a peer: what does runs in tasks of its own ([`outbound`](super::outbound),
-//! [`serve`](super::serve)) and reports back as an [`Input`](super::shared::Input). [`event_loop`] has
-//! the one `select!`, [`catalog`] what goes into the catalog and is published of it, [`spread`]
-//! announcements and exchanges, [`pages`] what entries have no room for, [`peers`] connections and gossip links,
-//! [`suspicion`] who lives.
+//! The driver never waits for a peer. Network I/O runs in separate tasks
+//! ([`outbound`](super::outbound), [`serve`](super::serve)), which report back with an
+//! [`Input`](super::shared::Input).
+//!
+//! - [`event_loop`] has the `select!` loop.
+//! - [`catalog`] merges entries and publishes snapshots.
+//! - [`dissemination`] runs announcements and exchanges.
+//! - [`pages`] fetches the overflow of large entries.
+//! - [`peers`] manages connections and gossip links.
+//! - [`failure_detection`] probes suspects and retries lost peers.
 
 mod catalog;
 mod cooldown;

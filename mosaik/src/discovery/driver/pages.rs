@@ -1,4 +1,4 @@
-//! The driver's pages: those of entries that are too large for one message.
+//! Fetches and serves the pages of entries that are too large for one message.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,13 +17,15 @@ use crate::{
     rt,
 };
 
-/// Mean wait before pages are asked for again that nobody had.
+/// Mean delay before a failed page fetch is retried.
 const RETRY: Duration = Duration::from_secs(5);
-/// Peers whose pages are fetched at once. More would keep one node from answering anything else.
+/// Maximum number of peers whose pages are fetched concurrently. More fetches would starve the
+/// serving node's other requests.
 const MAX_PAGING: usize = 16;
 
 impl Driver {
-    /// Fetches the pages that are missing of a peer's entry: from `from`, who sent the entry, or else from the peer itself.
+    /// Fetches the missing pages of a peer's entry. Tries `from`, the sender of the entry, before
+    /// the peer itself.
     pub(super) fn fetch_pages(&mut self, peer: PeerId, from: Option<PeerId>) {
         self.fetch_pages_after(Duration::ZERO, peer, from);
     }
@@ -49,13 +51,14 @@ impl Driver {
         self.shared.leaving.spawn(fetch);
     }
 
-    /// A fetch of pages is over. The entry may be another one by now, with other pages.
+    /// Handles a finished page fetch. The entry may have changed in the meantime and need other
+    /// pages.
     pub(super) fn on_pages(&mut self, peer: PeerId, pages: Vec<Arc<Page>>) {
         self.paging.remove(&peer);
         let ids: Vec<PageId> = pages.iter().map(|page| *page.id()).collect();
         self.update_catalog(Input::Pages { peer, pages });
         let missing = self.catalog.live(&peer).map(|record| record.missing());
-        // A catalog that is full takes none.
+        // A full catalog refuses the pages.
         let is_refused = missing.is_some_and(|missing| missing.iter().any(|id| ids.contains(id)));
         let wait = if ids.is_empty() || is_refused {
             rt::jitter(RETRY)
@@ -70,7 +73,7 @@ impl Driver {
         }
     }
 
-    /// A page, for somebody who asked.
+    /// Returns a page in the form of a fetch response.
     pub(super) fn find_page(&self, id: &PageId) -> Option<Aged> {
         Some(Aged {
             entry: SignedEntry::of_page(self.catalog.page(id)?),

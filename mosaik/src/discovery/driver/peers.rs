@@ -1,4 +1,4 @@
-//! The driver's dealings with peers: connections, gossip links, departure.
+//! Manages the driver's connections and gossip links, and the departure of this node.
 
 use std::{
     collections::{BTreeSet, btree_map::Entry},
@@ -24,21 +24,22 @@ use crate::{
     transport::{CloseCode, Closed, Connection},
 };
 
-/// How long a connection that nobody needs stays open.
+/// How long an unused connection stays open.
 const IDLE: Duration = Duration::from_secs(30);
 /// The age at which gossip should have delivered an entry.
 const GOSSIP_OVERDUE: Duration = Duration::from_secs(5);
-/// Neighbours below which more are looked for, if more peers are known.
+/// A node with fewer neighbours joins more peers, if it knows any.
 pub(in crate::discovery) const MIN_NEIGHBOURS: usize = 3;
-/// Addresses remembered of peers whose entries have not arrived; any goes when there are more.
+/// Maximum number of addresses kept for peers whose entries have not arrived. On overflow an
+/// arbitrary address is evicted.
 const MAX_INTRODUCED: usize = 1024;
 
-/// A connection that is served.
+/// The state of an open connection.
 #[derive(Debug)]
 pub(super) struct Connected {
     stable_id: u64,
     used: rt::Instant,
-    /// When something of it was heard last.
+    /// When the last message from the peer arrived.
     pub(super) heard: rt::Instant,
     pub(super) silence: Silence,
 }
@@ -68,19 +69,20 @@ impl Driver {
         self.shared
             .tasks
             .spawn(serve::connection(self.shared.clone(), connection));
-        // Who was lost and is found again joins two parts of the network, even if ours is complete.
+        // A rediscovered lost peer may bridge a partition, even if this node has enough neighbours.
         let found = self.catalog.burials().lost(&peer).is_some();
-        // A dialer that has only a question does not greet, and does not know that it is taken for lost here.
+        // The dialer normally starts the exchange. But a lost peer that dials only to probe or
+        // fetch starts none, and does not know that it is considered lost.
         if self.departed || !(dialed || found) {
             return;
         }
         let linked = self.links.contains_key(&peer);
-        // A connection for a question alone does not make an acquaintance: when everybody asks one peer
-        // at once, that would be more than the question.
+        // A connection for a probe or fetch starts no exchange. If all nodes ask one peer at once,
+        // the exchanges would cost more than the requests.
         if self.asking.contains(&peer, now) && !linked && !found {
             return;
         }
-        // The dialer greets, so that the two do not do everything twice.
+        // The dialer starts the exchange, so that the work is not done twice.
         if !self.syncing.contains(&peer) {
             self.sync_soon(peer);
         }
@@ -89,7 +91,7 @@ impl Driver {
         }
     }
 
-    /// A connection is over: with a reason that explains it, or the peer is looked for.
+    /// Handles a closed connection. The peer is suspected unless the close code is benign.
     pub(super) fn on_ended(&mut self, connection: &Connection, closed: &Closed) {
         let peer = connection.peer();
         let current = self.connected.get(&peer).map(|c| c.stable_id);
@@ -102,18 +104,18 @@ impl Driver {
         self.explain_end(peer, connection.boot(), closed.code);
     }
 
-    /// Suspects a boot of a peer whose connection ended with a code that does not say that it lives.
+    /// Suspects the incarnation, unless the close code shows that it is alive.
     pub(super) fn explain_end(&mut self, peer: PeerId, boot: u64, code: CloseCode) {
         match code {
             CloseCode::Done | CloseCode::Duplicate => {}
-            // Its good-bye may still arrive. A peer that stops answers no probe, and a dial that nobody answers delays the
-            // shutdown of this node by three seconds.
+            // The peer's tombstone may still arrive. A stopping peer answers no probe, and an
+            // unanswered dial delays the shutdown of this node by three seconds.
             CloseCode::ShuttingDown => self.on_hearsay(peer, boot),
             _ => self.lost(peer, boot, true),
         }
     }
 
-    /// A peer is no neighbour any more.
+    /// Drops the gossip link to a peer and removes the peer from the overlay.
     pub(super) fn part_from(&mut self, peer: PeerId) {
         self.links.remove(&peer);
         let mut out = Vec::new();
@@ -121,7 +123,8 @@ impl Driver {
         self.carry_out(out);
     }
 
-    /// Where a peer is: by its entry, or by who introduced it, or by the connection that there is.
+    /// Returns the peer's address from its entry, else from an introduction. Falls back to the bare
+    /// id if a connection is open.
     pub(super) fn addr(&self, peer: &PeerId) -> Option<PeerAddr> {
         let entry = self.catalog.live(peer).map(|r| r.body().addr.clone());
         let known = entry.or_else(|| self.introduced.get(peer).cloned());
@@ -131,7 +134,7 @@ impl Driver {
         })
     }
 
-    /// The same, with the boot whose entry says so.
+    /// Returns the peer's address with the incarnation whose entry lists that address.
     pub(super) fn target(&self, peer: &PeerId) -> Option<Target> {
         let addr = self.addr(peer)?;
         let boot = self.boot_at(&addr);
@@ -156,10 +159,11 @@ impl Driver {
         }
     }
 
-    /// Carries out what the gossip protocol wants, and tells it whom that could not be said to.
+    /// Executes the outputs of gossip, and reports recipients without an address as disconnected.
     pub(super) fn carry_out(&mut self, outputs: Vec<Output>) {
         self.carry_out_once(outputs);
-        // Telling it yields more to carry out, and so does carrying out: only the outermost call tells.
+        // Each report yields more outputs, and executing outputs can re-enter this function. Only
+        // the outermost call reports.
         if std::mem::replace(&mut self.carrying, true) {
             return;
         }
@@ -210,8 +214,9 @@ impl Driver {
         if !self.links.contains_key(&peer) {
             let target = self.target(&peer).filter(|_| peer != self.shared.me());
             let Some(target) = target else {
-                tracing::debug!(peer = %peer.short(), "no address of a peer to gossip with");
-                // The protocol waits for an answer, and would take the peer for a neighbour to be.
+                tracing::debug!(peer = %peer.short(), "gossip recipient has no known address");
+                // Unless it is notified, the protocol waits for an answer and treats the peer as a
+                // pending neighbour.
                 self.unaddressed.insert(peer);
                 return;
             };
@@ -236,7 +241,8 @@ impl Driver {
         }
     }
 
-    /// A gossip link is over: its queue was released, or the peer cannot be reached, or lives but refuses.
+    /// Handles the end of a gossip link. Either its queue was released, or the peer is unreachable,
+    /// or the peer is alive but `refused`.
     pub(super) fn on_link_ended(&mut self, peer: PeerId, number: u64, refused: bool) {
         match self.links.entry(peer) {
             Entry::Occupied(link) if link.get().number == number => {
@@ -247,7 +253,7 @@ impl Driver {
                     self.on_unreached(&link.target);
                 }
             }
-            // The successor speaks for the peer now.
+            // A newer link has replaced this link.
             Entry::Occupied(_) => return,
             Entry::Vacant(_) => {}
         }
@@ -256,10 +262,12 @@ impl Driver {
         self.carry_out(out);
     }
 
-    /// Joins the gossip of `from` if an entry that it sent shows that the two are in separate overlays.
+    /// Joins the gossip of `from` if an entry that it sent shows that the two nodes are in separate
+    /// overlays.
     ///
-    /// That is so if `from` was a stranger until this node dialed it, or if gossip should have delivered the entry long ago.
-    /// Other connections cause no join: each join displaces neighbours at several peers, which then dial others.
+    /// The overlays are separate if `from` was unknown until this node dialed it, or if gossip
+    /// should have delivered the entry long ago. Other connections cause no join: each join
+    /// displaces neighbours at several peers, which then dial replacements.
     pub(super) fn join_if_apart(&mut self, from: PeerId, was_stranger: bool, age: Duration) {
         let dialed = || self.shared.pool.get(&from).is_some_and(|c| c.dialed());
         let is_apart = age >= GOSSIP_OVERDUE || (was_stranger && dialed());
@@ -274,7 +282,7 @@ impl Driver {
         self.carry_out(out);
     }
 
-    /// A connection is in use.
+    /// Resets the idle timeout of the peer's connection.
     pub(super) fn touch(&mut self, peer: &PeerId) {
         if let Some(connected) = self.connected.get_mut(peer) {
             connected.used = rt::now();
@@ -328,7 +336,7 @@ impl Driver {
         }
     }
 
-    /// Forgets what is of no use any more.
+    /// Removes expired cooldowns and the round-trip times of peers that are gone.
     fn sweep(&mut self, now: rt::Instant) {
         self.asking.sweep(now);
         self.answered.sweep(now);
@@ -343,7 +351,8 @@ impl Driver {
             .retain(|peer| connected.contains(peer) || catalog.live(peer).is_some());
     }
 
-    /// Leaves: signs the tombstone and brings it to all whom we are connected to, who pass it on.
+    /// Leaves the network: signs the tombstone and sends it to all connected peers, which gossip
+    /// it.
     pub(super) fn depart(&mut self, left: oneshot::Sender<()>) {
         if !std::mem::replace(&mut self.departed, true) {
             let signed = self.shared.own().depart();
@@ -357,7 +366,7 @@ impl Driver {
         self.shared.tasks.spawn(async move {
             outbound::farewell(connections, tombstone).await;
             if left.send(()).is_err() {
-                tracing::debug!("the farewell took longer than was waited for");
+                tracing::debug!("departure finished after the shutdown deadline");
             }
         });
     }

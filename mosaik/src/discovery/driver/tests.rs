@@ -1,4 +1,4 @@
-//! What the driver makes of single inputs, without its loop.
+//! Tests of single driver inputs, without the event loop.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::{
 
 const NETWORK: [u8; 32] = [7; 32];
 
-/// A driver that is not run, and the ends of its channels.
+/// Returns a driver that is not running, and the receiver of its inputs.
 async fn driver() -> (Driver, mpsc::Receiver<Input>) {
     let identity = Identity::new(SecretKey::generate(), NetworkId::from("n"), None);
     let identity = Arc::new(identity);
@@ -50,7 +50,7 @@ async fn driver() -> (Driver, mpsc::Receiver<Input>) {
     (driver, received)
 }
 
-/// Has the driver know a peer that is at `port` as this boot; the address.
+/// Adds a peer with this incarnation and port to the catalog, and returns its address.
 fn known(driver: &mut Driver, key: &SecretKey, boot: u64, port: u16) -> PeerAddr {
     let addr = PeerAddr::new(key.peer()).with_ip(([127, 0, 0, 1], port).into());
     let body = Body::new(NETWORK, addr.clone(), boot, boot);
@@ -75,11 +75,11 @@ async fn a_dial_that_failed_is_evidence_against_the_boot_that_was_dialed() {
     known(&mut driver, &key, 1, 1);
     let dialed = driver.target(&peer).unwrap();
     assert_eq!(dialed.boot, Some(1));
-    // It was restarted meanwhile, and its entry arrived before the dial was given up.
+    // The peer restarted, and its new entry arrived before the dial timed out.
     known(&mut driver, &key, 2, 2);
     driver.on_input(unreached(dialed));
     assert!(!driver.liveness.suspects(&peer));
-    // Somebody asks for it where it is not.
+    // A caller dials the peer at a wrong address.
     let addr = PeerAddr::new(peer).with_ip(([127, 0, 0, 1], 3).into());
     let boot = driver.boot_at(&addr);
     driver.on_input(unreached(Target { addr, boot }));
@@ -156,7 +156,7 @@ async fn overdue_news_from_an_exchange_joins_its_sender() {
     let (mut driver, _inputs) = driver().await;
     let sender = known(&mut driver, &SecretKey::generate(), 1, 1).peer;
     let key = SecretKey::generate();
-    // Fresh news, an old entry that is known, and old news.
+    // A fresh unknown entry, an old known entry, and an old unknown entry.
     for (boot, age, joins) in [(1, 0, false), (1, 30, false), (2, 30, true)] {
         let body = Body::new(NETWORK, PeerAddr::new(key.peer()), boot, boot);
         let record = Arc::new(Record::sign(body, &key).unwrap());

@@ -1,8 +1,8 @@
-//! What the gossip protocol remembers, and how much of it there may be.
+//! Bounds the memory of the gossip protocol.
 //!
-//! The protocol's crate keeps the introduction of every peer that it ever heard of, and every payload that
-//! somebody promised and nobody sent. This counts along, says what must not be taken in any more, and when the
-//! protocol is to begin anew.
+//! `iroh_gossip` keeps the introduction of every peer that it has ever seen, and every unfulfilled
+//! promise of a payload. This module tracks that state and decides which messages to drop and when
+//! to restart the protocol.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -12,45 +12,44 @@ use std::{
 use super::message_limits::Id;
 use crate::{id::PeerId, rt::Instant};
 
-/// Peers that may be heard of while none is known to live.
+/// Number of peers that the protocol may remember while the catalog is empty.
 const MIN_PEERS: usize = 1024;
-/// By how many more for each that is known to live.
+/// Additional peers allowed per live peer.
 const PEERS_PER_LIVE: usize = 4;
-/// How long the protocol runs at least before it begins anew.
+/// Minimum time before the protocol is restarted.
 pub(super) const MIN_LIFE: Duration = Duration::from_secs(60);
-/// How long payloads are kept for those who ask for them.
+/// How long payloads are cached for peers that request them.
 pub(super) const PAYLOAD_RETENTION: Duration = Duration::from_secs(30);
-/// How long a payload is known to have been received.
+/// How long the id of a received payload is kept.
 pub(super) const ID_RETENTION: Duration = Duration::from_secs(90);
-/// Bytes of payloads that are kept: 32 MiB.
+/// Maximum total size of cached payloads: 32 MiB.
 const MAX_PAYLOADS: usize = 32 * 1024 * 1024;
-/// Payloads that are known to have been received.
+/// Maximum number of ids of received payloads.
 const MAX_IDS: usize = 65_536;
-/// Payloads that one peer may have promised and nobody sent.
+/// Maximum number of unfulfilled promises per peer.
 const MAX_PROMISES: usize = 1024;
-/// How long a promise counts. The protocol has asked everybody for the payload long before.
+/// How long a promise counts against the budget. By then the protocol has long since requested the
+/// payload from every peer.
 const PROMISE: Duration = Duration::from_secs(120);
 
-/// Counts what the protocol remembers.
 #[derive(Debug)]
 pub(super) struct Memory {
     began: Instant,
-    /// Who was heard of since the protocol began.
+    /// The peers seen since the protocol started.
     peers: BTreeSet<Id>,
-    /// How many peers are known to live.
+    /// Number of live peers in the catalog.
     live: usize,
     /// When payloads arrived, and their sizes.
     payloads: VecDeque<(Instant, usize)>,
-    /// The sum of these sizes.
+    /// The sum of the sizes in `payloads`.
     bytes: usize,
-    /// When payloads arrived that are known to have been received.
+    /// The ids in `received`, in order of arrival.
     ids: VecDeque<(Instant, Id)>,
     received: BTreeSet<Id>,
     promises: BTreeMap<PeerId, BTreeMap<Id, Instant>>,
 }
 
 impl Memory {
-    /// Nothing is remembered.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             began: now,
@@ -64,22 +63,21 @@ impl Memory {
         }
     }
 
-    /// So many peers are known to live.
+    /// Sets the number of live peers.
     pub(super) fn live(&mut self, live: usize) {
         self.live = live;
     }
 
-    /// Peers that may be heard of.
     fn max_peers(&self) -> usize {
         MIN_PEERS.saturating_add(self.live.saturating_mul(PEERS_PER_LIVE))
     }
 
-    /// A peer sent something.
+    /// Counts the sender of a message.
     pub(super) fn heard_of(&mut self, peer: &PeerId) {
         self.peers.insert(*peer.as_bytes());
     }
 
-    /// Whether these peers may be introduced; then they are known.
+    /// Counts introduced peers. Returns false and counts none if they exceed the limit.
     pub(super) fn introduce(&mut self, peers: &[Id]) -> bool {
         let strangers = peers.iter().filter(|peer| !self.peers.contains(*peer));
         if self.peers.len() + strangers.count() > self.max_peers() {
@@ -89,8 +87,10 @@ impl Memory {
         true
     }
 
-    /// Whether the protocol remembers so many that it is to begin anew. It takes the way of introductions up
-    /// to the limit; whoever comes by itself counts too, up to twice the limit at once.
+    /// Whether the protocol remembers too many peers and must restart.
+    ///
+    /// Introductions stop at the limit, but direct senders are always counted. Above twice the
+    /// limit, the restart is immediate.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         let (peers, limit) = (self.peers.len(), self.max_peers());
         let lived = now.duration_since(self.began) >= MIN_LIFE;
@@ -103,7 +103,7 @@ impl Memory {
         self.bytes < MAX_PAYLOADS && self.ids.len() < MAX_IDS
     }
 
-    /// A payload was received or sent.
+    /// Counts a payload that was received or sent.
     pub(super) fn keep_payload(&mut self, id: Id, len: usize, now: Instant) {
         self.payloads.push_back((now, len));
         self.bytes += len;
@@ -114,7 +114,8 @@ impl Memory {
         }
     }
 
-    /// Whether a peer may promise these payloads, none of them a second time; then it has.
+    /// Counts the promises of a peer. Returns false and counts none if one is repeated or they
+    /// exceed the limit.
     pub(super) fn promise(&mut self, from: PeerId, ids: &[Id], now: Instant) -> bool {
         let promises = self.promises.entry(from).or_default();
         let fresh: BTreeSet<_> = ids
@@ -129,12 +130,12 @@ impl Memory {
         true
     }
 
-    /// A peer is gone, and the protocol has forgotten what it promised.
+    /// Drops the promises of a disconnected peer, as the protocol does.
     pub(super) fn forget(&mut self, peer: &PeerId) {
         self.promises.remove(peer);
     }
 
-    /// Forgets what counts no longer. Returns whether promises were among it.
+    /// Removes expired payloads, ids and promises. Returns whether any promise expired.
     pub(super) fn sweep(&mut self, now: Instant) -> bool {
         self.sweep_payloads(now);
         let mut expired = false;
@@ -200,11 +201,11 @@ mod tests {
         let mut memory = Memory::new(now);
         let (a, b) = (PeerId::from_bytes([1; 32]), PeerId::from_bytes([2; 32]));
         assert!(memory.promise(a, &[id(0)], now));
-        assert!(!memory.promise(a, &[id(0)], now), "a second time");
+        assert!(!memory.promise(a, &[id(0)], now), "a repeated promise must be refused");
         assert!(memory.promise(b, &[id(0)], now));
         memory.keep_payload(id(0), 1, now);
         let all: Vec<_> = (0..=MAX_PROMISES as u64).map(id).collect();
-        assert!(memory.promise(a, &all, now), "one of them is kept");
+        assert!(memory.promise(a, &all, now), "a fulfilled promise must not count");
         assert!(!memory.promise(a, &[id(5000)], now));
         assert!(memory.promise(b, &[id(5000)], now));
         assert!(!memory.sweep(now));

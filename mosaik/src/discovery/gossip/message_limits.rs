@@ -1,37 +1,38 @@
-//! What a gossip message carries, as far as limits go. The messages' fields are private to their crate, so they
-//! are read off the encoding: the topic, a tag for the layer, one for the kind, and then the fields.
+//! Extracts the properties of a gossip message that are subject to limits.
+//!
+//! The message fields are private to `iroh_gossip`, so they are parsed from the encoding: topic,
+//! layer tag, kind tag, then the fields.
 
-/// An identity, or the hash of a payload.
+/// A peer id, or the hash of a payload.
 pub(super) type Id = [u8; 32];
 
 type Head = (Id, u8, u8);
-/// A peer, and how it is introduced.
+/// A peer id and its introduction.
 type Peer<'a> = (Id, Option<&'a [u8]>);
 type Join<'a> = (Peer<'a>, u16);
 type Shuffle<'a> = (Id, Vec<Peer<'a>>, u16);
 type Payload<'a> = (Id, &'a [u8], u8, u16);
 
-/// What a message carries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shape {
-    /// The peers that it introduces, besides its sender.
+    /// The introduced peers, excluding the sender.
     pub(super) peers: Vec<Id>,
-    /// The size of the largest introduction in it, in bytes.
+    /// The size of the largest introduction, in bytes.
     pub(super) introduction: usize,
     /// The peer that wants to join.
     pub(super) joins: Option<Id>,
-    /// The steps that it has left to walk through the network.
+    /// The remaining steps of the random walk.
     pub(super) ttl: Option<u16>,
-    /// Whether it carries a payload.
+    /// Whether the message carries a payload.
     pub(super) payload: bool,
-    /// The steps that its payload has come.
+    /// The hops that the payload has travelled.
     pub(super) hops: Option<u16>,
-    /// The payloads that its sender promises to have.
+    /// The payloads that the sender promises to have.
     pub(super) promises: Vec<Id>,
 }
 
 impl Shape {
-    /// Reads the encoding of a message. What is none has nothing in it.
+    /// Parses an encoded message. Malformed input yields an empty summary.
     pub(super) fn of(bytes: &[u8]) -> Self {
         Self::read(bytes).unwrap_or_default()
     }

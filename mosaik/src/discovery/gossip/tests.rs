@@ -1,4 +1,4 @@
-//! The adapter alone: what it takes in, and what it remembers.
+//! Tests of the gossip adapter's message limits and memory bounds.
 
 use proptest::prelude::*;
 
@@ -11,7 +11,7 @@ fn gossip(n: u8) -> (PeerId, Gossip) {
     (me, gossip)
 }
 
-/// Two peers that are neighbours, by exchanging what they send.
+/// Makes two peers neighbours by delivering their messages to each other.
 fn neighbours() -> (PeerId, Gossip, PeerId, Gossip) {
     let ((a_id, mut a), (b_id, mut b)) = (gossip(1), gossip(2));
     let mut out = Vec::new();
@@ -110,7 +110,7 @@ fn nobody_joins_itself() {
     assert!(out.is_empty(), "{out:?}");
 }
 
-/// A peer that nobody has heard of, and how it is introduced: with as much as there may be.
+/// A random peer with an introduction of the maximum size.
 fn stranger() -> (PeerId, Option<Vec<u8>>) {
     let peer = PeerId::from_bytes(rt::random_bytes());
     (peer, Some(vec![7; MAX_INTRODUCTION]))
@@ -127,7 +127,7 @@ fn promise(gossip: &Gossip, ids: impl IntoIterator<Item = [u8; 32]>) -> Vec<u8> 
     [wire::encode(&head).unwrap(), wire::encode(&ids).unwrap()].concat()
 }
 
-/// The size of all that the protocol remembers, in characters of its text.
+/// Estimates the size of the protocol state by the length of its `Debug` output.
 fn size(gossip: &Gossip) -> usize {
     format!("{:?}", gossip.state).len()
 }
@@ -160,7 +160,7 @@ fn messages_that_carry_more_than_honest_ones_are_refused() {
         );
     }
     let ids = |count| (0..count).map(|_| rt::random_bytes());
-    // As many as the protocol itself puts into one message.
+    // The protocol itself puts up to 116 promises into one message.
     assert_eq!(receive(&promise(&other, ids(116))), Ok(()));
     let count = MAX_PROMISES + 1;
     let refused = receive(&promise(&other, ids(count)));
@@ -220,7 +220,7 @@ async fn invented_peers_take_bounded_memory_and_gossip_goes_on() {
         }
         assert!(b.neighbours().contains(&a_id), "second {second}");
     }
-    // 24,000 were invented.
+    // The test has introduced 24,000 fake peers.
     assert!(b.life > 0);
     assert!((500..1100).contains(&largest), "{largest}");
 }
@@ -250,7 +250,7 @@ async fn peers_that_come_and_go_leave_nothing_for_ever() {
     }
     let (early, late) = sizes.split_at(sizes.len() / 2);
     let largest = |sizes: &[usize]| sizes.iter().copied().max().unwrap_or_default();
-    assert!(largest(late) < largest(early) * 11 / 10, "it grows");
+    assert!(largest(late) < largest(early) * 11 / 10, "the state keeps growing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -270,7 +270,7 @@ async fn promises_that_are_not_kept_take_bounded_memory() {
             largest = largest.max(size(&b));
         }
         rt::sleep(Duration::from_secs(1)).await;
-        // Whom the protocol asks does not answer.
+        // The protocol's requests for the payloads get no answer.
         while !timers.is_empty() {
             let mut out = Vec::new();
             for output in timers.drain(..) {
@@ -285,7 +285,7 @@ async fn promises_that_are_not_kept_take_bounded_memory() {
         b.sweep(1, &mut Vec::new());
     }
     assert!(largest < 1024 * 1024, "{largest}");
-    // The same promise again and again is one.
+    // A repeated promise is stored once.
     let before = size(&b);
     for _ in 0..1000 {
         b.receive(a_id, &promise(&a, [[1; 32]]), &mut Vec::new())

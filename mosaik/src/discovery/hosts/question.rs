@@ -1,4 +1,5 @@
-//! The question which peer is at an address, and its answer. Only members of the network can ask, answer and read them.
+//! The messages that ask a host for its peer id. Only members of the network can create or read
+//! them.
 
 use std::fmt;
 
@@ -8,12 +9,13 @@ const NONCE: usize = 24;
 const ID: usize = 32;
 const MAC: usize = blake3::OUT_LEN;
 
-/// A question: a nonce, and the proof that a member asks.
+/// A nonce, and a MAC that proves membership.
 pub(super) type Question = [u8; NONCE + MAC];
-/// An answer: a nonce, the peer's id under a key stream, and the proof that a member answers this question.
+/// A nonce, the encrypted peer id, and a MAC that proves membership and binds the answer to the
+/// question.
 pub(super) type Answer = [u8; NONCE + ID + MAC];
 
-/// What a keyed hash is for.
+/// Domain separation for the keyed hashes.
 #[derive(Clone, Copy)]
 enum Purpose {
     Asking,
@@ -21,12 +23,11 @@ enum Purpose {
     Answering,
 }
 
-/// The key that the members of a network share for this.
+/// The shared key for questions and answers.
 #[derive(Clone)]
 pub(crate) struct Key([u8; 32]);
 
 impl Key {
-    /// The key of the network with this id and shared secret.
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("mosaik/hosts/1");
         hasher.update(network.as_bytes());
@@ -34,13 +35,14 @@ impl Key {
         Self(*hasher.finalize().as_bytes())
     }
 
-    /// A question. No two may share a `nonce`.
+    /// Creates a question. The `nonce` must be unique.
     pub(super) fn ask(&self, nonce: [u8; NONCE]) -> Question {
         let mac = self.hash(Purpose::Asking, &[&nonce]);
         join(&[&nonce, mac.as_bytes()])
     }
 
-    /// The answer that `peer` is here; none if no member asks. No two answers may share a `nonce`.
+    /// Creates an answer that names `peer`, or `None` if the question is not from a member. The
+    /// `nonce` must be unique.
     pub(super) fn answer(
         &self,
         question: &Question,
@@ -48,7 +50,7 @@ impl Key {
         nonce: [u8; NONCE],
     ) -> Option<Answer> {
         let (asked, mac) = question.split_last_chunk::<MAC>()?;
-        // Takes the same time whatever differs.
+        // The comparison runs in constant time.
         if self.hash(Purpose::Asking, &[asked]) != *mac {
             return None;
         }
@@ -57,7 +59,8 @@ impl Key {
         Some(join(&[&nonce, &covered, mac.as_bytes()]))
     }
 
-    /// The peer that an answer to `question` names; none if it is no member's.
+    /// Returns the peer id in an answer to `question`, or `None` if the answer is not from a
+    /// member.
     pub(super) fn read(&self, question: &Question, answer: &Answer) -> Option<PeerId> {
         let (said, mac) = answer.split_last_chunk::<MAC>()?;
         if self.hash(Purpose::Answering, &[question, said]) != *mac {
@@ -68,7 +71,7 @@ impl Key {
         Some(PeerId::from_bytes(self.cover(question, nonce, covered)))
     }
 
-    /// Adds the key stream to an id, or takes it away.
+    /// Encrypts or decrypts an id by XOR with the key stream.
     fn cover(&self, question: &Question, nonce: &[u8; NONCE], id: &[u8; ID]) -> [u8; ID] {
         let stream = self.hash(Purpose::Covering, &[question, nonce]);
         std::array::from_fn(|i| id[i] ^ stream.as_bytes()[i])
@@ -84,14 +87,14 @@ impl Key {
     }
 }
 
-/// Puts parts together whose lengths add up to `N`.
+/// Concatenates parts whose lengths add up to `N`.
 fn join<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
     let mut bytes = parts.iter().flat_map(|part| part.iter().copied());
     std::array::from_fn(|_| bytes.next().unwrap_or_default())
 }
 
 impl fmt::Debug for Key {
-    /// Says nothing of the key.
+    /// Omits the key material.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Key").finish_non_exhaustive()
     }
@@ -124,6 +127,6 @@ mod tests {
             assert_eq!(own.answer(&changed, peer, [2; NONCE]), None, "byte {at}");
         }
         let shown = answer.windows(ID).any(|bytes| bytes == peer.as_bytes());
-        assert!(!shown, "the id is covered");
+        assert!(!shown, "the id must be encrypted");
     }
 }

@@ -1,4 +1,4 @@
-//! What a node announces on the LAN, sealed for the members of its network.
+//! Encrypts and authenticates LAN announcements for the members of a network.
 
 use std::{collections::BTreeSet, fmt, net::SocketAddr};
 
@@ -12,23 +12,23 @@ use crate::{
 
 const NONCE: usize = 24;
 const MAC: usize = blake3::OUT_LEN;
-/// Most external addresses that are announced: a property has no room for more.
+/// Maximum number of announced external addresses, limited by the size of a service property.
 const MAX_EXTERNAL: usize = 3;
 
-/// Who announces, and at which ports.
+/// The content of a LAN announcement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Listed {
     pub(super) peer: PeerId,
-    /// The port of its IPv4 socket, zero if there is none.
+    /// The port of the IPv4 socket, or zero if there is none.
     pub(super) v4: u16,
-    /// The port of its IPv6 socket, zero if there is none.
+    /// The port of the IPv6 socket, or zero if there is none.
     pub(super) v6: u16,
-    /// Addresses that no interface of its machine has.
+    /// Addresses that belong to no interface of the peer's machine.
     pub(super) external: BTreeSet<SocketAddr>,
 }
 
 impl Listed {
-    /// A peer with these sockets. Those of loopback count only if there are no others: nobody else reaches them.
+    /// Loopback sockets are used only as a last resort, because other machines cannot reach them.
     pub(super) fn new(
         peer: PeerId,
         sockets: &[SocketAddr],
@@ -48,24 +48,23 @@ impl Listed {
     }
 }
 
-/// The keys of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
-    /// What seals its own announcement.
+    /// Seals this node's announcement.
     pub(crate) own: Key,
-    /// What opens announcements besides that, while the network's secret is replaced.
+    /// Further keys that open announcements while the network's secret is rotated.
     pub(crate) also_opened: Vec<Key>,
 }
 
 impl Keys {
-    /// What was sealed; none if it was not with one of the keys.
+    /// Returns `None` if no key opens the announcement.
     pub(super) fn open(&self, sealed: &[u8]) -> Option<Listed> {
         let mut keys = std::iter::once(&self.own).chain(&self.also_opened);
         keys.find_map(|key| key.open(sealed))
     }
 }
 
-/// The key that seals what the members of a network announce.
+/// The shared key for the LAN announcements of a network.
 #[derive(Clone)]
 pub(crate) struct Key {
     encryption: [u8; 32],
@@ -73,7 +72,6 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// The key of the network with this id and shared secret.
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
         let derive = |context| {
             let mut hasher = blake3::Hasher::new_derive_key(context);
@@ -87,7 +85,7 @@ impl Key {
         }
     }
 
-    /// Seals what is announced. No two calls may share a `nonce`.
+    /// Encrypts and authenticates an announcement. The `nonce` must be unique.
     pub(super) fn seal(&self, listed: &Listed, nonce: [u8; NONCE]) -> Vec<u8> {
         let mut sealed = nonce.to_vec();
         // Ids, numbers and addresses always encode.
@@ -98,10 +96,10 @@ impl Key {
         sealed
     }
 
-    /// What was sealed; none if it was not by a member.
+    /// Returns `None` if the announcement was not sealed by a member.
     fn open(&self, sealed: &[u8]) -> Option<Listed> {
         let (covered, mac) = sealed.split_last_chunk::<MAC>()?;
-        // Takes the same time whatever differs.
+        // The comparison runs in constant time.
         if blake3::keyed_hash(&self.authentication, covered) != *mac {
             return None;
         }
@@ -111,7 +109,8 @@ impl Key {
         wire::decode(&content).ok()
     }
 
-    /// Adds the key stream, or takes it away: the extended output of keyed BLAKE3 over the nonce.
+    /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
+    /// the nonce.
     fn cover(&self, nonce: &[u8; NONCE], bytes: &mut [u8]) {
         let mut stream = vec![0; bytes.len()];
         let mut hasher = blake3::Hasher::new_keyed(&self.encryption);
@@ -123,7 +122,7 @@ impl Key {
 }
 
 impl fmt::Debug for Key {
-    /// Says nothing of the key.
+    /// Omits the key material.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Key").finish_non_exhaustive()
     }
@@ -147,7 +146,7 @@ mod tests {
         assert_eq!(listed.external.len(), MAX_EXTERNAL);
         let own = key("n", Some("s"));
         let sealed = own.seal(&listed, [1; NONCE]);
-        // A property has room for 255 bytes, and three of these take four letters.
+        // A property holds 255 bytes, and Base64 encodes three bytes as four.
         assert!(sealed.len().div_ceil(3) * 4 < 250, "{}", sealed.len());
         assert_eq!(own.open(&sealed), Some(listed.clone()));
         for other in [key("n", None), key("n", Some("t")), key("m", Some("s"))] {

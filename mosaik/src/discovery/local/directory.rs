@@ -1,4 +1,4 @@
-//! A directory that belongs to this user alone, and that is rid of what crashes have left.
+//! Creates a directory that is private to the user, and removes the leftovers of crashes.
 
 use std::{
     fs::{self, DirBuilder, File},
@@ -9,12 +9,13 @@ use std::{
 
 use crate::{discovery::proto::millis, rt};
 
-/// Names that are read of a directory.
+/// Maximum number of directory entries that are read.
 pub(super) const MAX_NAMES: usize = 65_536;
-/// Age at which a temporary file is one that a crash has left.
+/// Age at which a temporary file counts as left over from a crash.
 const STALE: Duration = Duration::from_secs(60);
 
-/// The network's directory in `root`, both made if need be, and ours alone.
+/// Returns the network's directory in `root`. Creates both directories if necessary and checks that
+/// they are private.
 pub(super) fn open(root: &Path, network: &str) -> io::Result<PathBuf> {
     let dir = root.join(network);
     let mut builder = DirBuilder::new();
@@ -30,7 +31,8 @@ pub(super) fn open(root: &Path, network: &str) -> io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Refuses a directory that others own or may write to: they could make us dial and remove at will.
+/// Refuses a directory that other users own or can write to. They could make us dial arbitrary
+/// peers and remove files.
 #[cfg(unix)]
 fn check_private(dir: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt as _;
@@ -43,7 +45,7 @@ fn check_private(dir: &Path) -> io::Result<()> {
     if !found.is_dir() {
         return refuse("is not a directory");
     }
-    // The owner of a file that we have just made is the user that we are.
+    // A newly created file reveals our own user id.
     let name = format!(".owner-{:016x}", rt::random_u64());
     let probe = dir.join(name);
     let owner = File::create_new(&probe).and_then(|file| file.metadata());

@@ -1,7 +1,7 @@
-//! The files of others in one directory.
+//! Reads the files of other processes in one directory.
 //!
-//! Looks are frequent and nearly always for nothing. So the directory is listed only when it has changed, a file is
-//! read only after a listing, and each version of an entry is verified once.
+//! Scans are frequent and rarely find a change. So the directory is listed only when it has
+//! changed, and files are read only after a listing. Each version of an entry is verified once.
 
 use std::{
     collections::BTreeMap,
@@ -24,40 +24,40 @@ use crate::{
     rt,
 };
 
-/// Files that are read in one look.
+/// Maximum number of files that are read per scan.
 pub(super) const MAX_FILES: usize = 1024;
-/// Looks after which the directory is listed although it has not changed: a process that crashes changes nothing, and
-/// some file systems round the time of a change to seconds.
+/// Number of scans after which an unchanged directory is listed anyway. A crash does not modify the
+/// directory, and some file systems round modification times to seconds.
 const MAX_UNLISTED: u32 = 20;
-/// Longest time in which two changes can have the same time: far above the tick of any clock that files are stamped by.
+/// Longest interval in which two changes can get the same modification time. This is far above the
+/// tick of any clock that stamps files.
 const GRAIN: Duration = Duration::from_millis(50);
 
-/// What is known of the files in a directory.
+/// A cache of the files in a directory.
 #[derive(Debug, Default)]
 pub(super) struct Files {
-    /// When the directory had changed last at the latest listing.
+    /// The directory's modification time at the latest listing.
     changed: Option<SystemTime>,
-    /// Whether that was long enough before the listing for every later change to have another time.
+    /// Whether `changed` was old enough at the listing that any later change gets a different time.
     is_settled: bool,
-    /// Looks since the latest listing.
+    /// Scans since the latest listing.
     unlisted: u32,
     known: BTreeMap<PeerId, Known>,
 }
 
-/// One file.
 #[derive(Debug, Default)]
 struct Known {
     /// Whether the file was read since the latest listing.
     is_read: bool,
     /// The entry in the file, if a live process holds the file.
     entry: Option<SignedEntry>,
-    /// Where the entry's peer is, if the entry is valid.
+    /// The peer's address, if the entry is valid.
     addr: Option<PeerAddr>,
 }
 
 impl Files {
-    /// Where the peers are that live processes post here, without those to `skip`. Removes the files of dead
-    /// processes. `verify` checks an entry; it is called once for each version of a file.
+    /// Returns the addresses that live processes have posted, except for peers that match `skip`.
+    /// Removes the files of dead processes. `verify` is called once for each version of a file.
     pub(super) fn look(
         &mut self,
         dir: &Path,
@@ -78,7 +78,7 @@ impl Files {
         Ok(found)
     }
 
-    /// Lists the directory, unless the latest listing is still right.
+    /// Lists the directory, unless the latest listing is still current.
     fn list(&mut self, dir: &Path) -> io::Result<()> {
         let changed = fs::metadata(dir)?.modified().ok();
         let is_same = changed.is_some() && changed == self.changed;
@@ -89,7 +89,7 @@ impl Files {
         let now = rt::unix_millis();
         let mut before = std::mem::take(&mut self.known);
         for item in fs::read_dir(dir)?.take(MAX_NAMES) {
-            // A file is a peer's only if its name is one: nothing else is touched.
+            // Files that are not named after a peer id are never touched.
             if let Some(peer) = peer_of(&item?.file_name()) {
                 let known = before.remove(&peer).unwrap_or_default();
                 let is_read = false;
@@ -109,7 +109,7 @@ impl Known {
     fn read(&mut self, path: &Path, verify: impl Fn(SignedEntry) -> Option<PeerAddr>) {
         self.is_read = true;
         let entry = read(path).unwrap_or_else(|error| {
-            // The file may have gone in this moment, or be what no process wrote.
+            // The file may have just been removed, or may not have been written by a node.
             tracing::debug!(%error, "file in the rendezvous ignored");
             None
         });
@@ -120,8 +120,8 @@ impl Known {
     }
 }
 
-/// The peer that a file is named after. Whether the name is a key is not checked here, since that takes as long as to
-/// verify a signature.
+/// Parses a file name as a peer id. The id is not validated as a public key, which would cost as
+/// much as verifying a signature.
 fn peer_of(name: &OsStr) -> Option<PeerId> {
     let digits = name.to_str()?.as_bytes();
     let bytes = HEXLOWER.decode(digits).ok()?;

@@ -1,8 +1,9 @@
 //! The directories in which processes of one user find each other.
 //!
-//! `XDG_RUNTIME_DIR` is a property of the session: a terminal has it, a service and a cron job of the same user do not.
-//! So the directory of the session and the one for processes without a session are both used, by all of them. Any other
-//! value of the variable is meant to isolate, and is the only place then.
+//! `XDG_RUNTIME_DIR` belongs to the login session: a terminal has it, but a service or cron job of
+//! the same user does not. So every process uses both the session directory and the directory for
+//! processes without a session. Any other value of the variable is taken as a request for
+//! isolation, and only that directory is used.
 
 use std::{
     collections::BTreeMap,
@@ -26,24 +27,23 @@ use crate::{
     id::{PeerAddr, PeerId},
 };
 
-/// Where the directory of a user's sessions is, named after the user's number. It comes with the first session and goes
-/// with the last.
+/// The parent of the session directories, which are named by user id. A session directory exists
+/// from the user's first login to the last logout.
 const SESSIONS: &str = "/run/user";
 
-/// The places of one node.
 #[derive(Debug)]
 pub(super) struct Places(Vec<Place>);
 
-/// What a look at all places shows.
+/// The result of scanning all directories.
 #[derive(Debug)]
 pub(super) struct Looked {
     pub(super) status: RendezvousStatus,
-    /// The peers that are posted and not to be skipped, each once.
+    /// The posted peers that were not skipped, without duplicates.
     pub(super) found: Vec<PeerAddr>,
 }
 
 impl Places {
-    /// The directory for the network inside `root`, or inside the default ones.
+    /// Uses the network's directory inside `root`, or inside the default roots.
     pub(super) fn new(root: Option<PathBuf>, network: &str) -> Self {
         let (session, other) = match root {
             Some(root) => (None, root),
@@ -65,12 +65,12 @@ impl Places {
         Self(session.into_iter().chain([place(other, false)]).collect())
     }
 
-    /// Takes our files down when it is dropped.
+    /// Returns a guard that removes our files on drop.
     pub(super) fn take_down(&self) -> TakeDown {
         TakeDown(self.0.iter().map(|place| place.board.clone()).collect())
     }
 
-    /// Posts `own` in all places, and finds those whom others post there.
+    /// Posts `own` in all directories, and returns the peers that other processes have posted.
     pub(super) fn look(
         &mut self,
         own: &Record,
@@ -106,7 +106,7 @@ impl Places {
     }
 }
 
-/// One directory, which may come and go.
+/// One directory, which may be created and removed at any time.
 #[derive(Debug)]
 struct Place {
     root: PathBuf,
@@ -120,14 +120,16 @@ struct Place {
 }
 
 impl Place {
-    /// Posts `own`, and finds the others; nothing where there is no session.
+    /// Posts `own` and returns the other peers. Returns `None` if the session directory does not
+    /// exist.
     fn look(
         &mut self,
         own: &Record,
         skip: impl Fn(&PeerId) -> bool,
         verify: impl Fn(SignedEntry) -> Option<PeerAddr>,
     ) -> io::Result<Option<(PathBuf, Vec<PeerAddr>)>> {
-        // The system makes the directory of a session. One of our making would be in its way.
+        // Only the system may create a session directory. Creating it here would interfere with
+        // that.
         let is_there = !self.is_of_session || self.root.parent().is_some_and(Path::is_dir);
         if !is_there {
             self.open = None;
@@ -144,7 +146,7 @@ impl Place {
             .board
             .post(&dir, own)
             .and_then(|()| files.look(&dir, skip, verify));
-        // A directory that was removed is made again.
+        // A removed directory is recreated by the next scan.
         let is_gone = matches!(&looked, Err(error) if error.kind() == io::ErrorKind::NotFound);
         if !is_gone {
             self.open = Some((dir.clone(), files));
@@ -152,7 +154,7 @@ impl Place {
         looked.map(|found| Some((dir, found)))
     }
 
-    /// Logs an error once. It is not fatal: there are other ways to meet.
+    /// Logs an error once. The error is not fatal, because other sources can still find peers.
     fn report(&mut self, error: Option<&io::Error>) {
         let trouble = error.map(ToString::to_string);
         if let Some(error) = trouble.as_ref().filter(|_| self.trouble != trouble) {
@@ -163,8 +165,8 @@ impl Place {
     }
 }
 
-/// The default places, by the value of `XDG_RUNTIME_DIR`, the user, and the directory for temporary files: that of the
-/// user's sessions, if it is used, and another one.
+/// Returns the default roots: the session directory, if it is used, and a second directory.
+/// `runtime` is the value of `XDG_RUNTIME_DIR`.
 fn roots(runtime: Option<OsString>, user: &str, temporary: &Path) -> (Option<PathBuf>, PathBuf) {
     let session = Path::new(SESSIONS).join(user);
     let runtime = runtime.filter(|dir| !dir.is_empty()).map(PathBuf::from);
@@ -177,8 +179,8 @@ fn roots(runtime: Option<OsString>, user: &str, temporary: &Path) -> (Option<Pat
     }
 }
 
-/// Something that tells users of a machine apart: the number of the one who runs this process, where the
-/// system says it, else a name from the environment.
+/// Identifies the current user: the user id if the system provides it, else a name from the
+/// environment.
 fn user() -> String {
     #[cfg(unix)]
     if let Ok(process) = std::fs::metadata("/proc/self") {
@@ -213,7 +215,7 @@ mod tests {
         }
     }
 
-    /// Who `places` finds, apart from the peer `n` that looks.
+    /// Scans as peer `n` and returns the other peers found.
     fn look(places: &mut Places, n: u8) -> Vec<PeerId> {
         let own = record(n, 1, 0, false);
         let verify = |entry| {
@@ -237,11 +239,11 @@ mod tests {
         // The user is not logged in yet.
         let mut service = both();
         assert!(look(&mut service, 1).is_empty());
-        assert!(!session.exists(), "the system makes it");
+        assert!(!session.exists(), "only the system creates the session directory");
         fs::create_dir(&session).unwrap();
         let mut terminal = both();
         assert_eq!(look(&mut terminal, 2), [key(1).peer()]);
-        // Releases that know one place each.
+        // Earlier releases use only one directory each.
         let mut released_terminal = Places::of(None, in_session.clone(), "net");
         let mut released_service = Places::of(None, shared.clone(), "net");
         assert_eq!(look(&mut released_terminal, 3), [key(2).peer()]);

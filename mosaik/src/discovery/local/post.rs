@@ -1,4 +1,5 @@
-//! Our own file: it says where we are, and its lock that we live.
+//! This node's rendezvous file. The file holds our address, and its lock shows that the process is
+//! alive.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -9,8 +10,8 @@ use std::{
 
 use crate::{discovery::proto::entry::Record, id::PeerAddr, rt};
 
-/// Where our file is kept. Work that may block outlives the task that has started it, so nothing is
-/// posted here any more once it is taken down.
+/// Holds our file. Blocking work can outlive the task that started it, so posts are ignored after
+/// the file is taken down.
 #[derive(Debug, Default)]
 pub(super) struct Board {
     state: Mutex<BoardState>,
@@ -23,7 +24,7 @@ struct BoardState {
 }
 
 impl Board {
-    /// Posts our entry, unless all is taken down.
+    /// Posts our entry, unless the file has been taken down.
     pub(super) fn post(&self, dir: &Path, own: &Record) -> io::Result<()> {
         let mut state = self.state();
         if state.down {
@@ -37,7 +38,7 @@ impl Board {
     }
 }
 
-/// Takes our files down for good when dropped.
+/// Removes our files on drop, and prevents further posts.
 #[derive(Debug)]
 pub(super) struct TakeDown(pub(super) Vec<Arc<Board>>);
 
@@ -60,11 +61,11 @@ pub(super) struct Post {
 }
 
 impl Post {
-    /// Keeps the file as it is if it still says where we are, else writes it anew.
+    /// Rewrites the file if it is missing or its address is stale.
     ///
     /// # Errors
-    /// When it cannot be written; what was posted stays. [`io::ErrorKind::ResourceBusy`] when another live process has
-    /// posted the same peer.
+    /// Fails if the file cannot be written; the previous file then stays. Fails with
+    /// [`io::ErrorKind::ResourceBusy`] if another live process has posted the same peer id.
     pub(super) fn keep(posted: &mut Option<Self>, dir: &Path, own: &Record) -> io::Result<()> {
         let current = |post: &Self| post.addr == own.body().addr && is_at(&post.file, &post.path);
         if posted.as_ref().is_some_and(current) {
@@ -81,14 +82,14 @@ impl Post {
         }
         let fresh = Self::write(dir, own)?;
         if let Some(stale) = posted {
-            // The path is the fresh file's now, and not to be removed.
+            // The path now belongs to the new file and must not be removed.
             stale.path.clear();
         }
         *posted = Some(fresh);
         Ok(())
     }
 
-    /// Writes the file beside its place, locks it, and puts it there in one step: nobody sees it
+    /// Locks and writes a temporary file, then renames it atomically. Readers never see the file
     /// unlocked or half written.
     fn write(dir: &Path, own: &Record) -> io::Result<Self> {
         let path = dir.join(own.peer().to_string());
@@ -139,7 +140,7 @@ fn is_held(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether `file` is what is at `path`.
+/// Whether `path` still refers to `file`.
 #[cfg(unix)]
 pub(super) fn is_at(file: &File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt as _;

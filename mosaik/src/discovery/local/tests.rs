@@ -1,4 +1,4 @@
-//! The directory, its files, and who meets where.
+//! Tests of the rendezvous directory and its files.
 
 use std::{
     cell::Cell,
@@ -33,7 +33,7 @@ fn posted(dir: &Path, own: &Record) -> Option<Post> {
     post
 }
 
-/// The addresses in a directory that a process sees which looks for the first time.
+/// Returns the addresses that a first scan of `dir` finds.
 fn seen(dir: &Path, me: PeerId) -> Vec<PeerAddr> {
     Files::default()
         .look(dir, |peer| *peer == me, verify)
@@ -53,7 +53,7 @@ fn the_living_are_found_and_the_dead_removed() {
     let post = posted(&dir, &other);
     assert_eq!(seen(&dir, me.peer()), [other.body().addr.clone()]);
     assert!(seen(&dir, other.peer()).is_empty());
-    // A crash: the lock goes with the process, the file stays.
+    // A crash releases the lock but leaves the file.
     let dead = dir.join(record(3, 1, 0, false).peer().to_string());
     fs::write(&dead, other.signed().to_bytes()).unwrap();
     assert_eq!(seen(&dir, me.peer()).len(), 1);
@@ -93,7 +93,7 @@ fn a_file_that_is_gone_or_out_of_date_is_written_anew() {
     Post::keep(&mut post, &dir, &moved).unwrap();
     assert!(at(&post));
     assert_eq!(seen(&dir, key(2).peer()), [moved.body().addr.clone()]);
-    // What is posted stays if it cannot be replaced.
+    // The old file stays if it cannot be replaced.
     assert!(Post::keep(&mut post, &dir.join("none"), &own).is_err());
     assert!(at(&post));
 }
@@ -189,7 +189,7 @@ fn file_is_verified_once_for_each_version() {
     };
     for _ in 0..100 {
         assert_eq!(look().unwrap().len(), 2);
-        // What others do in the directory is no reason either.
+        // Unrelated changes in the directory cause no verification either.
         fs::write(dir.join("notes.txt"), "mine").unwrap();
         fs::remove_file(dir.join("notes.txt")).unwrap();
     }

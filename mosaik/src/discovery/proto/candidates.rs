@@ -1,27 +1,29 @@
-//! Which of the peers that were found is dialed next.
+//! Schedules the dials of peers that sources have found.
 //!
-//! A [`Source`], such as the DHT, finds addresses without any proof. This table decides whom to dial and when. It allows
-//! three dials at once and skips the peers of the catalog. After each dial of a peer it waits longer before the next.
+//! A [`Source`], such as the DHT, finds unverified addresses. This table decides which peer to dial
+//! and when. The table allows three concurrent dials, skips peers in the catalog, and backs off
+//! after each dial of a peer.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use super::Time;
 use crate::id::{PeerAddr, PeerId};
 
-/// Most candidates; the one that was found longest ago makes room for another.
+/// Maximum number of candidates. The least recently found candidate is evicted first.
 pub(crate) const MAX_CANDIDATES: usize = 1024;
-/// Most dials at once: one peer that answers introduces all others.
+/// Maximum number of concurrent dials. A few suffice, because one reachable peer introduces the
+/// rest.
 pub(crate) const MAX_DIALS: usize = 3;
-/// Wait between the first two dials of a peer: 1 s. It doubles with each dial.
+/// Back-off after the first dial of a peer: 1 s, doubled with each dial.
 pub(crate) const FIRST_RETRY: Duration = Duration::from_secs(1);
 /// Longest wait between two dials of a peer: 30 s.
 pub(crate) const MAX_RETRY: Duration = Duration::from_secs(30);
-/// How long a peer that said good-bye is no candidate: sources may know it for a while. 5 s.
+/// How long a departed peer is ignored, because sources may still list it: 5 s.
 pub(crate) const LEFT: Duration = Duration::from_secs(5);
-/// How long a candidate is dialed that no source finds again: 15 minutes.
+/// How long a candidate is kept after a source last found it: 15 minutes.
 pub(crate) const FORGET: Duration = Duration::from_secs(15 * 60);
 
-/// A way by which peers are found.
+/// A mechanism that finds peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(dead_code, reason = "which sources there are depends on the features")]
 pub(crate) enum Source {
@@ -33,7 +35,7 @@ pub(crate) enum Source {
     Lan,
     /// The Mainline DHT.
     Dht,
-    /// The addresses that the program gave.
+    /// The addresses that the application configured.
     Bootstrap,
 }
 
@@ -54,34 +56,33 @@ impl fmt::Display for Source {
 pub(crate) struct Candidates {
     me: PeerId,
     peers: BTreeMap<PeerId, Candidate>,
-    /// The peers that said good-bye lately, and when.
+    /// The peers that departed recently, and when.
     left: BTreeMap<PeerId, Time>,
 }
 
 #[derive(Clone, Debug)]
 struct Candidate {
-    /// Where each source found it last.
+    /// The latest address from each source.
     addrs: BTreeMap<Source, PeerAddr>,
-    /// The source that made it known; none if the catalog listed it before.
+    /// The source that discovered the peer, or `None` if the catalog already listed it.
     #[cfg_attr(
         not(feature = "cli"),
         allow(dead_code, reason = "only the command asks")
     )]
     first: Option<Source>,
     found: Time,
-    /// When it may be dialed.
+    /// The earliest time of the next dial.
     due: Time,
     /// The wait after the next dial.
     wait: Duration,
     dialing: bool,
-    /// Whether a dial of it has ended.
+    /// Whether at least one dial has finished.
     tried: bool,
     /// Why the last dial failed.
     error: Option<String>,
 }
 
 impl Candidates {
-    /// An empty table of the peer `me`.
     pub(crate) fn new(me: PeerId) -> Self {
         Self {
             me,
@@ -90,16 +91,17 @@ impl Candidates {
         }
     }
 
-    /// A peer said good-bye.
+    /// Removes a departed peer and ignores it for `LEFT`.
     pub(crate) fn left(&mut self, now: Time, peer: PeerId) {
         self.left.retain(|_, at| now.since(*at) < LEFT);
         self.left.insert(peer, now);
         self.peers.remove(&peer);
     }
 
-    /// Takes in an address. `is_known` says whether the catalog lists the peer already.
+    /// Records an address. `is_known` is true if the catalog already lists the peer.
     ///
-    /// An address that is new makes the peer due at once. One that is found again changes nothing.
+    /// A new address makes the peer due immediately. A repeated address does not change the
+    /// back-off.
     pub(crate) fn found(&mut self, now: Time, source: Source, addr: PeerAddr, is_known: bool) {
         let peer = addr.peer;
         let has_left = self.left.get(&peer).is_some_and(|at| now.since(*at) < LEFT);
@@ -130,7 +132,8 @@ impl Candidates {
         }
     }
 
-    /// The next peer to dial, in all places where it was found. Its dial counts until [`dialed`](Self::dialed).
+    /// Returns the next peer to dial, with its addresses from all sources. The dial is in flight
+    /// until [`dialed`](Self::dialed).
     pub(crate) fn next(
         &mut self,
         now: Time,
@@ -142,12 +145,12 @@ impl Candidates {
         if self.dials() >= MAX_DIALS {
             return None;
         }
-        // Each node begins at another place, so that not all dial the same three peers.
+        // Each node starts at its own id, so that not all nodes dial the same three peers.
         let (before, after) = (self.peers.range(..self.me), self.peers.range(self.me..));
         let due = after.chain(before).filter(|(peer, candidate)| {
             !candidate.dialing && candidate.due <= now && !is_known(peer)
         });
-        // Whoever was never dialed comes first: many may be dead.
+        // Untried peers come first, because many candidates may be dead.
         let peer = *due
             .min_by_key(|(_, candidate)| candidate.tried.then_some(candidate.due))?
             .0;
@@ -161,9 +164,10 @@ impl Candidates {
         Some(all)
     }
 
-    /// A dial ended, with this error if it failed.
+    /// Records the end of a dial, with its error if it failed.
     ///
-    /// A peer that was reached is in the catalog a moment later. If it is not, it is dialed again as well.
+    /// A peer that was reached normally enters the catalog shortly afterwards. Otherwise it is
+    /// dialed again too.
     pub(crate) fn dialed(&mut self, now: Time, peer: &PeerId, error: Option<String>) {
         if let Some(candidate) = self.peers.get_mut(peer) {
             (candidate.dialing, candidate.tried) = (false, true);
@@ -173,7 +177,7 @@ impl Candidates {
         }
     }
 
-    /// When the next peer is due; none while as many are dialed as may be.
+    /// Returns when the next peer is due, or `None` while `MAX_DIALS` dials are in flight.
     pub(crate) fn deadline(&self, is_known: impl Fn(&PeerId) -> bool) -> Option<Time> {
         let waiting = self
             .peers
@@ -189,7 +193,6 @@ impl Candidates {
         peers.all(|(peer, candidate)| candidate.tried || is_known(peer))
     }
 
-    /// Whether there is no candidate.
     pub(crate) fn is_empty(&self) -> bool {
         self.peers.is_empty()
     }
@@ -277,7 +280,7 @@ mod tests {
     #[test]
     fn three_peers_are_dialed_at_once_and_the_next_when_one_ends() {
         let mut table = table([1, 2, 3, 4, 101]);
-        // Its own place comes first.
+        // The order starts at the node's own id.
         let dialed: Vec<_> = std::iter::from_fn(|| table.next(START, nobody)).collect();
         assert_eq!(dialed, [addr(101, 1), addr(1, 1), addr(2, 1)]);
         assert_eq!(table.deadline(nobody), None);
@@ -287,7 +290,7 @@ mod tests {
         for n in [101, 2, 3] {
             table.dialed(START, &peer(n), None);
         }
-        assert!(!table.are_tried(nobody), "one was not dialed yet");
+        assert!(!table.are_tried(nobody), "peer 4 was not dialed yet");
         assert!(table.are_tried(|other| *other == peer(4)));
     }
 
@@ -306,7 +309,7 @@ mod tests {
         }
         assert_eq!(waits, [1, 2, 4, 8, 16, 30, 30]);
         assert_eq!(table.unreached().next(), Some((peer(1), "no answer")));
-        // It has moved: there is no reason to wait.
+        // A new address resets the back-off.
         table.found(now.after(FIRST_RETRY), Source::Lan, addr(1, 2), false);
         let both = addr(1, 1).with_ip(([127, 0, 0, 1], 2).into());
         assert_eq!(table.next(now.after(FIRST_RETRY), nobody), Some(both));
@@ -322,7 +325,7 @@ mod tests {
         assert_eq!(table.next(later, listed), None);
         assert_eq!(table.source(&peer(1)), Some(Source::Dht));
         assert!(table.next(START.after(FORGET), nobody).is_none());
-        assert!(table.is_empty(), "nobody has found it again");
+        assert!(table.is_empty(), "the candidate must expire");
         table.found(later, Source::Lan, addr(1, 1), true);
         assert_eq!(table.source(&peer(1)), None, "the catalog listed it before");
         assert_eq!((table.count(Source::Lan), table.count(Source::Dht)), (1, 0));

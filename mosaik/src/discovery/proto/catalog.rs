@@ -1,13 +1,16 @@
 //! The catalog of a network: a state-based CRDT of signed entries.
 //!
-//! Per peer the entry of the highest [precedence](Record::precedence) stands, which makes merging
-//! commutative, associative and idempotent (Shapiro et al., *A comprehensive study of convergent and
-//! commutative replicated data types*, 2011). A departure is an entry too, a signed tombstone.
+//! For each peer, the entry with the highest [precedence](Record::precedence) wins. Merging is
+//! therefore commutative, associative and idempotent (Shapiro et al., *A comprehensive study of
+//! convergent and commutative replicated data types*, 2011). A departure is an entry too: a signed
+//! tombstone.
 //!
-//! Entries age by the time since their version last increased, and ages travel with them, so that no
-//! two clocks are ever compared: an entry whose peer has stopped refreshing it is [`EXPIRE`] old
-//! everywhere at about the same time and cannot circulate. A peer that expired or was found dead is
-//! *buried*: the version that it had is refused from stragglers, a newer one is welcome.
+//! The age of an entry is the time since its *birth*, when its version last increased. Ages are
+//! sent with the entries, so clocks are never compared. An entry that is no longer refreshed
+//! reaches [`EXPIRE`] on all nodes at about the same time, and stops circulating.
+//!
+//! A peer that expires or fails a probe is *declared dead* and gets a local, unsigned tombstone.
+//! Late copies of its last version are then refused, but a newer version is accepted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,83 +29,69 @@ use crate::id::PeerId;
 
 /// Age at which an entry is dropped: 5 minutes without a newer version.
 pub(crate) const EXPIRE: Duration = Duration::from_secs(300);
-/// Most entries in a catalog, tombstones included.
+/// Maximum number of entries in a catalog, tombstones included.
 pub(crate) const MAX_ENTRIES: usize = 65_536;
-/// Most bytes of signed entries in a catalog, tombstones included: 256 MiB.
+/// Maximum total size of the signed entries in a catalog, tombstones included: 256 MiB.
 pub(crate) const MAX_BYTES: usize = 256 * 1024 * 1024;
 /// How far ahead of ours a peer's clock may be before it is reported.
 pub(crate) const SKEW_ALLOWANCE: Duration = Duration::from_secs(10);
 
-/// What the catalog is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// An entry arrived.
     Received {
-        /// The entry, verified.
         record: Arc<Record>,
-        /// How long ago its version increased, as far as the sender knows.
+        /// How long ago the entry's version increased, according to the sender.
         age: Duration,
-        /// Whether its own peer sent it to us just now: then the peer lives, whatever we believed.
+        /// Whether the entry came directly from its owner. That proves the peer alive, even if it
+        /// was declared dead.
         first_hand: bool,
         /// Our wall clock, milliseconds since 1970.
         unix_millis: u64,
     },
-    /// Pages arrived that belong to the entry of a peer.
+    /// Pages of a peer's entry arrived.
     Pages {
-        /// The peer.
         peer: PeerId,
-        /// The pages.
         pages: Vec<Arc<Page>>,
     },
-    /// A boot of a peer was found dead.
+    /// The failure detector declared an incarnation dead.
     Died {
-        /// The peer.
         peer: PeerId,
-        /// The boot that died.
         boot: u64,
     },
-    /// We signed our own entry anew.
+    /// This node signed a new version of its own entry.
     Signed(Arc<Record>),
     /// Time has passed.
     Tick,
 }
 
-/// What the catalog wants done or known.
+/// Actions and notifications for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// A peer appeared.
     Discovered(Arc<Record>),
-    /// A peer has signed its entry anew, whether or not it says something new.
+    /// A peer signed a newer entry, whether or not the content changed.
     Renewed {
-        /// The peer.
         peer: PeerId,
-        /// The version of its entry now.
         version: Version,
     },
-    /// A peer's entry says something new.
+    /// The content of a peer's entry changed.
     Updated(Arc<Record>),
-    /// A peer is another boot now: connections to the earlier one are dead.
+    /// A peer has a new incarnation, so connections to the previous incarnation are dead.
     Restarted {
-        /// The peer.
         peer: PeerId,
-        /// Its boot now.
+        /// The new incarnation.
         boot: u64,
     },
-    /// A peer is gone.
     Departed {
-        /// The peer.
         peer: PeerId,
-        /// Why.
         reason: DepartReason,
     },
-    /// A peer's clock is ahead of ours; said once a peer.
+    /// A peer's clock is ahead of ours. Reported once per peer.
     ClockSkewed {
-        /// The peer.
         peer: PeerId,
-        /// By how much at least.
+        /// A lower bound of the skew.
         ahead: Duration,
     },
-    /// Somebody holds an entry of ours that is newer than ours: sign one newer than this.
+    /// Another node holds a newer entry with our peer id. Sign an entry above this version.
     Supersede(Version),
     /// The catalog is full.
     Overflowed(PeerId),
@@ -112,11 +101,11 @@ pub(crate) enum Output {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum DepartReason {
-    /// It said good-bye.
+    /// The peer left gracefully.
     Left,
-    /// Its connection was lost and it did not answer a probe.
+    /// The connection to the peer was lost, and the peer did not answer a probe.
     Unreachable,
-    /// Nothing new was heard of it for five minutes.
+    /// No new version of the peer's entry arrived for five minutes.
     Expired,
 }
 
@@ -141,7 +130,6 @@ struct Slot {
 }
 
 impl Catalog {
-    /// An empty catalog of `me`.
     pub(crate) fn new(me: PeerId) -> Self {
         Self {
             me,
@@ -155,7 +143,6 @@ impl Catalog {
         }
     }
 
-    /// Takes in a fact.
     pub(crate) fn handle(&mut self, now: Time, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Received {
@@ -185,7 +172,7 @@ impl Catalog {
         }
     }
 
-    /// When something is due next, for a [`Input::Tick`] then.
+    /// Returns when the next [`Input::Tick`] is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let expiry = self.births.first().map(|(born, _)| born.after(EXPIRE));
         expiry.into_iter().chain(self.burials.deadline()).min()
@@ -196,54 +183,54 @@ impl Catalog {
         self.slots.get(peer).map(|slot| &slot.record)
     }
 
-    /// The entry of another peer that lives.
+    /// The entry of another peer, unless it has departed.
     pub(crate) fn live(&self, peer: &PeerId) -> Option<&Arc<Record>> {
         self.record(peer).filter(|record| !record.body().departed)
     }
 
-    /// The other peers that live.
+    /// The live peers, excluding this node.
     pub(crate) fn iter_live(&self) -> impl Iterator<Item = &Arc<Record>> {
         let records = self.slots.values().map(|slot| &slot.record);
         records.filter(|record| !record.body().departed)
     }
 
-    /// Number of other peers that live.
+    /// Number of live peers, excluding this node.
     pub(crate) fn live_len(&self) -> usize {
         self.live
     }
 
-    /// Everything that is passed on, our own entry included, with its time of birth.
+    /// All entries that exchanges share, including our own, each with its birth time.
     pub(crate) fn shared(&self, now: Time) -> impl Iterator<Item = (&Arc<Record>, Time)> {
         let others = self.slots.values().map(|slot| (&slot.record, slot.born));
         others.chain(self.own.iter().map(move |own| (own, now)))
     }
 
-    /// The entry of a peer, which may be ourselves, with its time of birth.
+    /// The entry of any peer, including this node, with its birth time.
     pub(crate) fn lookup(&self, peer: &PeerId, now: Time) -> Option<(&Arc<Record>, Time)> {
         let own = self.own.as_ref().filter(|_| *peer == self.me);
         let other = self.slots.get(peer).map(|slot| (&slot.record, slot.born));
         own.map(|own| (own, now)).or(other)
     }
 
-    /// A page of anybody's entry.
+    /// Finds a page in any entry.
     pub(crate) fn page(&self, id: &PageId) -> Option<&Arc<Page>> {
         let records = self.slots.values().map(|slot| &slot.record);
         let mut pages = records.chain(&self.own).flat_map(|record| record.pages());
         pages.find(|page| page.id() == id)
     }
 
-    /// The peers that are buried here, or were not long ago.
+    /// The peers that this node recently declared dead.
     pub(crate) fn burials(&self) -> &Tombstones {
         &self.burials
     }
 
-    /// An entry that is said to be ours: if it is newer than ours, somebody must be told otherwise.
+    /// Handles a received entry with our peer id. If it is newer than ours, it must be superseded.
     fn on_own(&self, theirs: &Arc<Record>, out: &mut Vec<Output>) {
         let superseded = self
             .own
             .as_ref()
             .is_some_and(|own| own != theirs && theirs.version() >= own.version());
-        // After our own departure the tombstone that others hold is right.
+        // After our own departure, the tombstone on other nodes is correct.
         if superseded && self.own.as_ref().is_some_and(|own| !own.body().departed) {
             out.push(Output::Supersede(theirs.version()));
         }
@@ -275,12 +262,12 @@ impl Catalog {
         match record.precedence(&old) {
             std::cmp::Ordering::Less => return,
             std::cmp::Ordering::Equal => {
-                // Of one version the older birth is the truer one.
+                // For the same version, the earlier birth time is more accurate.
                 return self.rebirth(&peer, born.min(slot.born));
             }
             std::cmp::Ordering::Greater => {}
         }
-        // Most pages are those of the entry before.
+        // Most pages can be reused from the previous entry.
         let record = match record.missing().is_empty() {
             true => record,
             false => Arc::new(record.with_pages(old.pages())),
@@ -359,7 +346,8 @@ impl Catalog {
         }
     }
 
-    /// Whether an entry fits in place of one of `instead` bytes. A tombstone does, for it is small.
+    /// Whether `record` fits if it replaces `instead` bytes. A tombstone is small, so it may always
+    /// replace an entry.
     fn has_room(&self, record: &Record, instead: usize) -> bool {
         let grown = self.bytes.saturating_sub(instead) + record.size();
         grown <= self.max_bytes || (record.body().departed && instead > 0)
@@ -430,7 +418,7 @@ mod tests {
         }
     }
 
-    /// All that comes of `input` but word of renewals, which nearly everything brings.
+    /// Returns the outputs of `input` except `Renewed`, which almost every input causes.
     fn run(catalog: &mut Catalog, now: Time, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         catalog.handle(now, input, &mut out);
@@ -469,7 +457,7 @@ mod tests {
         let (peer, version) = (refreshed.peer(), refreshed.version());
         let mut out = Vec::new();
         catalog.handle(NOW, received(refreshed), &mut out);
-        // But it refutes a suspicion.
+        // `Renewed` is still emitted, because a refresh refutes a suspicion.
         assert_eq!(out, [Output::Renewed { peer, version }]);
     }
 
@@ -532,7 +520,7 @@ mod tests {
         assert!(run(&mut catalog, NOW, aged(EXPIRE)).is_empty());
         let most = EXPIRE - Duration::from_secs(1);
         assert_eq!(run(&mut catalog, NOW, aged(most)).len(), 1);
-        // The same version heard again, younger, does not make it younger.
+        // Receiving the same version with a lower age does not delay the expiry.
         run(&mut catalog, NOW, aged(Duration::ZERO));
         let due = NOW.after(Duration::from_secs(1));
         assert_eq!(catalog.deadline(), Some(due));
@@ -602,7 +590,7 @@ mod tests {
         assert!(matches!(again[..], [Output::Updated(_)]));
     }
 
-    /// A peer, a start, an update, whether departed; small ranges so that they collide.
+    /// Generates `(peer, started, update, departed)`. The ranges are small to provoke collisions.
     fn entries() -> impl Strategy<Value = Vec<(u8, u64, u64, bool)>> {
         proptest::collection::vec((1u8..4, 1u64..3, 0u64..4, proptest::bool::ANY), 1..12)
     }

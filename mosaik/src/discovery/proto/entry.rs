@@ -1,8 +1,8 @@
-//! What a peer says of itself: a signed, versioned, bounded record.
+//! A peer's description of itself: a signed, versioned, bounded record.
 //!
-//! A [`SignedEntry`] keeps the bytes that were signed, so that it is passed on exactly as its peer
-//! made it. A [`Record`] is one that was decoded, checked against every limit and verified; nothing
-//! else enters a catalog.
+//! A [`SignedEntry`] keeps the signed bytes, so that it is forwarded exactly as its peer created
+//! it. A [`Record`] is an entry that was decoded, checked against every limit and verified. Only
+//! records enter a catalog.
 
 use std::{
     cmp::Ordering,
@@ -26,65 +26,60 @@ use crate::{
 
 /// Largest encoded entry, signature included, in bytes: 64 KiB.
 pub(crate) const MAX_ENTRY: usize = 64 * 1024;
-/// Most socket addresses and most relays in an entry.
+/// Maximum number of socket addresses, and of relays, in an entry.
 pub(crate) const MAX_ADDRS: usize = 64;
-/// Most tags in an entry.
+/// Maximum number of tags in an entry.
 pub(crate) const MAX_TAGS: usize = 1024;
-/// Most access tickets in an entry.
+/// Maximum number of access tickets in an entry.
 pub(crate) const MAX_TICKETS: usize = 64;
 
-/// Bytes that a signature takes beside the signed ones, within a few.
+/// Approximate overhead of the signature, in bytes.
 const SIGNATURE: usize = 64 + 4;
-/// Bytes by which the lengths of the lists of topics and groups grow at most.
+/// Maximum growth of the length prefixes of the topic and group lists, in bytes.
 const LENGTHS: usize = 6;
 
-/// Stands in front of the signed bytes, so that a signature made for anything else is worth nothing.
+/// Domain separator before the signed bytes, so that signatures made for other purposes are invalid
+/// here.
 const DOMAIN: &[u8] = b"mosaik/discovery/entry/1\0";
 
-/// How new an entry is: by the start of its peer, then by the number of changes since.
+/// The version of an entry, ordered by the peer's start time and then by the number of updates.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub(crate) struct Version {
     /// When the peer started, in milliseconds since 1970 by its own clock.
     pub(crate) started: u64,
-    /// Number of signatures since.
+    /// Number of times that the entry was signed again since the start.
     pub(crate) update: u64,
 }
 
-/// Proof of some right that a peer carries in its entry, for others to check.
+/// A credential that a peer carries in its entry for other peers to validate.
 ///
 /// Not to be confused with [`Ticket`](crate::Ticket), which says where a peer can be reached.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccessTicket {
-    /// What kind of ticket it is, such as `jwt`; it says who checks it.
+    /// The kind of ticket, such as `jwt`. The class determines which validator checks the ticket.
     pub class: String,
-    /// The ticket itself, at most what the entry's 64 KiB leave room for.
+    /// The ticket's bytes. They count towards the entry's limit of 64 KiB.
     pub data: Bytes,
 }
 
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Body {
-    /// The version of this format; first, so that any version can be told from any other.
+    /// The format version. This field comes first, so that every release can read it.
     pub(crate) protocol: u16,
     /// Digest of the network id, which is a capability and is not passed around itself.
     pub(crate) network: [u8; 32],
-    /// Where the peer can be reached, and who it is.
+    /// The peer's id and addresses.
     pub(crate) addr: PeerAddr,
-    /// Its tags, as words.
     pub(crate) tags: BTreeSet<String>,
-    /// Topics that it produces.
     pub(crate) produces: Vec<TopicInfo>,
-    /// Topics that it consumes.
     pub(crate) consumes: Vec<TopicInfo>,
-    /// Groups that it takes part in.
     pub(crate) groups: Vec<GroupInfo>,
-    /// Proofs that it carries.
     pub(crate) tickets: Vec<AccessTicket>,
-    /// The number of the peer's boot, as its connections show it.
+    /// The peer's incarnation, which its connections report too.
     pub(crate) boot: u64,
-    /// How new this is.
     pub(crate) version: Version,
     /// Name and version of the software.
     pub(crate) software: String,
@@ -111,7 +106,7 @@ impl Body {
         }
     }
 
-    /// What remains of it when the peer leaves.
+    /// Returns the minimal body that marks the peer as departed.
     pub(crate) fn tombstone(&self, version: Version) -> Self {
         Self {
             version,
@@ -125,7 +120,7 @@ impl Body {
         }
     }
 
-    /// Whether the two say the same apart from how new they are.
+    /// Whether the bodies are equal except for their versions.
     pub(crate) fn same_content(&self, other: &Self) -> bool {
         let other = Self {
             version: self.version,
@@ -134,7 +129,7 @@ impl Body {
         *self == other
     }
 
-    /// Takes out the topics and groups.
+    /// Removes and returns the topics and groups.
     fn take_lists(&mut self) -> Lists {
         Lists {
             groups: std::mem::take(&mut self.groups),
@@ -143,7 +138,7 @@ impl Body {
         }
     }
 
-    /// The same with these topics and groups.
+    /// Replaces the topics and groups.
     fn with_lists(self, lists: Lists) -> Self {
         let Lists {
             groups,
@@ -158,7 +153,7 @@ impl Body {
         }
     }
 
-    /// Parts it into what is signed, with references, and pages.
+    /// Splits the body into overflow pages and the part to sign, which references the pages.
     fn split(&self) -> Result<(Self, Vec<Arc<Page>>), EntryError> {
         let mut rest = self.clone();
         let lists = rest.take_lists();
@@ -175,7 +170,6 @@ impl Body {
         }
     }
 
-    /// Checks how much there is of everything.
     fn check_counts(&self) -> Result<(), EntryError> {
         let counts = [
             ("addresses", self.addr.ips.len(), MAX_ADDRS),
@@ -194,7 +188,6 @@ impl Body {
         Ok(())
     }
 
-    /// Checks every name.
     fn check_names(&self) -> Result<(), EntryError> {
         let topics = self.produces.iter().chain(&self.consumes);
         let names = (self.addr.relays.iter())
@@ -215,7 +208,7 @@ impl Body {
     }
 }
 
-/// An entry as it is passed on: the very bytes that its peer signed.
+/// The wire form of an entry: the exact bytes that its peer signed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct SignedEntry {
     body: Bytes,
@@ -225,13 +218,12 @@ pub(crate) struct SignedEntry {
 }
 
 impl SignedEntry {
-    /// Its encoding.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         // A record of byte strings always encodes.
         wire::encode(self).unwrap_or_default()
     }
 
-    /// Decodes it, unverified.
+    /// Decodes an entry without verifying it.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, EntryError> {
         if bytes.len() > MAX_ENTRY {
             return Err(EntryError::TooLarge { len: bytes.len() });
@@ -239,7 +231,7 @@ impl SignedEntry {
         wire::decode(bytes).map_err(|error| EntryError::Malformed(error.to_string()))
     }
 
-    /// A page in the form of an entry, as the answer to a question for its digest has it.
+    /// Wraps a page as an entry, which is how a fetch response carries it.
     pub(crate) fn of_page(page: &Page) -> Self {
         Self {
             body: page.bytes().clone(),
@@ -248,17 +240,17 @@ impl SignedEntry {
         }
     }
 
-    /// The page whose digest is `id`, if it is that.
+    /// Unwraps a page. Returns `None` unless it is valid and has the digest `id`.
     pub(crate) fn into_page(self, id: &PageId) -> Option<Arc<Page>> {
         Page::read(id, self.body)
     }
 
-    /// Number of bytes that it takes in a frame, within a few.
+    /// The approximate size in a frame, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.body.len() + SIGNATURE
     }
 
-    /// The peer that it says it is of, unverified.
+    /// The unverified peer id in the body.
     pub(crate) fn claimed_peer(&self) -> Option<PeerId> {
         let body: Body = wire::decode(&self.body).ok()?;
         Some(body.addr.peer)
@@ -275,21 +267,21 @@ impl SignedEntry {
 /// A verified entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    /// All that is known of what the peer says, with what is on pages.
+    /// The content, including the topics and groups of the available pages.
     body: Body,
     signed: SignedEntry,
     /// The pages that belong to the entry.
     references: BTreeSet<PageId>,
-    /// Those of them that are here.
+    /// The pages that are available locally.
     pages: Vec<Arc<Page>>,
-    /// The topics and groups in the body by their ids: they are asked for all the time.
+    /// Indexes of the body's topics and groups by id, because lookups are frequent.
     produces: Index<TopicId>,
     consumes: Index<TopicId>,
     groups: Index<GroupId>,
 }
 
 impl PartialEq for Record {
-    /// Whether the two are the same signed entry, whichever pages are here.
+    /// Compares the signed entries and ignores which pages are available.
     fn eq(&self, other: &Self) -> bool {
         self.signed == other.signed
     }
@@ -298,7 +290,8 @@ impl PartialEq for Record {
 impl Eq for Record {}
 
 impl Record {
-    /// Signs `body`, checking the limits that every reader checks. What is too much for an entry is put on pages.
+    /// Signs `body` after checking the limits that every receiver checks. Topics and groups that do
+    /// not fit are moved to pages.
     pub(crate) fn sign(body: Body, key: &SecretKey) -> Result<Self, EntryError> {
         body.check_names()?;
         let (entry, pages) = body.split()?;
@@ -322,7 +315,8 @@ impl Record {
         Ok(Self::new(body, signed, references, pages))
     }
 
-    /// Verifies an entry that came from elsewhere and should belong to `network`. Its pages are missing.
+    /// Verifies a received entry and checks that it belongs to `network`. The result has no pages
+    /// yet.
     pub(crate) fn verify(signed: SignedEntry, network: &[u8; 32]) -> Result<Self, EntryError> {
         if signed.len() > MAX_ENTRY {
             return Err(EntryError::TooLarge { len: signed.len() });
@@ -376,10 +370,10 @@ impl Record {
         }
     }
 
-    /// The same entry with those of `known` that belong to it.
+    /// Returns this entry with the pages from `known` that it references.
     ///
-    /// While others are missing, as many that do not belong to it stand in for them: those of an earlier entry, of which
-    /// the missing ones differ in a topic or two.
+    /// Until a missing page arrives, an unreferenced page from `known` substitutes for it. Such
+    /// pages come from an earlier entry and differ from the missing pages by only a topic or two.
     pub(crate) fn with_pages(&self, known: &[Arc<Page>]) -> Self {
         let Ok(mut body) = wire::decode::<Body>(&self.signed.body) else {
             return self.clone();
@@ -401,12 +395,12 @@ impl Record {
         Self::new(body.with_lists(lists), signed, references, pages)
     }
 
-    /// The pages that are here.
+    /// The pages that are available locally.
     pub(crate) fn pages(&self) -> &[Arc<Page>] {
         &self.pages
     }
 
-    /// The pages of the entry that are not here.
+    /// The referenced pages that still have to be fetched.
     pub(crate) fn missing(&self) -> Vec<PageId> {
         let is_here = |id: &&PageId| self.pages.iter().any(|page| page.id() == *id);
         let missing = self.references.iter().filter(|id| !is_here(id));
@@ -419,50 +413,44 @@ impl Record {
         self.signed.len() + pages.sum::<usize>()
     }
 
-    /// What it says of a topic that its peer produces, if it does.
     pub(crate) fn produces(&self, topic: TopicId) -> Option<&TopicInfo> {
         self.body.produces.get(self.produces.find(&topic)?)
     }
 
-    /// What it says of a topic that its peer consumes, if it does.
     pub(crate) fn consumes(&self, topic: TopicId) -> Option<&TopicInfo> {
         self.body.consumes.get(self.consumes.find(&topic)?)
     }
 
-    /// What it says of a group that its peer takes part in, if it does.
     pub(crate) fn group(&self, group: GroupId) -> Option<&GroupInfo> {
         self.body.groups.get(self.groups.find(&group)?)
     }
 
-    /// Its content.
     pub(crate) fn body(&self) -> &Body {
         &self.body
     }
 
-    /// As it is passed on.
     pub(crate) fn signed(&self) -> &SignedEntry {
         &self.signed
     }
 
-    /// The peer that it is of.
     pub(crate) fn peer(&self) -> PeerId {
         self.body.addr.peer
     }
 
-    /// How new it is.
     pub(crate) fn version(&self) -> Version {
         self.body.version
     }
 
-    /// A number that tells it from any other entry: part of its signature, which is a hash of it.
+    /// A number that identifies this entry, taken from the signature, which acts as a hash of the
+    /// entry.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.signed.r[..8]);
         u64::from_le_bytes(bytes)
     }
 
-    /// Which of two entries of one peer stands. A total order, so that every replica picks the same
-    /// even when one key was used to sign two entries of one version.
+    /// Decides which of two entries of one peer wins. The order is total, so all nodes agree even
+    /// if one key signed two entries with the same version.
     pub(crate) fn precedence(&self, other: &Self) -> Ordering {
         (self.version(), self.body.departed)
             .cmp(&(other.version(), other.body.departed))
@@ -470,7 +458,7 @@ impl Record {
     }
 }
 
-/// The places in a list by id.
+/// Maps ids to positions in a list.
 #[derive(Clone, Debug)]
 struct Index<T>(Vec<(T, usize)>);
 
@@ -505,55 +493,56 @@ fn leading_version(body: &[u8]) -> Option<u16> {
     None
 }
 
-/// Why an entry was not taken.
+/// Why an entry was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntryError {
-    /// It was forged or damaged on its way; get it from its peer again.
+    /// The entry was forged or corrupted in transit; get it from its peer again.
     #[error("the entry's signature is not its peer's")]
     BadSignature,
-    /// Give both peers the same network id.
+    /// The entry belongs to another network. Give both peers the same network id.
     #[error("the entry belongs to another network; give both peers the same network id")]
     ForeignNetwork,
-    /// Carry fewer or shorter tags, topics, groups and tickets.
+    /// The entry exceeds 64 KiB. Use fewer or shorter tags, topics, groups and tickets.
     #[error(
         "an entry of {len} bytes is over the limit of {MAX_ENTRY}; carry fewer or shorter tags, topics, groups and tickets"
     )]
     TooLarge {
-        /// Its size in bytes.
+        /// The size of the entry in bytes.
         len: usize,
     },
-    /// Carry fewer of them.
+    /// A list in the entry is too long. Remove some of its elements.
     #[error("{count} {what} in an entry are over the limit of {limit}")]
     TooMany {
-        /// What there is too much of.
+        /// The name of the list, such as `tags`.
         what: &'static str,
-        /// How many.
+        /// The number of elements in the list.
         count: usize,
-        /// How many there may be.
+        /// The maximum number of elements.
         limit: usize,
     },
-    /// Choose shorter names.
+    /// A name exceeds 512 bytes. Choose a shorter name.
     #[error("a name of {len} bytes in an entry is over the limit of {MAX_NAME}")]
     NameTooLong {
-        /// Its length in bytes.
+        /// The length of the name in bytes.
         len: usize,
     },
-    /// Choose names without line breaks, escapes and the like: they are shown on terminals.
+    /// A name contains a control character, such as a line break. Control characters are refused
+    /// because names are shown on terminals.
     #[error("a name in an entry contains a control character")]
     ControlCharacter,
-    /// It was damaged on its way, or is no entry at all.
+    /// The bytes were corrupted in transit, or are not an entry.
     #[error("not an entry: {0}")]
     Malformed(String),
-    /// Run the same release on both peers.
+    /// The entry uses another protocol version. Run the same release on both peers.
     #[error(
         "the entry is of protocol version {theirs}, this peer speaks {PROTOCOL_VERSION}; run the same release on both"
     )]
     UnsupportedVersion {
-        /// The version of its peer.
+        /// The protocol version of the entry.
         theirs: u16,
     },
-    /// Nothing can be announced any more; build a new network.
+    /// The network is shut down; build a new network.
     #[error("this network is shut down")]
     ShutDown,
 }

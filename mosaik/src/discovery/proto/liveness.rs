@@ -1,62 +1,55 @@
-//! One rule of suspicion: who is said or seen to be gone is probed, and believed gone if it is silent.
+//! The failure detector: a suspected peer is probed, and declared dead if it does not answer.
 //!
-//! A connection that falls silent or ends without a good-bye, or an unanswered heartbeat, is evidence of our own:
-//! the peer is probed at once, and the others are told, who probe it too, after a jitter. Only a probe
-//! of our own buries a peer, so one peer's bad link convinces nobody else (after the suspicion mechanism
-//! of SWIM, Das, Gupta and Motivala, 2002).
+//! First-hand evidence is an unanswered heartbeat, or a connection that falls silent or closes
+//! unexpectedly. The node then probes the peer immediately and announces the suspicion. Other nodes
+//! probe the peer too, after a random delay. A node declares a peer dead only after its own probe
+//! fails, so one bad link misleads no other node. This follows the suspicion mechanism of SWIM
+//! (Das, Gupta and Motivala, 2002).
 //!
-//! A suspect that lives *refutes*: it signs a newer entry, which lifts the suspicion before most have
-//! probed. Since what it signed just before it died may arrive late and look the same, who has evidence
-//! of its own and no answer looks once more, at leisure, and only then buries or lets go.
+//! A live suspect *refutes* by signing a newer entry, which clears the suspicion before most nodes
+//! have probed. However, an entry signed just before a crash may arrive late and resemble a
+//! refutation. So a node with first-hand evidence and an unanswered probe waits and probes once
+//! more before it decides.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::entry::Version;
 use crate::id::PeerId;
 
-/// Most peers suspected at once; evidence beyond waits for anti-entropy and expiry.
+/// Maximum number of suspects. Further failures are left to anti-entropy and expiry.
 pub(crate) const MAX_SUSPECTS: usize = 1024;
-/// How long after a probe without an answer a peer that has refuted is probed once more.
+/// Delay before the second probe of a peer that refuted but did not answer the first probe.
 pub(crate) const RECHECK: Duration = Duration::from_secs(2);
 
-/// What the rule is told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Input {
-    /// A connection to a boot of a peer fell silent or ended without a good-bye, a dial failed, or a heartbeat was not
-    /// answered.
+    /// First-hand evidence against an incarnation: a silent or unexpectedly closed connection, a
+    /// failed dial, or an unanswered heartbeat.
     Lost {
-        /// The peer.
         peer: PeerId,
-        /// Its boot.
         boot: u64,
-        /// The version of its entry: a newer one refutes the suspicion.
+        /// The version of the peer's entry. A newer version refutes the suspicion.
         version: Version,
-        /// Whether the others are to be told.
+        /// Whether to announce the suspicion to other nodes.
         tell: bool,
     },
-    /// Another peer says that a boot of a peer is gone.
+    /// Another node suspects an incarnation of the peer.
     Heard {
-        /// The peer.
         peer: PeerId,
-        /// Its boot.
         boot: u64,
-        /// The version of its entry: a newer one refutes the suspicion.
+        /// The version of the peer's entry. A newer version refutes the suspicion.
         version: Version,
         /// How long to wait before probing; random.
         jitter: Duration,
     },
     /// A newer entry of the peer was accepted.
     Refuted {
-        /// The peer.
         peer: PeerId,
-        /// Its version.
         version: Version,
     },
-    /// A timer that was set has fired.
     TimerFired(Timer),
-    /// There is proof that the peer lives, besides its answer to a probe.
+    /// The peer proved to be alive by other means than answering a probe.
     Alive {
-        /// The peer.
         peer: PeerId,
     },
     /// The peer answered a probe.
@@ -65,48 +58,40 @@ pub(crate) enum Input {
     Silent(Probe),
 }
 
-/// What the rule wants done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Output {
-    /// Come back after this long.
     SetTimer(Duration, Timer),
-    /// Ask the peer whether it lives.
+    /// Ping the peer.
     Probe(Probe),
-    /// Tell the others that a boot of a peer is suspected.
+    /// Announce the suspicion to other nodes.
     Tell {
-        /// The peer.
         peer: PeerId,
-        /// Its boot.
         boot: u64,
     },
-    /// The boot of the peer is dead.
+    /// Remove the incarnation from the catalog.
     Bury {
-        /// The peer.
         peer: PeerId,
-        /// Its boot.
         boot: u64,
-        /// Whether there was evidence of our own: then it may be the link to the peer that is broken.
+        /// Whether the evidence was first-hand. If so, only the link to the peer may be broken.
         witnessed: bool,
     },
 }
 
-/// A probe of a peer; the number tells it from earlier ones, whose outcome no longer counts.
+/// A probe of a peer. `number` distinguishes it from earlier probes, whose results are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Probe {
-    /// The peer.
     pub(crate) peer: PeerId,
-    /// The number.
     pub(crate) number: u64,
 }
 
-/// A time to probe a peer; the number tells it from those of earlier suspicions.
+/// The timer for a probe. `number` distinguishes it from the timers of earlier suspicions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Timer {
     peer: PeerId,
     number: u64,
 }
 
-/// Who is suspected.
+/// The failure detector's table of suspects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Liveness {
     suspects: BTreeMap<PeerId, Suspect>,
@@ -117,19 +102,18 @@ pub(crate) struct Liveness {
 struct Suspect {
     boot: u64,
     version: Version,
-    /// The number of the timer or the probe that is waited for.
+    /// The number of the pending timer or probe.
     number: u64,
     probing: bool,
-    /// Whether the evidence is our own.
+    /// Whether the evidence is first-hand.
     witnessed: bool,
-    /// Whether the others are told of it if it has to be probed once more.
+    /// Whether to announce the suspicion again with the second probe.
     tell: bool,
     refuted: Option<Version>,
     rechecked: bool,
 }
 
 impl Liveness {
-    /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Lost {
@@ -175,7 +159,6 @@ impl Liveness {
         }
     }
 
-    /// Whether a peer is under suspicion.
     pub(crate) fn suspects(&self, peer: &PeerId) -> bool {
         self.suspects.contains_key(peer)
     }
@@ -251,7 +234,6 @@ impl Liveness {
         suspect.is_some_and(|s| s.probing && s.number == probe.number)
     }
 
-    /// Number of peers under suspicion.
     #[cfg(test)]
     fn len(&self) -> usize {
         self.suspects.len()
@@ -262,8 +244,8 @@ impl Liveness {
         if known.is_none() && self.suspects.len() >= MAX_SUSPECTS {
             return None;
         }
-        // What is said of another boot is about another life of the peer: it starts anew, and what a
-        // probe of the earlier one yields does not count.
+        // A different incarnation starts a new suspicion. Probes of the previous incarnation no
+        // longer count.
         if known != Some(boot) {
             self.next += 1;
             let fresh = Suspect {
@@ -388,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_suspect_that_refutes_in_time_is_not_buried() {
-        // Heard of: the refutation spares it the probe, or that probe's silence.
+        // Second-hand suspicion: the refutation cancels the probe, or overrides its timeout.
         let waits = Output::SetTimer(JITTER, timer(1));
         let fired = Input::TimerFired(timer(1));
         check(&[heard(1), refuted(NEW), fired], &[waits]);
@@ -396,7 +378,7 @@ mod tests {
             &[heard(1), fired, refuted(NEW), Input::Silent(probe(1))],
             &[waits, Output::Probe(probe(1))],
         );
-        // Witnessed: it is looked at once more, and left alone if it refutes that too.
+        // First-hand suspicion: the peer is probed once more, and cleared if it refutes again.
         let again = [
             Output::Probe(probe(1)),
             tell(1),
@@ -439,7 +421,7 @@ mod tests {
                 bury(1),
             ],
         );
-        // What is not newer than what was suspected refutes nothing.
+        // Only a version above the suspected version refutes.
         check(
             &[lost(1), refuted(OLD), Input::Silent(probe(1))],
             &[Output::Probe(probe(1)), tell(1), bury(1)],

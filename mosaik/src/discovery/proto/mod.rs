@@ -1,10 +1,17 @@
-//! What discovery decides, without clocks, sockets or chance.
+//! The state machines of discovery, free of clocks, sockets and randomness.
 //!
-//! [`entry`] is what a peer says of itself, and [`pages`] have what an entry has no room for. [`catalog`] merges entries of
-//! many peers, and [`sync`] brings two catalogs together by [`ranges`]. [`silence`] notices missing keep-alives,
-//! [`liveness`] turns lost connections and hearsay into verdicts, and [`burials`] remembers who was given up. [`rival`] says
-//! which of two nodes with one key gives way, [`rtt`] smooths round-trip times, and [`candidates`] chooses whom to dial of
-//! the peers that were found. `dht` says what is read and written in the DHT. Time arrives as a [`Time`], jitter as an input.
+//! Time is passed in as a [`Time`], and jitter as part of an input.
+//!
+//! - [`entry`] is a peer's description of itself, and [`pages`] hold its overflow.
+//! - [`catalog`] merges the entries of many peers.
+//! - [`sync`] reconciles two catalogs by [`ranges`].
+//! - [`silence`] detects missing keep-alives.
+//! - [`liveness`] decides whether a suspected peer is dead.
+//! - [`tombstones`] remembers the peers that were declared dead.
+//! - [`rival`] decides which of two nodes with the same key yields.
+//! - [`rtt`] smooths round-trip times.
+//! - [`candidates`] chooses which found peer to dial.
+//! - `dht` schedules reads and writes in the DHT.
 
 pub(crate) mod candidates;
 pub(crate) mod catalog;
@@ -25,8 +32,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What the clock shows when the node starts: late enough that the birth of the oldest entry that is
-/// taken in is a time too, or a young node would take every entry for younger than itself.
+/// The clock's value when the node starts. The offset makes the birth time of the oldest acceptable
+/// entry representable. Without it, the age of every entry would be capped at the node's uptime.
 pub(crate) const EPOCH: Time = Time(catalog::EXPIRE.as_secs() * 1000 + 1);
 
 /// Milliseconds on a monotonic clock that shows [`EPOCH`] when the node starts.
@@ -36,18 +43,16 @@ pub(crate) const EPOCH: Time = Time(catalog::EXPIRE.as_secs() * 1000 + 1);
 pub(crate) struct Time(pub(crate) u64);
 
 impl Time {
-    /// The time `later` than this one.
     pub(crate) fn after(self, later: Duration) -> Self {
         Self(self.0.saturating_add(millis(later)))
     }
 
-    /// How long ago `earlier` was, zero if it is not past.
+    /// The time elapsed since `earlier`, saturating at zero.
     pub(crate) fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// `duration` in milliseconds.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,12 +1,12 @@
 //! Pages: the topics and groups that an entry has no room for.
 //!
-//! An entry is one signed message of at most 64 KiB. What does not fit is on pages, which are fetched apart. The entry
-//! refers to each page by its digest, so the signature holds for the pages too. A reference is a topic without a name,
-//! whose fingerprint is the digest: releases that do not know pages take it for a topic that nobody asks for, and see all
-//! that is in the entry itself.
+//! An entry is one signed message of at most 64 KiB. The overflow goes on pages, which are fetched
+//! separately. The entry references each page by its digest, so the signature covers the pages too.
+//! A reference is encoded as a nameless topic whose fingerprint is the digest. Releases without
+//! pages treat it as an unused topic, and still read the rest of the entry.
 //!
-//! Where a page ends depends on the names of its topics alone. So one more topic changes one or two pages, and the others
-//! need not be fetched again.
+//! Page boundaries depend only on the topic names. Adding a topic therefore changes one or two
+//! pages, and the other pages need not be fetched again.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,21 +19,22 @@ use crate::{
     wire,
 };
 
-/// Most topics produced and most topics consumed in an entry itself, references included.
+/// Maximum number of produced topics, and of consumed topics, in the entry itself. References count
+/// too.
 pub(crate) const MAX_TOPICS: usize = 1024;
-/// Most groups in an entry itself.
+/// Maximum number of groups in the entry itself.
 pub(crate) const MAX_GROUPS: usize = 1024;
-/// Most topics and groups of a peer, with those on pages.
+/// Maximum number of topics and groups of a peer, including pages.
 pub(crate) const MAX_LISTED: usize = 32_768;
-/// Most pages of an entry: as many as that takes, whatever the names are.
+/// Maximum number of pages of an entry: enough for `MAX_LISTED` with any names.
 pub(crate) const MAX_PAGES: usize = 512;
 /// A page ends when it has this many bytes: 64 KiB.
 const FULL: usize = 64 * 1024;
-/// Largest page that is taken in, in bytes: one item more.
+/// Largest accepted page, in bytes: `FULL` plus one item.
 const MAX_PAGE: usize = FULL + 1024;
 /// Bytes that a reference takes in an entry.
 const REFERENCE: usize = 35;
-/// Under which the digest of a page is made.
+/// Domain separator for page digests.
 const CONTEXT: &str = "mosaik/discovery/page/1";
 
 /// The digest of a page.
@@ -55,7 +56,7 @@ impl Item {
         }
     }
 
-    /// Bytes that it takes, or a few more.
+    /// An upper bound of the encoded size, in bytes.
     fn size(&self) -> usize {
         let rest = match self {
             Self::Group(group) => 5 + group.charter.map_or(0, |charter| charter.len()),
@@ -66,13 +67,13 @@ impl Item {
         self.name().len() + rest
     }
 
-    /// Whether a page ends behind it: one of 256 items on average, chosen by name.
+    /// Whether a page ends after this item. True for one in 256 names on average.
     fn ends_page(&self) -> bool {
         TopicId::from_name(self.name()).as_bytes()[31] == 0
     }
 }
 
-/// A page, and what is on it.
+/// A page in encoded and decoded form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Page {
     id: PageId,
@@ -87,7 +88,7 @@ impl Page {
         Ok(Arc::new(Self { id, bytes, items }))
     }
 
-    /// Reads the page whose digest is `id`; none if the bytes are of another one, or not a page.
+    /// Decodes a page. Returns `None` if the bytes are invalid or their digest is not `id`.
     pub(crate) fn read(id: &PageId, bytes: Bytes) -> Option<Arc<Self>> {
         if bytes.len() > MAX_PAGE || digest(CONTEXT, &bytes) != *id {
             return None;
@@ -102,27 +103,25 @@ impl Page {
         is_page.then(|| Arc::new(Self { id, bytes, items }))
     }
 
-    /// Its digest.
     pub(crate) fn id(&self) -> &PageId {
         &self.id
     }
 
-    /// As it is passed on.
     pub(crate) fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 }
 
-/// What an entry lists itself, and the pages that it refers to.
+/// The inline lists of an entry, and the pages that they reference.
 pub(crate) type Parts = (Lists, Vec<Arc<Page>>);
 
-/// Parts `lists` into what an entry has `room` for, in bytes, with references to the pages, and the pages. None if there
-/// are more topics and groups than may be.
+/// Splits `lists` into pages and an inline part of at most `room` bytes, which references the
+/// pages. Returns `None` if there are too many topics and groups.
 pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<Parts>, wire::EncodeError> {
     if lists.len() > MAX_LISTED {
         return Ok(None);
     }
-    // References take room from what they are for, so it is tried with few first.
+    // References displace inline items, so try the smallest reservation first.
     for references in [0, 16, 128, MAX_PAGES] {
         let (mut kept, rest) = keep(lists, room, references);
         let pages = pages(rest)?;
@@ -137,8 +136,10 @@ pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<Parts>, wire::E
     Ok(None)
 }
 
-/// What is kept in the entry beside so many references, and what is not: groups first, and topics produced before those
-/// consumed, as releases that do not know pages find a producer by its entry.
+/// Returns the items that stay inline next to `references` page references, and the overflow.
+///
+/// Groups have priority. Produced topics come before consumed topics, because releases without
+/// pages find a producer by its inline topics.
 fn keep(lists: &Lists, room: usize, references: usize) -> (Lists, Vec<Item>) {
     let mut room = room.saturating_sub(references * REFERENCE);
     let (mut kept, mut rest) = (Lists::default(), Vec::new());
@@ -178,7 +179,7 @@ fn pages(items: Vec<Item>) -> Result<Vec<Arc<Page>>, wire::EncodeError> {
     Ok(pages)
 }
 
-/// Takes the references out of the topics that an entry says its peer produces.
+/// Removes the page references from an entry's produced topics and returns them.
 pub(crate) fn take_references(produces: &mut Vec<TopicInfo>) -> BTreeSet<PageId> {
     let listed = std::mem::take(produces).into_iter();
     let (references, topics): (Vec<_>, _) = listed.partition(|topic| topic.name.is_empty());
@@ -188,12 +189,11 @@ pub(crate) fn take_references(produces: &mut Vec<TopicInfo>) -> BTreeSet<PageId>
 }
 
 impl Lists {
-    /// Adds what is on a page.
     pub(crate) fn add(&mut self, page: &Page) {
         page.items.iter().cloned().for_each(|item| self.push(item));
     }
 
-    /// Keeps one of those that have the same name.
+    /// Removes items with duplicate names.
     pub(crate) fn dedup(&mut self) {
         self.groups.sort();
         self.groups.dedup_by(|a, b| a.name == b.name);
@@ -248,7 +248,7 @@ mod tests {
         Record::sign(body, &key(1))
     }
 
-    /// What another peer makes of the entry, before any page arrives.
+    /// Returns the entry as a receiver sees it before any page arrives.
     fn received(record: &Record) -> Record {
         let bytes = record.signed().to_bytes();
         assert!(bytes.len() <= MAX_ENTRY, "{}", bytes.len());

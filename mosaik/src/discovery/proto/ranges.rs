@@ -16,7 +16,8 @@ use crate::id::PeerId;
 
 /// Bits by which a split extends a prefix: a range is split in 16.
 const SPLIT_BITS: u32 = 4;
-/// Most open ranges in a round. Their summaries take at most 208 KiB, which fits a frame.
+/// Maximum number of open ranges in a round. Their summaries take at most 208 KiB, which fits a
+/// frame.
 const MAX_OPEN: usize = 16_384;
 
 /// The peer ids that begin with the first `bits` bits of `prefix`.

@@ -1,41 +1,44 @@
-//! Whether another live node signs entries with this node's secret key, and which of the two gives way.
+//! Detects another live node with this node's secret key, and decides which node yields.
 //!
-//! An entry of this peer that this process has not signed is usually left from an earlier process. It is outbid once,
-//! by a newer entry. If its boot then signs a newer one still, that boot is alive. The node that found the other's
-//! entry when it joined the network is the later one, and gives way: it outbids no more, so the entry of the earlier
-//! node stands. Where that does not decide, the node with the higher boot number gives way.
+//! An entry with our peer id that this process has not signed is usually left from an earlier
+//! process. This node *outbids* it once, by signing a newer entry. If the other incarnation
+//! responds with a still newer entry, that incarnation is alive.
+//!
+//! A node that found its rival's entry while joining the network is the later node. The later node
+//! yields: it stops outbidding, so the earlier node's entry wins. If that rule does not decide, the
+//! node with the higher incarnation number yields.
 
 use super::entry::Version;
 
-/// Entries of a live boot that are outbid before the boot numbers decide.
+/// Number of times that a live rival is outbid before the incarnation numbers decide.
 const ROUNDS: u32 = 4;
 
-/// The other boot that signs entries of this peer.
+/// Another incarnation that signs entries with our peer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Other {
     boot: u64,
-    /// Whether its entry was there before this node had joined the network.
+    /// Whether the rival's entry arrived before this node had joined the network.
     was_first: bool,
-    /// The last version that this node is to outbid, or has outbid.
+    /// The highest version that this node has outbid or is about to outbid.
     outbid: Option<Version>,
-    /// How often it has signed a newer entry although it was outbid.
+    /// How often the rival has signed a newer entry after being outbid.
     returns: u32,
 }
 
-/// What to do about an entry of this peer that another boot has signed.
+/// The response to an entry with our peer id that another incarnation has signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is older than this node's own: nothing.
+    /// Ignore the entry, which is older than ours.
     Older,
-    /// Outbid it: as far as is known, its process has ended.
+    /// Outbid the entry. Its process has presumably ended.
     Outbid,
-    /// Outbid it, and say that another live node has the same key.
+    /// Outbid the entry, and report that another live node has the same key.
     OutbidAlive,
-    /// Let it stand, and say so.
+    /// Let the entry win, and report the conflict.
     GiveWay,
 }
 
-/// What is known of other boots of this peer.
+/// Tracks other incarnations of this peer.
 #[derive(Debug)]
 pub(crate) struct Rival {
     me: u64,
@@ -44,7 +47,7 @@ pub(crate) struct Rival {
 }
 
 impl Rival {
-    /// That of a node of this boot.
+    /// `me` is the incarnation of this node.
     pub(crate) fn new(me: u64) -> Self {
         Self {
             me,
@@ -53,8 +56,9 @@ impl Rival {
         }
     }
 
-    /// An entry of version `theirs` arrived that `boot` has signed; the version of this node's entry is `own`.
-    /// `has_joined` says whether this node has exchanged its catalog with another one.
+    /// Judges an entry with version `theirs` that the incarnation `boot` has signed. `own` is the
+    /// version of this node's entry. `has_joined` is true once this node has completed a catalog
+    /// exchange.
     pub(crate) fn met(
         &mut self,
         boot: u64,
@@ -77,7 +81,8 @@ impl Rival {
         if self.gives_way {
             return Verdict::GiveWay;
         }
-        // Until this node has signed its answer, more entries may arrive that an earlier process has left.
+        // Until this node has signed its response, more leftover entries of an earlier process may
+        // arrive.
         if other.outbid.is_some_and(|outbid| outbid < own) {
             other.returns += 1;
         }
@@ -92,7 +97,8 @@ impl Rival {
         }
     }
 
-    /// The other one has left, or is thought dead: this node speaks for the peer again.
+    /// Forgets a rival that has left or is presumed dead, so that this node defends its entry
+    /// again.
     pub(crate) fn ended(&mut self) {
         self.other = None;
         self.gives_way = false;
@@ -107,8 +113,8 @@ mod tests {
         Version { started, update: 0 }
     }
 
-    /// Two nodes outbid each other until one gives way: which one, and after how many entries. The second has signed the
-    /// newer entry.
+    /// Lets two nodes outbid each other. Returns the incarnation that yields and the number of
+    /// rounds. The second node starts with the newer entry.
     fn contend(mut nodes: [Rival; 2]) -> (u64, usize) {
         let boots = [nodes[0].me, nodes[1].me];
         let mut versions = [version(1), version(2)];
@@ -120,14 +126,14 @@ mod tests {
             }
             versions[hears] = version(versions[signed].started + 1);
         }
-        panic!("they go on for ever");
+        panic!("neither node yields");
     }
 
     #[test]
     fn later_node_gives_way() {
         for boots in [[1, 2], [2, 1]] {
             let [earlier, mut later] = boots.map(Rival::new);
-            // What the later one finds when it joins is older than its own entry.
+            // On joining, the later node finds an entry that is older than its own.
             let found = later.met(boots[0], (version(1), version(2)), false);
             assert_eq!(found, Verdict::Older);
             let (gave_way, rounds) = contend([earlier, later]);
@@ -148,7 +154,7 @@ mod tests {
     #[test]
     fn entries_of_earlier_processes_are_outbid() {
         let mut rival = Rival::new(9);
-        // They arrive more than once, and in any order, before this node has signed its answer.
+        // Old entries arrive repeatedly and in any order before this node has signed its response.
         for (boot, started) in [(1, 5), (1, 5), (1, 6), (2, 8), (1, 5), (2, 8)] {
             let verdict = rival.met(boot, (version(started), version(4)), false);
             assert_eq!(verdict, Verdict::Outbid);
@@ -157,7 +163,7 @@ mod tests {
             rival.met(2, (version(8), version(9)), false),
             Verdict::Older
         );
-        // It answers the answer, so it is alive.
+        // The rival outbids our response, so it is alive.
         assert_eq!(
             rival.met(2, (version(10), version(9)), false),
             Verdict::GiveWay

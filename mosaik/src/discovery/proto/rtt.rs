@@ -4,22 +4,19 @@
 
 use std::time::Duration;
 
-/// A smoothed round-trip time: an eighth of each sample, seven eighths of what was.
+/// A moving average of round-trip times, in which each new sample has a weight of 1/8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rtt(Duration);
 
 impl Rtt {
-    /// The first sample stands for itself.
     pub(crate) fn new(sample: Duration) -> Self {
         Self(sample)
     }
 
-    /// Takes in a sample.
     pub(crate) fn observe(&mut self, sample: Duration) {
         self.0 = self.0 * 7 / 8 + sample / 8;
     }
 
-    /// The smoothed time.
     pub(crate) fn smoothed(self) -> Duration {
         self.0
     }

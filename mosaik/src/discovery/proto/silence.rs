@@ -1,14 +1,13 @@
 //! Notices that the keep-alives of a connection have stopped.
 //!
-//! The transport sends keep-alives in any case, so this failure detector costs no traffic. It counts checks instead of
-//! reading a clock: a pause of this process is no silence of the peer.
+//! The transport sends keep-alives anyway, so this failure detector costs no traffic. The detector
+//! counts checks instead of reading a clock, so a pause of this process is not blamed on the peer.
 
 use std::time::Duration;
 
-/// Time between two checks.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The silence of one connection.
+/// Tracks how long one connection has been silent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Silence {
     activity: u64,

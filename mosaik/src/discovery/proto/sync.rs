@@ -1,15 +1,17 @@
-//! Anti-entropy: two peers bring their catalogs together.
+//! Anti-entropy: two peers reconcile their catalogs.
 //!
 //! Both sides send [`Message::Hello`] with a summary of their catalog. If the summaries are equal, the exchange is over.
-//! Otherwise rounds of [`Message::Ranges`] find the [ranges](super::ranges) that differ. Then each side sends its entries
-//! of those ranges, in batches, and [`Message::Done`].
+//! Otherwise rounds of [`Message::Ranges`] find the [ranges](super::ranges) that differ. Then each
+//! side sends its entries in these ranges, in batches, and [`Message::Done`].
 //!
-//! If the other side is buried here, the hello also holds its entry. A live peer then signs a newer one. The hello holds
-//! the entry rather than its version, so that no peer believes in a version that it never signed. The other side checks
-//! burials of third peers by probes of its own.
+//! If the sender has declared the receiver dead, the hello also holds the receiver's last entry. A
+//! live receiver then signs a newer entry. The hello holds the whole entry, so that the receiver
+//! never trusts a version that it did not sign. The receiver checks reported deaths of third peers
+//! with its own probes.
 //!
-//! The first release knows no rounds. Its hello has a fingerprint for each first byte of the peer id, and it receives the
-//! entries where those differ. That release finds no match in our shorter digest, so it sends all its entries.
+//! The first release has no rounds. Its hello has one fingerprint per first byte of the peer id,
+//! and it receives the entries whose fingerprints differ. That release finds no match in our
+//! shorter digest, so it sends all its entries.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -26,94 +28,84 @@ use super::{
 };
 use crate::id::PeerId;
 
-/// Entries of a batch stop being added at this many bytes: 192 KiB.
+/// A batch is closed when it reaches this size: 192 KiB.
 pub(crate) const BATCH: usize = 192 * 1024;
-/// Most entries in a batch.
 pub(crate) const MAX_BATCH_ENTRIES: usize = 2048;
-/// Most burials that an exchange tells of, the latest first: the other side probes whom it has not
-/// buried itself.
+/// Maximum number of dead peers that an exchange reports, the latest first. The receiver probes any
+/// that it still considers alive.
 pub(crate) const MAX_GONE: usize = 32;
 
-// A batch that is one entry over its size still fits the 256 KiB it may have.
+// A batch that exceeds `BATCH` by one entry still fits its limit of 256 KiB.
 const _: () = assert!(BATCH + MAX_ENTRY <= 256 * 1024);
 
 /// An entry and how long ago its version increased.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Aged {
-    /// The entry.
     pub(crate) entry: SignedEntry,
-    /// Its age in milliseconds, as its sender knows it.
+    /// The age according to the sender.
     pub(crate) age_millis: u64,
 }
 
 impl Aged {
-    /// The entry's age.
     pub(crate) fn age(&self) -> Duration {
         Duration::from_millis(self.age_millis)
     }
 }
 
-/// What the two sides say.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// First, from both.
+    /// The first message of each side.
     Hello {
         /// The count and the fingerprint of the sender's entries. The first release sends 256 fingerprints.
         digest: Vec<u64>,
-        /// The entry under which the receiver is buried at the sender.
+        /// The receiver's last entry, if the sender has declared the receiver dead.
         buried: Option<SignedEntry>,
     },
-    /// Some entries.
     Batch(Vec<Aged>),
-    /// Peers that the sender has buried, and the versions under which it did.
+    /// Peers that the sender has declared dead, with their last versions.
     Gone(Vec<(PeerId, Version)>),
-    /// There are no more.
+    /// The last message of each side.
     Done,
     /// A summary of each open range.
     Ranges(Vec<Summary>),
 }
 
-/// What one side holds, frozen when the exchange begins.
+/// A copy of one side's catalog, taken when the exchange begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holdings {
-    /// When it was frozen.
+    /// When the copy was taken.
     pub(crate) at: Time,
-    /// The entries with their births.
+    /// The entries with their birth times.
     pub(crate) entries: BTreeMap<PeerId, (Arc<Record>, Time)>,
-    /// The entry under which the other side is buried here.
+    /// The other side's last entry, if this node has declared that peer dead.
     pub(crate) buried: Option<SignedEntry>,
-    /// Who else is buried here, the latest first, and under which version.
+    /// The peers that this node has declared dead, the latest first, with their last versions.
     pub(crate) gone: Vec<(PeerId, Version)>,
 }
 
-/// What an exchange is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// This side begins.
+    /// This side initiates the exchange.
     Begin,
-    /// The other side said something.
     Received(Message),
 }
 
-/// What an exchange wants done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// Send this.
     Send(Message),
-    /// Send these batches, then [`Message::Gone`] if there are such peers, and [`Message::Done`].
+    /// Send these batches, then [`Message::Gone`] unless `gone` is empty, then [`Message::Done`].
     Stream {
         /// The peers whose entries go into each batch.
         batches: Vec<Vec<PeerId>>,
-        /// Who is buried here, and under which version.
+        /// The peers that this node has declared dead, with their last versions.
         gone: Vec<(PeerId, Version)>,
     },
-    /// Merge these entries.
     Merge(Vec<Aged>),
-    /// The other side has buried these peers under these versions.
+    /// The other side has declared these peers dead at these versions.
     Suspect(Vec<(PeerId, Version)>),
-    /// We are buried at the other side under this entry: if it is ours, sign a newer one.
+    /// The other side has declared this node dead. If the entry is really ours, sign a newer one.
     Refute(SignedEntry),
-    /// All is received.
+    /// All messages of the other side have arrived.
     Finished,
     /// The other side broke the protocol.
     Abort(&'static str),
@@ -133,14 +125,13 @@ pub(crate) struct Exchange {
 enum Phase {
     Hello,
     Ranges,
-    /// Batches, then burials or the end.
+    /// Batches, then `Gone` or `Done`.
     Entries,
     Done,
     Finished,
 }
 
 impl Exchange {
-    /// An exchange in which nothing was said yet.
     pub(crate) fn new() -> Self {
         Self {
             phase: Phase::Hello,
@@ -149,7 +140,6 @@ impl Exchange {
         }
     }
 
-    /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input, holdings: &Holdings, out: &mut Vec<Output>) {
         let Input::Received(message) = input else {
             return self.greet(holdings, out);
@@ -245,7 +235,8 @@ impl Holdings {
         Range::ALL.split(u8::BITS).filter(differs).collect()
     }
 
-    /// Sends the entries and burials of these ranges. In an equal range the other side lists no peer that is buried here.
+    /// Sends the entries and dead peers in `ranges`. In equal ranges, the other side lists no peer
+    /// that this node has declared dead.
     fn stream(&self, ranges: &[Range]) -> Output {
         let bounds: BTreeMap<_, _> = ranges
             .iter()
@@ -263,7 +254,7 @@ impl Holdings {
     }
 }
 
-/// The peers to send, cut so that each batch's entries stay within its limits.
+/// Groups the peers into batches that respect the size and count limits.
 fn batches<'a>(records: impl Iterator<Item = &'a Arc<Record>>) -> Vec<Vec<PeerId>> {
     let mut batches = Vec::new();
     let (mut batch, mut size) = (Vec::new(), 0);

@@ -1,8 +1,9 @@
-//! Whom the catalog has buried: under which version, and where they were.
+//! Local tombstones: the last versions and addresses of peers that were removed from the catalog.
 //!
-//! The version is remembered until every copy of what was buried has expired, so that stragglers do not
-//! bring it back. The entry itself is remembered for longer, with its addresses: when a network was
-//! parted for long enough that each part has buried the other, they are how the parts meet again.
+//! The version is kept until every copy of the entry has expired, so that late copies do not
+//! resurrect the peer. A peer that did not leave gracefully is *lost*, and its whole entry is kept
+//! for longer. If both sides of a partition have declared each other dead, the addresses in these
+//! entries reconnect them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,18 +18,17 @@ use super::{
 };
 use crate::id::PeerId;
 
-/// How long a burial is remembered: until every copy of what was buried has expired.
+/// How long a tombstone is kept: until every copy of the entry has expired.
 pub(crate) const BURIED_FOR: Duration = EXPIRE;
-/// Most burials remembered; the oldest goes first.
+/// Maximum number of tombstones. The oldest is evicted first.
 pub(crate) const MAX_BURIED: usize = 65_536;
 /// How long the entries of peers that were lost are remembered: an hour.
 pub(crate) const LOST_FOR: Duration = Duration::from_secs(3600);
-/// Most entries of lost peers that are remembered; the oldest goes first.
+/// Maximum number of entries of lost peers. The oldest is evicted first.
 pub(crate) const MAX_LOST: usize = 4096;
-/// Most bytes of such entries: 16 MiB.
+/// Maximum total size of the entries of lost peers: 16 MiB.
 pub(crate) const MAX_LOST_BYTES: usize = 16 * 1024 * 1024;
 
-/// The buried, of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tombstones {
     buried: BTreeMap<PeerId, (Version, Time)>,
@@ -39,7 +39,7 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    /// Buries a peer under its entry. One that has left by itself is not lost.
+    /// Adds a tombstone for `record`. The peer also counts as lost, unless it left gracefully.
     pub(crate) fn bury(&mut self, record: Arc<Record>, now: Time) {
         let peer = record.peer();
         self.forget(&peer);
@@ -64,7 +64,7 @@ impl Tombstones {
         }
     }
 
-    /// The peer is back, or never mind it.
+    /// Removes all state of a peer that has returned or is evicted.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         if let Some((_, at)) = self.buried.remove(peer) {
             self.burials.remove(&(at, *peer));
@@ -72,7 +72,7 @@ impl Tombstones {
         self.forget_lost(peer);
     }
 
-    /// Forgets what is remembered for long enough.
+    /// Removes expired tombstones and entries.
     pub(crate) fn tick(&mut self, now: Time) {
         while let Some((at, peer)) = self.burials.first().copied() {
             if now < at.after(BURIED_FOR) {
@@ -89,19 +89,19 @@ impl Tombstones {
         }
     }
 
-    /// When something is due next.
+    /// Returns the time of the next expiry.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let burial = self.burials.first().map(|(at, _)| at.after(BURIED_FOR));
         let loss = self.losses.first().map(|(at, _)| at.after(LOST_FOR));
         burial.into_iter().chain(loss).min()
     }
 
-    /// The version under which a peer is buried.
+    /// The version in the peer's tombstone.
     pub(crate) fn version(&self, peer: &PeerId) -> Option<Version> {
         self.buried.get(peer).map(|(version, _)| *version)
     }
 
-    /// The entry under which a peer is buried, for it to refute.
+    /// The last entry of a lost peer that still has a tombstone. The peer can refute this entry.
     pub(crate) fn refutable(&self, peer: &PeerId) -> Option<&Arc<Record>> {
         let (record, _) = self.lost.get(peer)?;
         self.buried.contains_key(peer).then_some(record)
@@ -112,7 +112,6 @@ impl Tombstones {
         self.lost.get(peer).map(|(record, _)| record)
     }
 
-    /// Number of peers that were lost.
     pub(crate) fn lost_len(&self) -> usize {
         self.lost.len()
     }
@@ -122,7 +121,7 @@ impl Tombstones {
         self.lost.values().map(|(record, _)| record)
     }
 
-    /// The peers that are buried, the latest first, and the versions under which they are.
+    /// The lost peers that still have a tombstone, the latest first, with their versions.
     pub(crate) fn iter_latest(&self) -> impl Iterator<Item = (PeerId, Version)> {
         let latest = self.losses.iter().rev();
         latest.filter_map(|(_, peer)| Some((*peer, self.refutable(peer)?.version())))

@@ -8,10 +8,10 @@ use crate::{
     rt,
 };
 
-/// How long the dialer sleeps when no peer is to be dialed.
+/// How long the dialer sleeps when no dial is scheduled.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// Dials what the table of candidates chooses, until dropped.
+/// Dials the peers that the candidate table chooses, until dropped.
 pub(in crate::discovery) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshots.clone();
     let rendezvous = &shared.rendezvous;
@@ -40,7 +40,7 @@ pub(in crate::discovery) async fn run(shared: Arc<Shared>) {
 async fn dial(shared: Arc<Shared>, addr: PeerAddr) {
     let outcome = shared.dial(&addr).await;
     if let Err(error) = &outcome {
-        tracing::debug!(peer = %addr.peer.short(), %error, "a peer that was found is not reached");
+        tracing::debug!(peer = %addr.peer.short(), %error, "failed to dial a candidate");
     }
     let error = outcome.err();
     let error = error.map(|error| shared.explain_failure(&addr, &error));

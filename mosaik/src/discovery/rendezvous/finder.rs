@@ -1,4 +1,4 @@
-//! What sources report to, and what is known of them.
+//! Collects the peers that sources find, and tracks the status of each source.
 
 use std::{
     collections::BTreeMap,
@@ -21,12 +21,12 @@ use crate::{
     rt::{self, Instant, lock, watch},
 };
 
-/// How long a group with one founder waits for the first look of every source: 5 s.
+/// How long a group with one founder waits for the first lookup of every source: 5 s.
 const FIRST_LOOK: Duration = Duration::from_secs(5);
-/// Most peers that are listed as found and not reached.
+/// Maximum number of unreachable candidates in the status.
 const MAX_UNREACHED: usize = 3;
 
-/// What a source reports to. Clones share it.
+/// The handle through which a source reports its results. Clones share the same state.
 #[derive(Clone, Debug)]
 #[allow(dead_code, reason = "which sources there are depends on the features")]
 pub(in crate::discovery) struct Finder {
@@ -36,7 +36,8 @@ pub(in crate::discovery) struct Finder {
 
 #[allow(dead_code, reason = "which sources there are depends on the features")]
 impl Finder {
-    /// Registers a source. From now on a group with one founder waits for its first look.
+    /// Registers a source. From now on, a group with one founder waits for the source's first
+    /// lookup.
     pub(in crate::discovery) fn new(shared: Arc<Shared>, source: Source) -> Self {
         let since = rt::now();
         let state = SourceState {
@@ -48,9 +49,9 @@ impl Finder {
         Self { shared, source }
     }
 
-    /// A peer may be at this address. It is dialed soon unless the catalog lists it.
+    /// Reports an unverified address. The peer is dialed soon unless the catalog lists it.
     ///
-    /// Report a peer again each time that it is found: after 15 minutes without that it is forgotten.
+    /// Report a peer each time it is found, because candidates expire after 15 minutes.
     pub(in crate::discovery) fn found(&self, addr: PeerAddr) {
         let is_known = self.shared.snapshots.borrow().contains(&addr.peer);
         let now = self.shared.time();
@@ -60,16 +61,16 @@ impl Finder {
         rendezvous.changed.notify_one();
     }
 
-    /// The source does not work at the moment, for this reason. `explain()` shows it until the next look that succeeds.
+    /// Reports a failed lookup. `explain()` shows the error until a lookup succeeds.
     ///
-    /// A source that fails is not waited for, as if it had looked.
+    /// A failure counts as a finished lookup, so groups do not wait for a failing source.
     pub(in crate::discovery) fn failed(&self, error: impl Display) {
         let error = error.to_string();
         tracing::debug!(source = %self.source, %error, "looking for peers failed");
         self.update(Some(error));
     }
 
-    /// The source has looked for peers, whether it found any or not. Call it after each look.
+    /// Reports a successful lookup. Call after each lookup, even if it found no peers.
     pub(in crate::discovery) fn looked(&self) {
         self.update(None);
     }
@@ -86,9 +87,9 @@ impl Finder {
 #[derive(Debug)]
 pub(in crate::discovery) struct Rendezvous {
     state: Mutex<State>,
-    /// Something was found.
+    /// Wakes the dialer when the candidates change.
     pub(super) changed: Notify,
-    /// Since when a group waits for the first look of every source.
+    /// When a group started to wait for the first lookup of every source.
     awaited: watch::Sender<Option<Instant>>,
 }
 
@@ -106,7 +107,6 @@ struct SourceState {
 }
 
 impl Rendezvous {
-    /// Without sources.
     pub(in crate::discovery) fn new(me: PeerId) -> Self {
         let state = State {
             candidates: Candidates::new(me),
@@ -123,13 +123,13 @@ impl Rendezvous {
         lock(&self.state)
     }
 
-    /// A peer said good-bye: it is not dialed for a moment, though sources may still find it.
+    /// Briefly suppresses dials of a departed peer, which sources may still list.
     pub(in crate::discovery) fn left(&self, now: Time, peer: PeerId) {
         self.state().candidates.left(now, peer);
     }
 
-    /// Whether every source has looked for peers once, and those that it found were dialed. After 5 s it is true in any
-    /// case, counted from when it was asked first. `is_known` is true of the peers of the catalog.
+    /// Whether every source has finished a lookup and the peers found were dialed. Always true from
+    /// 5 s after the first call. `is_known` matches the peers in the catalog.
     pub(in crate::discovery) fn has_looked(&self, is_known: impl Fn(&PeerId) -> bool) -> bool {
         let has_looked = {
             let state = self.state();
@@ -147,13 +147,14 @@ impl Rendezvous {
         now >= asked.unwrap_or(now) + FIRST_LOOK
     }
 
-    /// Since when somebody waits for the first look of every source. A source that puts it off is to begin then.
+    /// When a caller started to wait for the first lookups. A source that has postponed its lookup
+    /// must then start it.
     #[cfg(feature = "dht")]
     pub(super) fn awaited(&self) -> watch::Receiver<Option<Instant>> {
         self.awaited.subscribe()
     }
 
-    /// The source that made a peer known; none for a peer that others introduced.
+    /// The source that discovered a peer, or `None` if another peer introduced it.
     #[cfg_attr(
         not(feature = "cli"),
         allow(dead_code, reason = "only the command asks")
@@ -162,7 +163,6 @@ impl Rendezvous {
         self.state().candidates.source(peer)
     }
 
-    /// How each source is doing.
     pub(in crate::discovery) fn sources(&self) -> Vec<SourceStatus> {
         let (now, state) = (rt::now(), self.state());
         let sources = state.sources.iter().map(|(source, known)| SourceStatus {
@@ -175,7 +175,8 @@ impl Rendezvous {
         sources.collect()
     }
 
-    /// A few of the peers that were found and not reached; `is_known` is true of those that were reached since.
+    /// Returns a few unreachable candidates. `is_known` excludes peers that have since entered the
+    /// catalog.
     pub(in crate::discovery) fn unreached(
         &self,
         is_known: impl Fn(&PeerId) -> bool,
@@ -191,23 +192,21 @@ impl Rendezvous {
     }
 }
 
-/// How a source is doing.
 #[derive(Clone, Debug)]
 pub(crate) struct SourceStatus {
-    /// The source.
     pub(crate) source: Source,
-    /// For how long it has been looking.
+    /// How long the source has been running.
     pub(crate) since: Duration,
-    /// Peers that it has found lately.
+    /// Number of peers that the source has found recently.
     pub(crate) found: usize,
-    /// Whether its first look is over.
+    /// Whether the first lookup has finished.
     pub(crate) has_looked: bool,
-    /// Why its last look failed.
+    /// Why the last lookup failed.
     pub(crate) last_error: Option<String>,
 }
 
 impl Display for SourceStatus {
-    /// Prints one line: since when it looks, how many peers it has found, the last error.
+    /// Prints one line with the number of peers found, the running time and the last error.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (source, found, since) = (self.source, self.found, self.since.as_secs());
         write!(f, "{source}: {found} peer(s) found in {since} s")?;
@@ -222,7 +221,6 @@ impl Display for SourceStatus {
 /// A peer that was found and cannot be reached.
 #[derive(Clone, Debug)]
 pub(crate) struct Unreached {
-    /// The peer.
     pub(crate) peer: PeerId,
     /// Why the last dial failed.
     pub(crate) error: String,

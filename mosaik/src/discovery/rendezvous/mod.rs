@@ -1,8 +1,9 @@
 //! Rendezvous: nodes that share nothing but a network id find each other.
 //!
-//! Each [`Source`](super::proto::candidates::Source) of addresses is one task, which reports to its [`Finder`]. All that
-//! the sources find goes into one table, `proto::candidates`, and the `dialer` dials what the table chooses. Nothing
-//! found is trusted: a peer proves at its admission that it means the same network.
+//! Each [`Source`](super::proto::candidates::Source) of addresses is one task, which reports to its
+//! [`Finder`]. All addresses go into one table, `proto::candidates`, and the `dialer` dials the
+//! peers that the table chooses. Addresses are not trusted: a peer proves during admission that it
+//! belongs to the same network.
 
 #[cfg(feature = "dht")]
 pub(crate) mod dht;

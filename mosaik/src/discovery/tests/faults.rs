@@ -1,4 +1,4 @@
-//! Partitions, suspicions of the living, and peers that say what is not so.
+//! Tests with partitions, false suspicions and lying peers.
 
 use super::*;
 use crate::discovery::{
@@ -9,7 +9,7 @@ use crate::discovery::{
     },
 };
 
-/// Far below the time after which an entry is signed anew by itself.
+/// Far shorter than the refresh interval of an entry.
 const SOON: Duration = Duration::from_secs(5);
 
 fn signed(node: &Node) -> Record {
@@ -17,7 +17,7 @@ fn signed(node: &Node) -> Record {
     Record::verify(entry, node.discovery.network_digest()).unwrap()
 }
 
-/// Says hello to `to`: that it is buried at `from` under this entry.
+/// Sends a hello which claims that `from` has declared `to` dead under this entry.
 async fn say_buried(from: &Node, to: &Node, under: &SignedEntry) -> FrameLink {
     let connection = within(from.pool.connect(&to.addr().await)).await.unwrap();
     let mut link = FrameLink::open(&connection, MAX_FRAME).await.unwrap();
@@ -121,7 +121,7 @@ async fn a_hostile_hello_version_is_refused() {
         };
         Record::sign(body, &key).unwrap().signed().clone()
     };
-    // In our name with another's signature, and another's own.
+    // An entry with our id and a foreign signature, and a valid entry of another peer.
     for (forged, expected) in [
         (forge(a.id()), Refusal::Entry(EntryError::BadSignature)),
         (
@@ -140,7 +140,7 @@ async fn a_hostile_hello_version_is_refused() {
     assert!(before.update < 1000, "{before:?}");
     a.discovery.add_tags(["news"]).unwrap();
     assert!(signed(a).version() > before);
-    b.until("what is new arrives", |c| c.with_tag("news").count() == 1)
+    b.until("the new tag arrived", |c| c.with_tag("news").count() == 1)
         .await;
 }
 
@@ -149,16 +149,16 @@ async fn gossip_is_metered_whatever_stream_it_comes_on() {
     let nodes = network(&memory(), 2).await;
     let [a, b] = &nodes[..] else { panic!() };
     let connection = within(b.pool.connect(&a.addr().await)).await.unwrap();
-    // All that there may be for a long time to come.
+    // Exhaust the rate limit for a long time.
     assert!(a.discovery.meter(b.id()).admits_gossip(usize::MAX));
-    // What would close the connection if it were looked at.
+    // These messages would close the connection if they were decoded.
     for _ in 0..4 {
         let mut link = FrameLink::open(&connection, MAX_FRAME).await.unwrap();
         let garbage = Frame::Gossip(vec![0xff; 64].into());
         link.tx.send(&garbage).await.unwrap();
         within(link.tx.finish()).await.unwrap();
     }
-    // All that came before is handled when this is.
+    // When `feed` returns, the driver has handled all earlier inputs.
     a.discovery
         .feed(&a.discovery.me().to_bytes())
         .await
@@ -175,7 +175,7 @@ async fn exchanges_are_metered() {
     for _ in 0..40 {
         within(b.discovery.sync_with(addr.clone())).await.unwrap();
     }
-    // Nothing but the meter takes any of this time.
+    // Only the rate limiter consumes virtual time here.
     assert!(rt::now() - began > Duration::from_secs(5));
 }
 
@@ -188,7 +188,7 @@ async fn crashed_peer_is_gone_everywhere_in_five_seconds() {
         crashed.tasks.cancel();
         fabric.crash_peer(crashed.id());
         for node in &nodes {
-            node.until("it is gone", |c| !c.contains(&crashed.id()))
+            node.until("the peer is gone", |c| !c.contains(&crashed.id()))
                 .await;
         }
         let took = rt::now() - began;

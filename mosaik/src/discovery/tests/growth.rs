@@ -1,4 +1,4 @@
-//! The cost of discovery against the size of the network, simulated with the cores that ship.
+//! The cost of discovery by network size, simulated with the production state machines.
 //!
 //! Each node runs the gossip protocol, in virtual time. Nodes announce signed entries at the rate of their refreshes. The
 //! catalogs of all nodes would not fit into memory, so exchanges are measured between two catalogs of the full size.
@@ -27,7 +27,7 @@ const WARM_UP: usize = 4;
 /// Announcements that are measured.
 const MEASURED: usize = 10;
 
-/// The figures of one size.
+/// The measurements for one network size.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     /// Bytes that a node sends in a second, for gossip and exchanges.

@@ -1,4 +1,4 @@
-//! What a peer may send that is no entry of the network, over every way on which entries come.
+//! Tests that send invalid entries and frames over every route by which entries arrive.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use crate::{
     wire,
 };
 
-/// A peer that is admitted, and then says what it likes.
+/// An admitted peer that sends arbitrary messages.
 struct Liar {
     connection: Connection,
     id: PeerId,
@@ -64,13 +64,13 @@ impl Liar {
         let network = NetworkId::from("test");
         let topic = blake3::derive_key("mosaik/discovery/gossip/1", network.as_bytes());
         let id = *blake3::hash(&content).as_bytes();
-        // A payload of the broadcast layer, that has come no hops.
+        // A payload of the broadcast layer, with a hop count of zero.
         let message = wire::encode(&((topic, 1u8, 0u8), (id, content, 0u8, 0u16))).unwrap();
         let link = self.open(Frame::Gossip(message.into())).await;
         within(link.tx.finish()).await.unwrap();
     }
 
-    /// Tells of the entry in a batch of an exchange.
+    /// Sends the entry in a batch of an exchange.
     async fn exchange(&self, entry: &SignedEntry) {
         let hello = Message::Hello {
             digest: vec![0; 256],
@@ -87,7 +87,7 @@ impl Liar {
         while let Ok(Some(_)) = within(link.rx.recv()).await {}
     }
 
-    /// Hints at an entry of `peer`, and answers with another when it is fetched.
+    /// Sends a hint for `peer`, and answers the resulting fetch with `entry`.
     async fn fetched(&self, peer: PeerId, entry: &SignedEntry) {
         let (connection, entry) = (self.connection.clone(), entry.clone());
         self.tasks.spawn(async move {
@@ -111,7 +111,7 @@ impl Liar {
     }
 }
 
-/// An entry of a new peer, as `change` has it.
+/// Signs an entry of a new peer after applying `change`.
 fn entry(node: &Node, change: impl FnOnce(&mut Body)) -> (PeerId, SignedEntry) {
     let key = SecretKey::generate();
     let network = *node.discovery.network_digest();

@@ -11,7 +11,7 @@ fn topics(names: impl IntoIterator<Item = usize>) -> Vec<TopicInfo> {
     names.into_iter().map(topic).collect()
 }
 
-/// Waits until `node` sees that `peer` produces just these topics.
+/// Waits until `node` sees that `peer` produces exactly these topics.
 async fn until_produced(node: &Node, peer: PeerId, expected: &[TopicInfo]) {
     node.until("the topics arrived", |catalog| {
         catalog.get(&peer).is_some_and(|entry| {

@@ -1,4 +1,4 @@
-//! When a node reads the slots of its network, and when it writes to one.
+//! Schedules a node's reads and writes of its network's DHT slots.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,100 +11,101 @@ use crate::{
     id::{PeerAddr, PeerId},
 };
 
-/// Time from the start to the first look of a node that knows no peer: 3 s.
+/// Delay before the first lookup if no peer is known: 3 s.
 pub(crate) const FIRST_LOOK: Duration = Duration::from_secs(3);
-/// The same of a node that knows one: 60 s.
+/// Delay before the first lookup if a peer is known: 60 s.
 pub(crate) const FIRST_LOOK_WITH_PEERS: Duration = Duration::from_secs(60);
-/// Time between looks in the first minute of a node that is alone: 5 s.
+/// Time between lookups during the first minute without peers: 5 s.
 pub(crate) const EAGER: Duration = Duration::from_secs(5);
-/// How long a node that is alone looks eagerly: 60 s.
+/// How long a node without peers uses the `EAGER` interval: 60 s.
 pub(crate) const EAGER_FOR: Duration = Duration::from_secs(60);
-/// The waits after that; the last one repeats.
+/// The intervals after `EAGER_FOR`. The last interval repeats.
 const ALONE: [Duration; 3] = [
     Duration::from_secs(30),
     Duration::from_secs(120),
     Duration::from_secs(300),
 ];
-/// Longest time between looks of a node that knows others: 10 minutes. That joins two halves of a network.
+/// Maximum time between lookups if peers are known: 10 minutes. These lookups reconnect a
+/// partitioned network.
 pub(crate) const WITH_PEERS: Duration = Duration::from_secs(600);
-/// By how much that time is shorter at most, so that nodes do not look together: 2 minutes.
+/// Maximum jitter subtracted from `WITH_PEERS`, to desynchronize the nodes: 2 minutes.
 const SPREAD: Duration = Duration::from_secs(120);
-/// Shortest time from a write to the look that confirms it: 200 ms.
+/// Minimum time from a write to the lookup that confirms it: 200 ms.
 const CONFIRM: Duration = Duration::from_millis(200);
-/// By how much that time is longer at most, so that writers who met do not meet again: 1.3 s.
+/// Maximum jitter added to `CONFIRM`, so that colliding writers do not collide again: 1.3 s.
 const CONFIRM_SPREAD: Duration = Duration::from_millis(1300);
-/// Writes in a row that a node tries to confirm. After that it waits as if there had been none.
+/// Maximum number of consecutive writes that a node tries to confirm. The node then returns to the
+/// normal lookup interval.
 const MAX_ATTEMPTS: u32 = 8;
-/// First wait after a look that no node of the DHT answered: 5 s. It doubles up to 5 minutes.
+/// Initial back-off after an unanswered lookup: 5 s, doubled up to 5 minutes.
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 const MAX_RETRY: Duration = Duration::from_secs(300);
-/// Listed peers of the catalog at which a node does not write.
+/// A node does not write if this many peers of its catalog are listed.
 pub(crate) const ENOUGH: usize = 8;
-/// Age in minutes up to which such a peer counts as listed. It is lower than the age at which records expire, so that
-/// others are listed before.
+/// Maximum age, in minutes, of a record that counts towards `ENOUGH`. The age is below the expiry,
+/// so that replacements are listed in time.
 const COUNTED: u64 = 20;
 /// Age in minutes at which a node renews its record.
 const RENEW: u64 = 5;
 
-/// What a node does about the slots of its network.
+/// The DHT schedule of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Listing {
     me: PeerId,
     started: Time,
-    /// When the next look is due.
+    /// When the next lookup is due.
     due: Time,
-    /// Whether there was a look, or somebody waits for the first one.
+    /// Whether a lookup has happened, or a caller is waiting for the first lookup.
     begun: bool,
-    /// Since when no other peer is known.
+    /// The start of the current period without peers.
     alone_since: Option<Time>,
-    /// Looks since the eager ones.
+    /// Number of lookups since the eager phase ended.
     rare: usize,
     retry: Duration,
-    /// Writes that are not confirmed.
+    /// Number of consecutive unconfirmed writes.
     attempts: u32,
-    /// The listed peers that the catalog has.
+    /// The listed peers that are in the catalog.
     live: BTreeSet<PeerId>,
-    /// The listed peers that the catalog has lost, and the record that is ignored because of that.
+    /// The listed peers that have left the catalog, each with the renewal time of its obsolete
+    /// record.
     departed: BTreeMap<PeerId, Option<u64>>,
 }
 
-/// What a node knows besides the slots when it has read them.
+/// The node's local state at the time of a read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Around<'a> {
     /// The monotonic clock.
     pub(crate) now: Time,
     /// The wall clock, in minutes since 1970.
     pub(crate) minute: u64,
-    /// The addresses of this node that its record is to have.
+    /// The addresses to publish in this node's record.
     pub(crate) addr: &'a PeerAddr,
-    /// A random number.
+    /// Randomness for jitter.
     pub(crate) random: u64,
 }
 
-/// What follows from a look.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     /// The peers that are listed.
     pub(crate) found: Vec<PeerAddr>,
-    /// What is to be written before the next look.
+    /// The write to perform before the next lookup.
     pub(crate) write: Option<Write>,
 }
 
 /// A new version of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Write {
-    /// The slot.
     pub(crate) slot: Slot,
     /// The sequence number of the new version.
     pub(crate) seq: i64,
-    /// That of the version which it replaces. A node of the DHT that holds another one refuses the new version.
+    /// The sequence number of the replaced version. A DHT node that holds a different version
+    /// refuses the write.
     pub(crate) previous: Option<i64>,
     /// The records, the most important first.
     pub(crate) records: Vec<Record>,
 }
 
 impl Listing {
-    /// A node that starts.
     pub(crate) fn new(me: PeerId, now: Time) -> Self {
         Self {
             me,
@@ -125,7 +126,8 @@ impl Listing {
         self.due
     }
 
-    /// Whether to look now. The first look of a node that has found a peer by another way is put off.
+    /// Whether a lookup is due. If another source has already found a peer, the first lookup is
+    /// postponed.
     pub(crate) fn is_due(&mut self, now: Time, is_alone: bool) -> bool {
         let later = self.started.after(FIRST_LOOK_WITH_PEERS);
         if !self.begun && !is_alone && now < later {
@@ -134,13 +136,14 @@ impl Listing {
         now >= self.due
     }
 
-    /// Somebody waits for the first look.
+    /// Makes the first lookup due now, because a caller is waiting for it.
     pub(crate) fn hurry(&mut self, now: Time) {
         self.begun = true;
         self.due = self.due.min(now);
     }
 
-    /// This node has other addresses than before. Its record is out of date, and the DHT may answer where it did not.
+    /// Schedules a lookup after this node's addresses changed. Its record is stale, and the DHT may
+    /// have become reachable.
     pub(crate) fn on_moved(&mut self, now: Time) {
         if self.begun {
             self.retry = FIRST_RETRY;
@@ -148,7 +151,7 @@ impl Listing {
         }
     }
 
-    /// The catalog has changed.
+    /// Handles a change of the catalog.
     pub(crate) fn on_catalog(
         &mut self,
         now: Time,
@@ -166,14 +169,14 @@ impl Listing {
         }
     }
 
-    /// No node of the DHT answered.
+    /// Backs off after a lookup that no DHT node answered.
     pub(crate) fn on_failed(&mut self, now: Time) {
         self.begun = true;
         self.due = now.after(self.retry);
         self.retry = (self.retry * 2).min(MAX_RETRY);
     }
 
-    /// The slots were read.
+    /// Handles the slots that a lookup has read, and schedules the next lookup.
     pub(crate) fn on_read(
         &mut self,
         around: Around<'_>,
@@ -209,7 +212,7 @@ impl Listing {
         }
     }
 
-    /// The write that the last look asked for is over. Whether it stands shows at the next look, which is soon.
+    /// Schedules an early lookup to confirm the write that has just finished.
     pub(crate) fn on_written(&mut self, now: Time, random: u64) {
         self.attempts += 1;
         if self.attempts <= MAX_ATTEMPTS {
@@ -217,18 +220,20 @@ impl Listing {
         }
     }
 
-    /// The records that a new version keeps: those of live processes, as far as is known here.
+    /// Returns the records to keep in a new version: fresh records of peers that are not known to
+    /// be dead.
     fn valid<'a>(&mut self, page: &'a Page, minute: u64) -> Vec<&'a Record> {
         let fresh = page.records.values().filter(|r| r.is_fresh(minute));
         let valid = fresh.filter(|record| {
-            // What was written before the catalog lost the peer is void. A later record shows that it lives elsewhere.
+            // A record from before the peer left the catalog is obsolete. A later record shows that
+            // the peer is alive elsewhere.
             let departed = self.departed.get_mut(&record.addr.peer);
             departed.is_none_or(|void| *void.get_or_insert(record.renewed) < record.renewed)
         });
         valid.collect()
     }
 
-    /// The version of the slot that has our record, unless there is a good one.
+    /// Returns a write that adds our record to the slot, unless a current record is already there.
     fn write(&mut self, around: Around<'_>, slot: Slot, page: &Page) -> Option<Write> {
         let is_good =
             |own: &Record| own.addr == *around.addr && own.renewed + RENEW > around.minute;
@@ -251,7 +256,7 @@ impl Listing {
         })
     }
 
-    /// The wait after a look that leaves nothing to confirm.
+    /// Returns the delay after a lookup that leaves no write to confirm.
     fn pause(&mut self, around: Around<'_>, is_alone: bool) -> Duration {
         if !is_alone {
             self.alone_since = None;
@@ -269,7 +274,7 @@ impl Listing {
     }
 }
 
-/// A random part of `whole`.
+/// A random fraction of `whole`.
 fn part(whole: Duration, random: u64) -> Duration {
     let millis = u64::try_from(whole.as_millis()).unwrap_or(u64::MAX);
     Duration::from_millis(random % millis.max(1))

@@ -1,11 +1,13 @@
-//! The records that a network keeps in the DHT, and who reads and writes them when.
+//! The records that a network keeps in the DHT, and the schedule for reading and writing them.
 //!
-//! Each hour a network has four [`Slot`]s in the DHT, which only its members can find and read. A slot holds the
-//! [`Record`]s of up to 16 peers: where a peer can be reached, and when it said so. Every node reads all slots. It writes
-//! to one of them, unless eight peers of its catalog are listed: so a large network writes no more than a small one.
+//! Each hour a network has four [`Slot`]s in the DHT, which only its members can find and read. A
+//! slot holds the [`Record`]s of up to 16 peers, each with addresses and a timestamp. Every node
+//! reads all slots. A node writes to one slot, unless eight peers of its catalog are listed. So a
+//! large network writes no more than a small one.
 //!
-//! A write replaces a whole slot, and two writers at once may overwrite each other. So a node merges what it has read
-//! with its own record, and reads again a moment later to see whether its record is there. [`Listing`] decides all this.
+//! A write replaces a whole slot, so concurrent writers may overwrite each other. A node therefore
+//! merges its own record with the records that it has read. Shortly afterwards it reads the slot
+//! again to confirm the write. [`Listing`] makes these decisions.
 
 mod listing;
 mod record;

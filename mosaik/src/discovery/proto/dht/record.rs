@@ -1,4 +1,4 @@
-//! What is in a slot, and its encoding.
+//! The content and encoding of a DHT slot.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -9,33 +9,34 @@ use crate::{
     wire::{self, DecodeError, EncodeError},
 };
 
-/// Slots an hour. More writers at once get through in the same time if there are several.
+/// Number of slots per hour. Several slots let more concurrent writers succeed.
 pub(crate) const SLOTS: u8 = 4;
-/// Most records in a slot.
+/// Maximum number of records in a slot.
 pub(crate) const MAX_RECORDS: usize = 16;
-/// Most socket addresses of a record.
+/// Maximum number of socket addresses in a record.
 pub(crate) const MAX_IPS: usize = 3;
 /// Longest URL of a relay in a record, in bytes.
 const MAX_RELAY: usize = 128;
-/// By how many minutes the clocks of two nodes may differ: a node reads the slots of the neighbouring hour as long
-/// before and after a full hour.
+/// Tolerated clock skew, in minutes. Within this time of a full hour, a node also reads the slots
+/// of the adjacent hour.
 pub(crate) const MAX_SKEW: u64 = 20;
-/// Age in minutes at which a record counts no longer.
+/// Age in minutes at which a record expires.
 pub(crate) const EXPIRE: u64 = 30;
 
 const HOUR: u64 = 60;
 
-/// A place in the DHT that belongs to a network for one hour.
+/// A DHT location that belongs to a network for one hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Slot {
     /// Hours since 1970.
     pub(crate) hour: u64,
-    /// Its number in that hour.
+    /// The index of the slot within the hour.
     pub(crate) number: u8,
 }
 
 impl Slot {
-    /// The slot that a peer writes to at `minute`, in minutes since 1970. It changes each hour, as does who shares it.
+    /// The slot that a peer writes to at `minute`, in minutes since 1970. Peers are assigned to
+    /// slots differently each hour.
     pub(crate) fn of(peer: &PeerId, minute: u64) -> Self {
         let hour = minute / HOUR;
         // An id is a public key, so each of its bytes is as good as a hash.
@@ -48,7 +49,8 @@ impl Slot {
     }
 }
 
-/// The slots to read at `minute`, in minutes since 1970. Near a full hour some clocks show the neighbouring one.
+/// The slots to read at `minute`, in minutes since 1970. Near a full hour, skewed clocks may show
+/// the adjacent hour.
 pub(crate) fn slots(minute: u64) -> Vec<Slot> {
     let hours = [minute.saturating_sub(MAX_SKEW), minute, minute + MAX_SKEW];
     let mut hours = hours.map(|minute| minute / HOUR).to_vec();
@@ -57,35 +59,35 @@ pub(crate) fn slots(minute: u64) -> Vec<Slot> {
     hours.into_iter().flat_map(numbers).collect()
 }
 
-/// Where a peer can be reached, as it says itself.
+/// The addresses that a peer has published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     /// The peer, with a few of its addresses.
     pub(crate) addr: PeerAddr,
-    /// When it said so by its own clock, in minutes since 1970.
+    /// When the peer wrote the record, in minutes since 1970 by its own clock.
     pub(crate) renewed: u64,
 }
 
 impl Record {
-    /// Whether it counts at `minute`.
     pub(crate) fn is_fresh(&self, minute: u64) -> bool {
         self.renewed.abs_diff(minute) <= EXPIRE
     }
 }
 
-/// All that nodes of the DHT hold of a slot. They may hold different versions.
+/// The merged versions of a slot. Different DHT nodes may hold different versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
     /// The highest sequence number of a version, if there is any.
     pub(crate) seq: Option<i64>,
     /// The latest record of each peer.
     pub(crate) records: BTreeMap<PeerId, Record>,
-    /// Versions that cannot be read.
+    /// Number of versions that cannot be read.
     pub(crate) unreadable: usize,
 }
 
 impl Page {
-    /// Adds a version, without records if it cannot be read. Its sequence number counts all the same.
+    /// Merges a version. `records` is `None` for an unreadable version, whose sequence number still
+    /// counts.
     pub(crate) fn add(&mut self, seq: i64, records: Option<Vec<Record>>) {
         self.seq = self.seq.max(Some(seq));
         self.unreadable += usize::from(records.is_none());
@@ -98,7 +100,8 @@ impl Page {
     }
 }
 
-/// What a slot holds. The relays come first, because most peers of a network share a few.
+/// The wire format of a slot. Relays are stored once in a table, because most peers share a few
+/// relays.
 #[derive(Serialize, Deserialize)]
 struct Content {
     relays: Vec<String>,
@@ -111,11 +114,11 @@ struct Listed {
     /// The minute of the slot's hour.
     minute: u8,
     ips: Vec<SocketAddr>,
-    /// Which of the relays it uses.
+    /// An index into `Content::relays`.
     relay: Option<u8>,
 }
 
-/// Encodes as many of `records` as `limit` bytes and the slot hold, the first ones first.
+/// Encodes the longest prefix of `records` that fits a slot and `limit` bytes.
 pub(crate) fn encode(records: &[Record], limit: usize) -> Result<Vec<u8>, EncodeError> {
     let mut count = records.len().min(MAX_RECORDS);
     loop {
@@ -151,12 +154,12 @@ fn content(records: &[Record]) -> Content {
     Content { relays, records }
 }
 
-/// The relay of a peer that its record has room for.
+/// Returns the peer's first relay whose URL fits a record.
 pub(crate) fn relay(addr: &PeerAddr) -> Option<&String> {
     addr.relays.iter().find(|relay| relay.len() <= MAX_RELAY)
 }
 
-/// Decodes the records of a slot; anything may follow them. Records that cannot be are left out.
+/// Decodes the records of a slot. Trailing bytes and invalid records are ignored.
 pub(crate) fn decode(slot: Slot, bytes: &[u8]) -> Result<Vec<Record>, DecodeError> {
     let (content, _) = wire::decode_first::<Content>(bytes)?;
     let sound = content.records.into_iter().take(MAX_RECORDS);

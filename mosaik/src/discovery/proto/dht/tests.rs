@@ -50,14 +50,14 @@ impl Draw {
     }
 }
 
-/// Nodes of the DHT that store a slot.
+/// Number of DHT nodes that store a slot.
 const REPLICAS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    /// It may be time to look.
+    /// A lookup may be due.
     Wake,
-    /// What was read is complete.
+    /// The read completes.
     Read,
     /// The write reaches one node of the DHT.
     Store(usize),
@@ -67,7 +67,7 @@ enum Step {
 
 struct Node {
     listing: Listing,
-    /// By how much its clock is ahead, in milliseconds.
+    /// How far the node's clock is ahead, in milliseconds.
     skew: u64,
     is_busy: bool,
     write: Option<Write>,
@@ -78,9 +78,9 @@ struct World {
     draw: Draw,
     nodes: Vec<Node>,
     numbers: BTreeMap<PeerId, usize>,
-    /// The part of the network that each node is in, unless it is dead. Those of one part know each other.
+    /// The partition of each node, or `None` if it is dead. Nodes in one partition know each other.
     parts: Vec<Option<usize>>,
-    /// What each node of the DHT holds of a slot.
+    /// The version of each slot on each DHT node.
     stored: BTreeMap<(Slot, usize), (i64, Vec<Record>)>,
     queue: BTreeSet<(u64, usize, Step)>,
     writes: usize,
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    /// Two nodes reach each other, and so all nodes of their parts.
+    /// Connects two nodes, which merges their partitions.
     fn dial(&mut self, n: usize, other: usize) {
         let (to, from) = (self.parts[n], self.parts[other]);
         if from.is_none() || from == to {
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    /// As nodes of the DHT do: only a writer that names the version which is there may replace it.
+    /// Applies a write as a DHT node does: the writer must name the stored version to replace it.
     fn store(&mut self, n: usize, replica: usize) {
         let Some(write) = self.nodes[n].write.clone() else {
             return;
@@ -248,7 +248,7 @@ fn seconds(millis: u64) -> f64 {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whenever they start, also across a full hour, and with clocks that differ by up to 20 minutes.
+    /// Covers any start time, including across a full hour, and clock skews of up to 20 minutes.
     #[test]
     fn nodes_that_start_within_a_minute_meet(
         seed in any::<u64>(),
@@ -265,7 +265,7 @@ proptest! {
         prop_assert!(world.has_met(), "not met {} s after the last start", seconds(world.now - begin - last));
     }
 
-    /// Two nodes meet within 15 s whenever both are there, however long the first one was alone before.
+    /// Two nodes meet within 15 s of the second start, however long the first node was alone.
     #[test]
     fn node_that_starts_later_finds_the_first(seed in any::<u64>(), begin in 5 * HOUR..7 * HOUR, later in 0..2 * HOUR) {
         let mut world = World::new(seed, begin, &[0, later]);
@@ -305,7 +305,7 @@ proptest! {
     }
 }
 
-/// And at any time somebody is listed whom a node that starts can find.
+/// Also checks that a starting node would find listed peers at any time.
 #[test]
 fn large_network_writes_no_more_than_a_small_one() {
     let writes_of = |count: usize| {
@@ -351,7 +351,7 @@ fn two_halves_that_lost_each_other_meet_again() {
     assert!(world.has_met());
 }
 
-/// What one node knows, without the others.
+/// A single node with a scripted catalog and DHT.
 struct Alone {
     listing: Listing,
     now: Time,
@@ -373,7 +373,7 @@ impl Alone {
         Self::MINUTE + self.now.since(EPOCH).as_secs() / 60
     }
 
-    /// Waits until it looks; how long that was.
+    /// Advances to the next lookup and returns the elapsed time.
     fn wait(&mut self) -> Duration {
         let began = self.now;
         while !self.listing.is_due(self.now, self.known.is_empty()) {
@@ -382,7 +382,7 @@ impl Alone {
         self.now.since(began)
     }
 
-    /// Has it find these records, of peers and minutes, in its own slot.
+    /// Simulates a read that finds these `(peer, minute)` records in the node's own slot.
     fn read(&mut self, records: &[(usize, u64)]) -> Outcome {
         let minute = self.minute();
         let records = records.iter().map(|(n, renewed)| Record {
@@ -418,7 +418,7 @@ fn lonely_node_looks_often_at_first_and_rarely_later() {
     assert_eq!(node.wait(), FIRST_LOOK);
     let mut waits = Vec::new();
     for _ in 0..18 {
-        assert_eq!(node.read(&own(&node)).write, None, "it is listed");
+        assert_eq!(node.read(&own(&node)).write, None, "the node is already listed");
         waits.push(node.wait().as_secs());
     }
     assert_eq!(waits[..12], [5; 12]);
@@ -493,11 +493,11 @@ fn write_keeps_the_records_of_others_but_those_of_the_dead() {
     let write = first.write.clone().unwrap();
     assert_eq!((write.seq, write.previous), (8, Some(7)));
     assert_eq!(first.found, in_order([1, 2, 3]));
-    // One is gone, and with it what it wrote before; a later record says that it is back.
+    // Peer 2 is lost, so its old record is dropped. A later record shows that it is back.
     node.knows([1]);
     let second = node.read(&records);
     assert_eq!(listed(&second), [0, 1, 3].map(peer));
-    // It may live elsewhere, in a part of the network that this one has lost.
+    // The peer is still reported, because it may be alive in another partition.
     assert_eq!(second.found, first.found);
     let third = node.read(&[(1, now + 1), (2, now)]);
     assert_eq!(listed(&third), [0, 1, 2].map(peer));
@@ -514,7 +514,7 @@ fn node_does_not_write_while_enough_of_its_peers_are_listed() {
     let mut node = Alone::new();
     let now = node.minute();
     let records: Vec<_> = (1..=ENOUGH).map(|n| (n, now)).collect();
-    assert!(node.read(&records).write.is_some(), "it knows none of them");
+    assert!(node.read(&records).write.is_some(), "unknown peers must not count");
     node.knows(1..=ENOUGH);
     assert_eq!(node.read(&records).write, None);
     assert!(node.read(&records[1..]).write.is_some());

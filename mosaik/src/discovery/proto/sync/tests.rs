@@ -144,7 +144,8 @@ fn first_release_gets_differing_buckets_and_no_ranges() {
     ] {
         let mut exchange = Exchange::new();
         let out = receive(&mut exchange, &ours, first_release_hello(&theirs));
-        // The first release takes our digest for a different one, so it sends and expects `Done` in any case.
+        // Our digest never matches in the first release, so that release always sends and expects
+        // `Done`.
         let [
             Output::Send(Message::Hello { .. }),
             Output::Stream { batches, .. },
@@ -169,7 +170,7 @@ fn first_release_gets_differing_buckets_and_no_ranges() {
 fn first_release_answers_an_exchange_that_we_begin() {
     let (ours, mut exchange) = (holdings(1..9), Exchange::new());
     exchange.handle(Input::Begin, &ours, &mut Vec::new());
-    // The bytes of that release: a hello with 256 empty buckets and no burial, then `Done`.
+    // The first release's bytes: a hello with 256 empty buckets and no `buried` entry, then `Done`.
     let hello = [&[0, 0x80, 2][..], &[0; 256], &[0]].concat();
     let out = receive(&mut exchange, &ours, wire::decode(&hello).unwrap());
     let [Output::Stream { batches, .. }] = &out[..] else {

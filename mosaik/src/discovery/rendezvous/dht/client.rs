@@ -1,4 +1,4 @@
-//! A client of the Mainline DHT: the only place that names the crate `mainline`, but for the type of a key.
+//! A client of the Mainline DHT. Apart from a key type, only this file uses the `mainline` crate.
 
 use std::{
     collections::BTreeSet,
@@ -15,23 +15,23 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// How long the look-up of the names of the nodes to start from may take.
+/// Timeout for resolving the names of the DHT's bootstrap nodes.
 const START: Duration = Duration::from_secs(10);
-/// How long it may take to read a slot, or to write one.
+/// Timeout for reading or writing a slot.
 const QUERY: Duration = Duration::from_secs(15);
-/// Age at which a client is replaced. After 15 minutes one that is not behind a NAT would begin to serve others.
+/// Age at which a client is replaced. After 15 minutes, a client that is not behind a NAT would
+/// become a DHT server.
 const MAX_AGE: Duration = Duration::from_secs(600);
 
 /// A client of the DHT.
 ///
-/// Its thread wakes 20 times a second: drop it when there is nothing to do for a while.
+/// The client's thread wakes 20 times a second, so drop the client during long idle periods.
 #[derive(Debug)]
 pub(super) struct Client {
     dht: AsyncDht,
     since: Instant,
 }
 
-/// Why the DHT could not be asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DhtError {
     /// Give the addresses as `host:port`, and check the machine's DNS.
@@ -49,7 +49,8 @@ pub(crate) enum DhtError {
 }
 
 impl Client {
-    /// A client that starts from these nodes, given as `host:port`, or from the public ones.
+    /// Starts a client that bootstraps from `nodes` (`host:port`), or from the public nodes if
+    /// `None`.
     pub(super) async fn start(nodes: Option<&[String]>) -> Result<Self, DhtError> {
         let public = DEFAULT_BOOTSTRAP_NODES.map(ToOwned::to_owned);
         let nodes = nodes.map_or_else(|| public.to_vec(), <[String]>::to_vec);
@@ -64,12 +65,12 @@ impl Client {
         }
     }
 
-    /// Whether it may go on.
+    /// Whether the client is younger than `MAX_AGE` and may be reused.
     pub(super) fn is_young(&self) -> bool {
         rt::now() < self.since + MAX_AGE
     }
 
-    /// All that nodes hold of a slot.
+    /// Reads and merges all versions of a slot that DHT nodes hold.
     pub(super) async fn read(&self, keys: &Keys, slot: Slot) -> Result<Page, DhtError> {
         let (key, salt) = (keys.signer(slot).verifying_key(), keys.salt(slot));
         let query = async {
@@ -110,7 +111,7 @@ impl Client {
     }
 }
 
-/// Looks the names up, and starts the client. Blocks.
+/// Resolves the names and starts the client. Blocks the thread.
 fn connect(nodes: &[String]) -> Result<Dht, DhtError> {
     let (mut bootstrap, mut why) = (Vec::<SocketAddrV4>::new(), "none was given".to_owned());
     for node in nodes {
@@ -122,7 +123,8 @@ fn connect(nodes: &[String]) -> Result<Dht, DhtError> {
             Err(error) => why = format!("{node}: {error}"),
         }
     }
-    // With an empty list there would be nobody to ask, and with none the crate would ask the public nodes.
+    // An empty list leaves no node to query, and `None` would make the crate query the public
+    // nodes.
     if bootstrap.is_empty() {
         return Err(DhtError::Bootstrap(why));
     }
@@ -180,7 +182,7 @@ mod tests {
         client.write(&keys, &write).await.unwrap();
         let page = client.read(&keys, SLOT).await.unwrap();
         assert_eq!(page.records.into_values().collect::<Vec<_>>(), [record]);
-        // The version that it replaces is not there any more.
+        // The write names a previous version that has been replaced.
         let refused = client.write(&keys, &write).await;
         assert!(
             matches!(refused, Err(DhtError::NotStored(_))),

@@ -1,4 +1,5 @@
-//! What only the members of a network can derive: where its slots are in the DHT, and what they say.
+//! Derives the keys that locate and encrypt a network's DHT slots. Only members of the network can
+//! derive them.
 
 use std::fmt;
 
@@ -6,24 +7,23 @@ use mainline::SigningKey;
 
 use crate::{discovery::proto::dht::Slot, id::NetworkId};
 
-/// Length of a sealed slot in bytes, whatever it says. Nodes of the DHT refuse more than some 990.
+/// Fixed length of a sealed slot, in bytes. DHT nodes refuse more than about 990 bytes.
 pub(super) const SEALED: usize = 950;
 const NONCE: usize = 24;
 const MAC: usize = blake3::OUT_LEN;
-/// Bytes that a slot has room for.
+/// Capacity of a slot, in bytes.
 pub(super) const CONTENT: usize = SEALED - NONCE - MAC;
 
-/// The keys of a network's slots, of every hour.
+/// The keys of a network's slots, for all hours.
 ///
-/// Whoever lacks the network's id, or its secret, sees keys that look random and change each hour, and sealed bytes of
-/// one length.
+/// An outsider that lacks the network's id or secret sees only fixed-length ciphertext under
+/// random-looking keys that change each hour.
 #[derive(Clone)]
 pub(crate) struct Keys {
     root: [u8; 32],
 }
 
 impl Keys {
-    /// The keys of the network with this id and shared secret.
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("mosaik/rendezvous/1");
         hasher.update(network.as_bytes());
@@ -33,17 +33,16 @@ impl Keys {
         }
     }
 
-    /// The key that signs a slot. Its public half says where the slot is, together with the salt.
+    /// The key that signs a slot. The public key and the salt determine the slot's location.
     pub(super) fn signer(&self, slot: Slot) -> SigningKey {
         SigningKey::from_bytes(&self.derive("signature", slot))
     }
 
-    /// The salt of a slot.
     pub(super) fn salt(&self, slot: Slot) -> [u8; 32] {
         self.derive("salt", slot)
     }
 
-    /// Seals what a slot says. No two calls may share a `nonce`.
+    /// Pads, encrypts and authenticates the content of a slot. The `nonce` must be unique.
     pub(super) fn seal(&self, slot: Slot, nonce: [u8; NONCE], content: &[u8]) -> Vec<u8> {
         let mut sealed = vec![0; SEALED - MAC];
         sealed[..NONCE].copy_from_slice(&nonce);
@@ -55,13 +54,13 @@ impl Keys {
         sealed
     }
 
-    /// What a slot says, followed by zeros; none if it was not sealed by a member.
+    /// Returns the zero-padded content of a slot, or `None` if it was not sealed by a member.
     pub(super) fn open(&self, slot: Slot, sealed: &[u8]) -> Option<Vec<u8>> {
         if sealed.len() != SEALED {
             return None;
         }
         let (covered, mac) = sealed.split_last_chunk::<MAC>()?;
-        // Takes the same time whatever differs.
+        // The comparison runs in constant time.
         if self.mac(slot, covered) != *mac {
             return None;
         }
@@ -71,7 +70,8 @@ impl Keys {
         Some(content)
     }
 
-    /// Adds the key stream, or takes it away: the extended output of keyed BLAKE3 over the nonce.
+    /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
+    /// the nonce.
     fn cover(&self, slot: Slot, nonce: &[u8; NONCE], bytes: &mut [u8]) {
         let mut stream = vec![0; bytes.len()];
         let mut hasher = blake3::Hasher::new_keyed(&self.derive("encryption", slot));
@@ -95,7 +95,7 @@ impl Keys {
 }
 
 impl fmt::Debug for Keys {
-    /// Says nothing of the keys.
+    /// Omits the key material.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keys").finish_non_exhaustive()
     }
@@ -121,7 +121,7 @@ mod tests {
             assert_ne!(other.signer(SLOT), own.signer(SLOT));
             assert_ne!(other.salt(SLOT), own.salt(SLOT));
         }
-        // One that was copied from an earlier hour, or to another slot.
+        // A value that was copied to another hour or slot does not open.
         for slot in [Slot { hour: 8, ..SLOT }, Slot { number: 2, ..SLOT }] {
             assert_eq!(own.open(slot, &sealed), None);
             assert_ne!(own.signer(slot), own.signer(SLOT));

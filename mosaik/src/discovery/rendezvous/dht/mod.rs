@@ -1,7 +1,7 @@
 //! The Mainline DHT as a source of peers.
 //!
-//! `proto::dht` decides what is read and written when. [`keys`] derives where in the DHT that is, and seals it;
-//! [`client`] asks the DHT; [`run`] is the task that puts them together.
+//! `proto::dht` schedules the reads and writes. [`keys`] locates and seals the slots, and
+//! [`client`] queries the DHT. [`run`] is the task that connects these parts.
 
 mod client;
 mod keys;
@@ -27,18 +27,17 @@ use crate::{
 /// A client is kept if it is needed again within this time.
 const KEEP: Duration = Duration::from_secs(10);
 
-/// How the DHT is used.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// Where the network's slots are.
+    /// The keys that locate and seal the network's slots.
     pub(crate) keys: Keys,
-    /// Where they are under other secrets that the node accepts. It looks there, and lists itself only under its own.
+    /// The keys of the other secrets that the node accepts. Their slots are read but never written.
     pub(crate) also_read: Vec<Keys>,
     /// The nodes of the DHT to start from, as `host:port`; the public ones by default.
     pub(crate) bootstrap: Option<Vec<String>>,
 }
 
-/// Looks for peers in the DHT, and lists this one there, until dropped.
+/// Looks up peers in the DHT and lists this node there, until dropped.
 pub(in crate::discovery) async fn run(shared: Arc<Shared>, finder: Finder, config: Config) {
     let mut task = Task {
         listing: Listing::new(shared.me(), shared.time()),
@@ -51,7 +50,8 @@ pub(in crate::discovery) async fn run(shared: Arc<Shared>, finder: Finder, confi
     };
     loop {
         task.wait().await;
-        // The crate's own thread panics rather than fail. Then there is another client next time.
+        // The `mainline` thread panics instead of returning errors. The next lookup then starts a
+        // new client.
         let looked = AssertUnwindSafe(task.look()).catch_unwind().await;
         let error = match looked {
             Ok(Ok(())) => continue,
@@ -72,12 +72,12 @@ struct Task {
     client: Option<Client>,
     /// Where this node can be reached.
     addr: watch::Receiver<PeerAddr>,
-    /// Whether a group has hurried the first look.
+    /// Whether a waiting group has brought the first lookup forward.
     is_hurried: bool,
 }
 
 impl Task {
-    /// Waits until it is time to look.
+    /// Waits until the next lookup is due.
     async fn wait(&mut self) {
         let shared = self.shared.clone();
         let mut snapshots = shared.snapshots.clone();
@@ -108,7 +108,7 @@ impl Task {
         }
     }
 
-    /// Reads the slots, reports who is listed, and writes if need be.
+    /// Reads the slots, reports the listed peers, and writes if necessary.
     async fn look(&mut self) -> Result<(), DhtError> {
         let client = match self.client.take().filter(Client::is_young) {
             Some(client) => client,
@@ -142,12 +142,13 @@ impl Task {
             let now = self.shared.time();
             self.listing.on_written(now, rt::random_u64());
             match written {
-                // Others write at the same time. The next look shows whose version stands.
+                // Other nodes are writing concurrently. The next lookup shows which version won.
                 Err(error @ DhtError::NotStored(_)) => tracing::debug!(%error, "not listed yet"),
                 written => written?,
             }
         } else {
-            // Not before this node is listed: of two that start together, one has to find the other.
+            // The lookup only counts once this node is listed. If two nodes start together, one
+            // must find the other.
             self.finder.looked();
         }
         self.client = Some(client);
@@ -158,7 +159,7 @@ impl Task {
 /// Reads the slots that may hold peers at `minute`, in minutes since 1970.
 ///
 /// # Errors
-/// When no slot could be read.
+/// Fails if no slot could be read.
 async fn read(client: &Client, keys: &Keys, minute: u64) -> Result<BTreeMap<Slot, Page>, DhtError> {
     let reads = slots(minute).into_iter();
     let reads = reads.map(|slot| async move { (slot, client.read(keys, slot).await) });
@@ -175,7 +176,7 @@ async fn read(client: &Client, keys: &Keys, minute: u64) -> Result<BTreeMap<Slot
     }
 }
 
-/// The addresses that a record has room for: those that most peers can use.
+/// Returns the most widely reachable addresses that fit a record.
 fn listed(shared: &Shared, addr: &PeerAddr) -> PeerAddr {
     PeerAddr {
         relays: relay(addr).into_iter().cloned().collect(),
@@ -183,10 +184,10 @@ fn listed(shared: &Shared, addr: &PeerAddr) -> PeerAddr {
     }
 }
 
-/// What is published for a network: the records of all slots, and how many versions of them cannot be read.
+/// Returns the records in all slots of a network, and the number of unreadable versions.
 ///
 /// # Errors
-/// When the DHT does not answer.
+/// Fails if the DHT does not answer.
 #[cfg(feature = "cli")]
 pub(crate) async fn published(config: &Config) -> Result<Page, DhtError> {
     let client = Client::start(config.bootstrap.as_deref()).await?;

@@ -66,7 +66,7 @@ impl Overlay {
                 overlay.run(Duration::from_secs(1).div_f64(n as f64)).await;
             }
         }
-        // A node with few neighbours joins again, as the driver has it.
+        // A node with few neighbours joins again, as in the driver.
         for _ in 0..3 {
             for addr in &addrs {
                 let other = one_of(addrs.len());
