@@ -1,4 +1,4 @@
-//! What a group can host, by whichever of the two ways it was written.
+//! The common interface of hand-written state machines and `#[mosaik::group]` types.
 
 use std::{any::type_name, sync::Arc};
 
@@ -7,42 +7,44 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Ctx, Here, Interface, StateMachine, interface::number};
 use crate::wire::{self, DecodeError, Rules, Unwritable};
 
-/// Bytes of outputs of one batch beyond which it counts as a panic: 8 MiB, so that a frame holds them.
+/// Maximum size of the outputs of one batch: 8 MiB, so that they fit in a frame. Larger outputs
+/// count as a panic.
 pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 
-/// What a group can host: every [`StateMachine`], and every type with `#[mosaik::group]`.
+/// A type that a group can replicate: any [`StateMachine`], or any type with `#[mosaik::group]`.
 ///
-/// It is not implemented by hand: what it consists of is no part of the public interface.
+/// Do not implement this trait by hand. Its items are not part of the public API.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no commands and queries that a group could run",
     label = "this is no state of a group yet",
     note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`"
 )]
 pub trait Application: Default + Send + Sync + 'static {
-    /// A command, decoded.
+    /// A decoded command.
     #[doc(hidden)]
     type Operation: Send + 'static;
-    /// The whole state, as it is stored.
+    /// The whole state in its stored form.
     #[doc(hidden)]
     type Image: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Whether each command begins with its number; else all that members have in common is the type of commands.
+    /// Whether each command begins with its method number. If not, all members must use the same
+    /// command type.
     #[doc(hidden)]
     const NAMED: bool = true;
 
-    /// Whether the time that commands see ignores clocks that are set.
+    /// Whether the time that commands see ignores wall clock adjustments.
     #[doc(hidden)]
     const STEADY_TIME: bool = false;
 
-    /// What members compare.
+    /// Returns the schemas that members compare to check that they are compatible.
     #[doc(hidden)]
     fn interface() -> Interface;
 
-    /// The command that `bytes` begin with, and what follows it.
+    /// Decodes the first command in `bytes` and returns it with the remaining bytes.
     #[doc(hidden)]
     fn decode(bytes: &[u8]) -> Result<(Self::Operation, &[u8]), Unknown>;
 
-    /// Applies a command, and appends what it returns.
+    /// Applies a command and appends its output to `reply`.
     #[doc(hidden)]
     fn run(
         &mut self,
@@ -51,30 +53,34 @@ pub trait Application: Default + Send + Sync + 'static {
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
 
-    /// Answers a query from the state that is here; only that keeps commands waiting.
+    /// Answers a query from the local state. Commands are blocked only while the state is read.
     #[doc(hidden)]
     fn ask(here: &Here<'_, Self>, query: &[u8], reply: &mut Reply) -> Result<(), AskError>;
 
-    /// The state as it is.
+    /// Captures the current state for a snapshot.
     #[doc(hidden)]
     fn image(&self) -> Self::Image;
 
-    /// The state that an image was taken of.
+    /// Rebuilds the state from an image.
     #[doc(hidden)]
     fn from_image(image: Self::Image) -> Self;
 
-    /// What is compared among replicas in place of what commands return, if that may be encoded in several ways: the
-    /// same in states that came to be in the same way. It has as many bytes in all of them.
+    /// Returns a value that replicas compare instead of command outputs, for outputs with several
+    /// possible encodings.
+    ///
+    /// States with the same history must return the same value. An output must still have the same
+    /// encoded length on all replicas.
     #[doc(hidden)]
     fn mark(&self) -> Option<u64> {
         None
     }
 
-    /// Takes the place of another state on the same replica: takes over what is no state of the group.
+    /// Called when this state replaces another on the same replica, to take over data that is not
+    /// replicated.
     #[doc(hidden)]
     fn succeed(&mut self, _before: &mut Self) {}
 
-    /// It was imported, in the entry at `index`, into a group that lives by this charter.
+    /// Called after the entry at `index` imported this state into the given charter.
     #[doc(hidden)]
     fn imported(&mut self, _charter_id: [u8; 16], _index: u64) {}
 
@@ -84,8 +90,8 @@ pub trait Application: Default + Send + Sync + 'static {
         false
     }
 
-    /// All entries up to `applied` are applied, and what they did may be shown to who looks without a lock. Called
-    /// with no command under way, if there is news.
+    /// Publishes the effects of all entries up to `applied` to lock-free readers. Called between
+    /// commands, and only if `has_news` is true.
     #[doc(hidden)]
     fn publish(&mut self, _applied: u64) {}
 }
@@ -128,42 +134,42 @@ impl<M: StateMachine> Application for M {
     }
 }
 
-/// What commands and queries return, encoded one after the other.
+/// A buffer for the encoded outputs of commands, or for the answer to a query.
 #[derive(Debug, Default)]
 pub struct Reply {
     pub(super) bytes: Vec<u8>,
-    /// Where the outputs begin that stand or fall together.
+    /// Start of the current run of outputs, which are sent or dropped together.
     from: usize,
-    /// The same place in what the released version would have encoded.
+    /// The equivalent of `from` in the released version's encoding.
     released_from: usize,
-    /// Whether one of these outputs cannot be sent. Then none of them is.
+    /// Whether an output of the current run cannot be sent. If so, the whole run is dropped.
     is_lost: bool,
-    /// Whether it is the answer to a query, which no replica compares.
+    /// Whether this is the answer to a query. Replicas do not compare query answers.
     is_answer: bool,
     rules: Arc<Rules>,
-    /// The same as the released version encodes it, once that differs.
+    /// The outputs in the released version's encoding. `None` while that equals `bytes`.
     pub(super) released: Option<Released>,
 }
 
-/// What commands return, as the released version encodes it.
+/// Command outputs in the encoding of the released version.
 ///
-/// That version gives readers of some types other values than were returned. Replicas compare these bytes all the same,
-/// so members of both versions agree, and so does who applies an old log again.
+/// For some types, that encoding decodes to a different value than the command returned. Replicas
+/// still compare these bytes, so digests match across both versions and when an old log is
+/// replayed.
 #[derive(Debug, Default)]
 pub(crate) struct Released {
     pub(super) bytes: Vec<u8>,
-    /// Where the outputs of each command end, if the commands stand apart.
+    /// End offset of each command's output, if the commands are independent calls.
     pub(super) ends: Vec<usize>,
 }
 
 impl Reply {
-    /// What was put.
     #[cfg(test)]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// For the outputs of commands, which follow `bytes`.
+    /// Creates a buffer that appends command outputs to `bytes`.
     pub(super) fn of_commands(rules: Arc<Rules>, bytes: Vec<u8>) -> Self {
         Self {
             bytes,
@@ -176,14 +182,13 @@ impl Reply {
         }
     }
 
-    /// For the answer to a query.
     pub(super) fn of_query(rules: Arc<Rules>) -> Self {
         let mut reply = Self::of_commands(rules, Vec::new());
         reply.is_answer = true;
         reply
     }
 
-    /// Begins the outputs of a command that stands apart.
+    /// Begins the output of an independent call.
     pub(super) fn begin(&mut self) {
         self.from = self.bytes.len();
         self.released_from = self.released_len();
@@ -192,11 +197,12 @@ impl Reply {
 
     /// Appends a value.
     ///
-    /// An output that readers would take for another is left out, with those that belong to it: the caller gets an error.
-    /// The command is applied all the same, as the released version applies it.
+    /// If an output would decode to a different value, all outputs of its batch or independent call
+    /// are dropped. The caller then gets an error. The command is still applied, as in the released
+    /// version.
     ///
     /// # Errors
-    /// When postcard does not carry its type, or there is too much.
+    /// Fails if postcard cannot encode the type, or if the outputs exceed 8 MiB.
     pub fn put<T: Serialize>(&mut self, value: &T) -> Result<(), Unencodable> {
         let start = self.bytes.len();
         let written = self.write(value);
@@ -225,7 +231,7 @@ impl Reply {
         Ok(())
     }
 
-    /// Writes a value. Returns whether the released version would have written other bytes.
+    /// Writes a value. Returns whether the released version would have encoded it differently.
     fn write<T: Serialize>(&mut self, value: &T) -> Result<bool, Unwritable> {
         let start = self.bytes.len();
         let differs = wire::write_compared(value, &self.rules, &mut self.bytes)?;
@@ -236,13 +242,12 @@ impl Reply {
         Ok(differs)
     }
 
-    /// Length of what the released version would have encoded.
     pub(super) fn released_len(&self) -> usize {
         let released = self.released.as_ref();
         released.map_or(self.bytes.len(), |released| released.bytes.len())
     }
 
-    /// Notes that the outputs of a command which stands apart end here.
+    /// Records the end offset of an independent call's output.
     pub(super) fn end(&mut self, ends: &mut Vec<usize>) {
         if let Some(released) = &mut self.released {
             let before = &ends[released.ends.len()..];
@@ -261,7 +266,7 @@ fn check_len(len: usize) -> Result<(), Unencodable> {
     Ok(())
 }
 
-/// What was returned cannot be encoded: use types that postcard carries, and return less at once.
+/// An output cannot be encoded. Use types that postcard supports, and return less data at once.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unencodable(pub(super) String);
@@ -274,7 +279,7 @@ impl Unencodable {
     }
 }
 
-/// These bytes are no command or query of this version: update this member.
+/// The bytes are not a command or query that this version knows. Update this member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
 pub struct Unknown(Reason);
@@ -290,12 +295,11 @@ enum Reason {
 }
 
 impl Unknown {
-    /// There is no method of this number.
+    /// Creates the error for an unknown method number.
     pub fn method(id: u64) -> Self {
         Self(Reason::Method(id))
     }
 
-    /// The number of which there is no method, if that is what is wrong.
     pub(crate) fn unknown_number(&self) -> Option<u64> {
         match self.0 {
             Reason::Method(number) => Some(number),
@@ -303,10 +307,10 @@ impl Unknown {
         }
     }
 
-    /// The number that `bytes` begin with, and the arguments that follow it.
+    /// Splits `bytes` into the method number and the encoded arguments.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if `bytes` is too short to hold a method number.
     pub fn number(bytes: &[u8]) -> Result<(u64, &[u8]), Self> {
         match bytes.split_first_chunk() {
             Some((number, arguments)) => Ok((u64::from_le_bytes(*number), arguments)),
@@ -314,23 +318,23 @@ impl Unknown {
         }
     }
 
-    /// The arguments that `bytes` begin with, and what follows them.
+    /// Decodes the arguments at the start of `bytes` and returns them with the remaining bytes.
     ///
     /// # Errors
-    /// When they are not of these types.
+    /// Fails if the arguments do not decode as `T`.
     pub fn arguments<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Self> {
         Self::unless(wire::decode_first(bytes))
     }
 
-    /// The arguments that fill `bytes`.
+    /// Decodes arguments that occupy all of `bytes`.
     ///
     /// # Errors
-    /// When they are not of these types.
+    /// Fails if the arguments do not decode as `T`.
     pub fn all_arguments<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Self> {
         Self::unless(wire::decode(bytes))
     }
 
-    /// What was decoded, if it could be.
+    /// Converts a decoding error into this type.
     pub(super) fn unless<T>(decoded: Result<T, DecodeError>) -> Result<T, Self> {
         decoded.map_err(|error| Self(Reason::Arguments(error)))
     }
@@ -339,13 +343,13 @@ impl Unknown {
 /// Why a query has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// It is none of this version.
+    /// This version does not know the query.
     #[error("not a query of this version: {0}")]
     Unknown(#[from] Unknown),
-    /// A command has panicked and is being undone: ask again once that is done.
+    /// A panicked command is being undone. Retry afterwards.
     #[error("the state is being restored")]
     Restoring,
-    /// Its answer cannot be encoded.
+    /// The answer cannot be encoded.
     #[error(transparent)]
     Answer(#[from] Unencodable),
 }

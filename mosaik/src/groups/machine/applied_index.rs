@@ -1,6 +1,7 @@
-//! How far a replica has applied its log, and those who wait for it to get further.
+//! The index of a replica's last applied entry, and the tasks that wait for it to advance.
 //!
-//! Thousands may wait for different indices at once, so each is woken only when its own is reached.
+//! Thousands of tasks may wait for different indices, so each task is woken only when its own index
+//! is reached.
 
 use std::{
     collections::BTreeMap,
@@ -16,10 +17,10 @@ use std::{
 use super::local_results::LocalResults;
 use crate::rt::lock;
 
-/// A log index that only grows, but for [`reset`](Self::reset).
+/// A log index that never decreases, except through [`reset`](Self::reset).
 #[derive(Debug, Default)]
 pub(crate) struct AppliedIndex {
-    /// One above the index, so that zero says that nothing was applied.
+    /// The index plus one. Zero means that nothing has been applied.
     next: AtomicU64,
     waiting: Mutex<IndexWaiters>,
     outcomes: LocalResults,
@@ -27,23 +28,23 @@ pub(crate) struct AppliedIndex {
 
 #[derive(Debug, Default)]
 struct IndexWaiters {
-    /// By the index that is waited for, and a number that tells those apart who wait for the same.
+    /// Keyed by the awaited index and a unique waiter number.
     wakers: BTreeMap<(u64, u64), Waker>,
     numbers: u64,
 }
 
 impl AppliedIndex {
-    /// The index; `None` while nothing was applied.
+    /// Returns `None` if nothing has been applied.
     pub(crate) fn get(&self) -> Option<u64> {
         self.next.load(Ordering::Acquire).checked_sub(1)
     }
 
-    /// What it answers those who sent something to the leader.
+    /// Returns the local replica's results for items that this node sent to the leader.
     pub(crate) fn outcomes(&self) -> &LocalResults {
         &self.outcomes
     }
 
-    /// Everything up to `index` is applied: wakes who waited for it.
+    /// Records that all entries up to `index` are applied, and wakes their waiters.
     pub(crate) fn advance(&self, index: u64) {
         let next = index.saturating_add(1);
         if self.next.fetch_max(next, Ordering::AcqRel) >= next {
@@ -59,7 +60,7 @@ impl AppliedIndex {
         }
     }
 
-    /// The state was thrown away; those who wait go on waiting.
+    /// Resets the index after the state was discarded. Waiters keep waiting.
     pub(crate) fn reset(&self) {
         self.next.store(0, Ordering::Release);
     }
@@ -74,7 +75,7 @@ impl AppliedIndex {
     }
 }
 
-/// Completes when an index is reached: see [`AppliedIndex::reach`].
+/// The future returned by [`AppliedIndex::wait_for`].
 #[derive(Debug)]
 pub(crate) struct WaitFor<'a> {
     progress: &'a AppliedIndex,
@@ -96,7 +97,8 @@ impl Future for WaitFor<'_> {
             return Poll::Ready(());
         }
         let mut waiting = lock(&self.progress.waiting);
-        // It may have been reached before the lock was: who advances takes the lock after that.
+        // Check again under the lock to avoid a lost wakeup. `advance` stores the index before it
+        // takes the lock.
         if self.is_reached() {
             return Poll::Ready(());
         }
@@ -138,7 +140,7 @@ mod tests {
         progress.advance(1);
         first.await;
         assert!(third.as_mut().now_or_never().is_none());
-        // Going back is no progress.
+        // A lower index is ignored.
         progress.advance(0);
         assert_eq!(progress.get(), Some(1));
         progress.advance(2);

@@ -1,4 +1,4 @@
-//! A replica: applies the entries of a log to a state.
+//! Applies log entries to the state of a replica.
 
 use std::{cell::Cell, collections::BTreeMap, time::Duration};
 
@@ -31,53 +31,54 @@ use crate::{
     wire::{self, EncodeError},
 };
 
-/// Bytes of an answer beyond which it is not copied.
+/// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
 const LARGE: usize = 4096;
 
-/// Applies the entries of a log, one after the other, to a [`Machine`] and what is replicated besides it.
+/// Applies log entries in order to a [`Machine`] and to the replicated metadata.
 ///
-/// A command that panics leaves it *broken*: it applies nothing more until it is taken back to before that
-/// entry. What panicked is remembered, and answers the panic when the entry is applied again.
-/// [`replay`](super::replay) does all that.
+/// If a command panics, the applier is *broken* and applies nothing until it is rewound to before
+/// that entry. The applier remembers the item, and returns the panic as its reply when the entry is
+/// applied again. [`replay`](super::replay) drives these steps.
 #[derive(Debug)]
 pub(crate) struct Applier {
     machine: Box<dyn Machine>,
     charter_id: CharterId,
     state: State,
-    /// Of the entries behind the state that can be gone back to: which items panicked.
+    /// Items that panicked in entries that may still be replayed. Maps (entry index, item position)
+    /// to (command position, panic message).
     panicked: BTreeMap<(u64, u32), (u32, String)>,
-    /// What belongs to the copy of the user's state that is kept.
+    /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
     broken: bool,
-    /// Whether nobody reads the state.
+    /// Whether the state is hidden from readers.
     hidden: bool,
-    /// Nobody reads it before this entry is applied.
+    /// The state stays hidden until this entry is applied.
     hidden_until: Option<LogId>,
-    /// What is encoded next goes here first, so that it takes no more memory than it has to. Empty in between.
+    /// A reusable encoding buffer, so that each reply gets an allocation of its exact size. Empty
+    /// between uses.
     scratch: Vec<u8>,
 }
 
 /// Why an entry was not applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyError {
-    /// It cannot be.
+    /// The entry cannot be applied, and the replica must stop.
     Halt(FatalError),
-    /// A command panicked. It is remembered.
+    /// A command panicked. The applier remembers the panic for the replay.
     Panicked {
-        /// The entry.
         index: u64,
     },
 }
 
-/// A state as it was, to be encoded.
+/// A captured state that can be encoded later.
 pub(crate) struct StateImage {
-    /// The last entry that it has applied.
+    /// The last applied entry.
     pub(crate) last: LogId,
-    /// The last membership among them, as it stands in the log; empty if there is none.
+    /// The last applied membership in its log encoding, or empty if there is none.
     pub(crate) membership: Bytes,
-    /// The entry that it is in.
+    /// The entry that holds `membership`.
     pub(crate) membership_at: Option<LogId>,
-    /// Writes all of it.
+    /// Writes the replicated metadata, followed by the user's state.
     pub(crate) encode: Encode,
 }
 
@@ -88,8 +89,8 @@ impl From<FatalError> for ApplyError {
 }
 
 impl Applier {
-    /// A replica that has applied nothing. Nobody reads its state before it has applied `known`, which is known
-    /// to be committed.
+    /// Creates an applier with an empty state. The state is hidden from readers until the committed
+    /// entry `known` is applied.
     pub(crate) fn new(
         machine: Box<dyn Machine>,
         charter_id: CharterId,
@@ -111,17 +112,18 @@ impl Applier {
         Ok(applier)
     }
 
-    /// Applies the next entry, and returns what its items get.
+    /// Applies the next entry and returns one reply per item.
     ///
     /// # Errors
-    /// After [`ApplyError::Panicked`] it has to be taken back, after [`ApplyError::Halt`] it is done for.
+    /// After [`ApplyError::Panicked`] the applier must be rewound. After [`ApplyError::Halt`] it is
+    /// unusable.
     pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, ApplyError> {
         let (last, got) = (self.state.last, record.id);
         let follows = last.is_none_or(|last| got.index == last.index + 1 && got.term >= last.term);
         if !follows || got.index >= MAX_INDEX || self.broken {
             return Err(FatalError::Order { last, got }.into());
         }
-        // Until all of it is applied.
+        // Cleared once the whole entry is applied.
         self.broken = true;
         let mut answers = Answers {
             replies: Vec::new(),
@@ -168,7 +170,7 @@ impl Applier {
         self.state.imports.elapse(self.state.sessions.uptime());
         answers.replies.reserve(entry.items.len());
         for (place, item) in (0..).zip(entry.items) {
-            // There is one only if the item repeats a request.
+            // A corrected reply exists only if the item repeats a request.
             let request = item.request();
             let corrected = request.and_then(|request| self.state.sessions.corrected(*request));
             let reply = self.apply_item(id, place, item)?;
@@ -193,7 +195,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies an item. An answer with its request is to be kept for that.
+    /// Applies an item. If a request is returned, the reply must be cached for that request.
     fn apply_item(
         &mut self,
         id: LogId,
@@ -254,7 +256,8 @@ impl Applier {
         Ok((reply, None))
     }
 
-    /// What a batch is answered without being applied, if so.
+    /// Returns the reply for a batch that must not be applied, or `None` if the batch may be
+    /// applied.
     fn begin(&mut self, index: u64, request: Request) -> Result<Option<ItemReply>, FatalError> {
         Ok(Some(match self.state.sessions.begin(request) {
             Verdict::Apply if self.state.superseded.is_some() => ItemReply::Superseded,
@@ -283,10 +286,10 @@ impl Applier {
         };
         let used = &mut self.state.used;
         let panicked = self.panicked.get(&(index, place));
-        // Of those that stand apart, the ones before it are applied.
+        // For independent calls, the commands before the panic are still applied.
         let most = panicked.map_or(count, |(command, _)| *command);
         if let Some((command, message)) = panicked.filter(|_| !apart) {
-            // It stands in the log, though it does nothing.
+            // The batch has no effect, but it is in the log, so its commands count as used.
             let checked = self.machine.check(count, commands, &mut |n| used.add(n));
             checked.map_err(unknown)?;
             return Ok(ItemReply::Panicked {
@@ -328,7 +331,7 @@ impl Applier {
             }
             Err(CommandError::Unknown(error)) => Err(unknown(error)),
             Err(CommandError::Panicked { command, message }) => {
-                // What the commands before it returned.
+                // Discard the outputs of the earlier commands.
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
                 self.panicked.insert((index, place), (command, message));
@@ -338,7 +341,8 @@ impl Applier {
         }
     }
 
-    /// Takes a step of an import. What it brings counts as made by commands: it may not be lost to another charter.
+    /// Applies an import step. An imported state counts as written by commands, so it is not
+    /// discarded in favour of another charter.
     fn import(&mut self, index: u64, step: Step) -> Taken {
         let state = &mut self.state;
         let standing = Standing {
@@ -363,7 +367,7 @@ impl Applier {
         taken
     }
 
-    /// This charter ends, unless it has ended before or is the one that goes on.
+    /// Ends this charter, unless it has already ended or is itself the winner.
     fn end(&mut self, winner: Charter) {
         let state = &mut self.state;
         if winner.charter_id != self.charter_id && state.superseded.is_none() {
@@ -372,7 +376,6 @@ impl Applier {
         }
     }
 
-    /// The last entry that was applied.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.state.last
     }
@@ -382,7 +385,7 @@ impl Applier {
         self.state.last.map_or(0, |last| last.index + 1)
     }
 
-    /// The last membership that was applied, as it stands in the log, and the entry that it is in.
+    /// Returns the last applied membership in its log encoding, and the id of its entry.
     pub(crate) fn membership(&self) -> (&Bytes, Option<LogId>) {
         (&self.state.membership, self.state.membership_at)
     }
@@ -392,7 +395,7 @@ impl Applier {
         self.state.now
     }
 
-    /// For how long the group had leaders.
+    /// The total time during which the group has had a leader.
     pub(crate) fn uptime(&self) -> Duration {
         Duration::from_millis(self.state.sessions.uptime())
     }
@@ -402,27 +405,26 @@ impl Applier {
         self.state.commands
     }
 
-    /// Which commands were ever applied.
     pub(crate) fn used(&self) -> &UsedCommands {
         &self.state.used
     }
 
-    /// Whether another charter lives on instead.
     pub(crate) fn superseded(&self) -> Option<&Superseded> {
         self.state.superseded.as_ref()
     }
 
-    /// Whether nobody may read the state.
     pub(crate) fn is_hidden(&self) -> bool {
         self.hidden
     }
 
-    /// What a leader stamps into an entry, so that replicas that differ find out; each once is enough.
+    /// Returns the latest digest, which the leader adds to an entry so that diverged replicas
+    /// notice. Each digest needs to be sent only once.
     pub(crate) fn check(&self) -> Option<Check> {
         self.state.digests.latest()
     }
 
-    /// The state as it is, to be encoded elsewhere; `None` if nothing was applied.
+    /// Captures the whole state for later encoding. Returns `None` if nothing has been applied or
+    /// the applier is broken.
     pub(crate) fn freeze(&self) -> Option<StateImage> {
         let last = self.state.last.filter(|_| !self.broken)?;
         let state = self.state.clone();
@@ -440,14 +442,14 @@ impl Applier {
         })
     }
 
-    /// The user's state as it is, to be read elsewhere; `None` if nothing was applied.
+    /// Like `freeze`, but captures only the user's state.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
         Some(Image::new(last, self.machine.snapshot()))
     }
 
-    /// Prepares to take the state of a snapshot: what it returns takes its content, takes long, and may run
-    /// elsewhere; [`restored`](Self::restored) ends it.
+    /// Returns a closure that restores the content of a snapshot. The closure is slow and may run
+    /// on another thread. Pass its result to [`restored`](Self::restored).
     pub(super) fn restoring(
         &mut self,
     ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
@@ -455,14 +457,14 @@ impl Applier {
         move |content| State::restore(content, restore)
     }
 
-    /// Makes what was applied the beginning of another charter, with these members.
+    /// Makes the applied state the initial state of a new charter with the given membership.
     pub(crate) fn found(&mut self, charter_id: CharterId, membership: Bytes) {
         self.charter_id = charter_id;
         self.state.membership = membership;
         self.state.membership_at = self.state.last;
     }
 
-    /// Has taken the state of a snapshot.
+    /// Completes a restore that `restoring` began.
     pub(super) fn restored(&mut self, state: State) {
         self.state = state;
         self.broken = false;
@@ -470,7 +472,7 @@ impl Applier {
         self.prune();
     }
 
-    /// Takes it back to where nothing was applied.
+    /// Resets the applier to the empty state.
     pub(super) fn reset(&mut self) -> Result<(), FatalError> {
         let reset = self.machine.reset();
         reset.map_err(|error| FatalError::restore(&error))?;
@@ -481,7 +483,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Keeps a copy of the state in memory to go back to. It is a way to be fast, so it may fail.
+    /// Keeps an in-memory checkpoint to roll back to. This is only an optimization, so failure is
+    /// ignored.
     pub(super) fn keep(&mut self) {
         self.kept = self.machine.keep().then(|| self.state.clone());
         if self.kept.is_some() {
@@ -489,12 +492,12 @@ impl Applier {
         }
     }
 
-    /// The last entry of the copy that is kept.
+    /// The last entry in the checkpoint.
     pub(super) fn kept(&self) -> Option<LogId> {
         self.kept.as_ref()?.last
     }
 
-    /// Goes back to the copy that is kept; returns whether there is one.
+    /// Restores the checkpoint. Returns `false` if there is no usable checkpoint.
     pub(super) fn roll_back(&mut self) -> bool {
         let Some(kept) = self.kept.take().filter(|_| self.machine.roll_back()) else {
             return false;
@@ -505,7 +508,7 @@ impl Applier {
         true
     }
 
-    /// Forgets what was needed to go back to before the end of a snapshot, which is at `last`.
+    /// Drops the checkpoint and the panic records that a snapshot up to `last` makes obsolete.
     pub(crate) fn forget_until(&mut self, last: LogId) {
         if self.kept().is_some_and(|kept| kept.index <= last.index) {
             self.forget();
@@ -513,7 +516,8 @@ impl Applier {
         self.panicked.retain(|(index, _), _| *index > last.index);
     }
 
-    /// Lets others read the state, and shows it, if it is not behind what they may have seen.
+    /// Makes the state readable and publishes it, unless readers may already have seen a newer
+    /// state.
     pub(crate) fn settle(&mut self) {
         if self.hidden && self.state.last >= self.hidden_until {
             self.hidden = false;
@@ -530,14 +534,15 @@ impl Applier {
         self.machine.forget();
     }
 
-    /// Forgets what panicked in entries that are never applied again.
+    /// Drops the panic records of entries that will not be replayed.
     fn prune(&mut self) {
         let next = self.next();
         self.panicked.retain(|(index, _), _| *index >= next);
     }
 }
 
-/// Takes out what is in `scratch`: a copy that is as large as it is, unless that takes longer than it is worth.
+/// Takes the content of `scratch`. Small content is copied into an exact-size allocation. Large
+/// content is moved, because a copy would cost too much.
 fn taken(scratch: &mut Vec<u8>) -> Blob {
     if scratch.len() > LARGE {
         return std::mem::take(scratch).into();
@@ -547,7 +552,7 @@ fn taken(scratch: &mut Vec<u8>) -> Blob {
     taken
 }
 
-/// What replicas compare in place of what a batch returned, if there is something.
+/// Values that, if present, go into the digest instead of a batch's outputs.
 struct Compared {
     mark: Option<u64>,
     released: Option<Released>,
@@ -563,16 +568,16 @@ impl Released {
     }
 }
 
-/// An answer that is kept for its request.
+/// A reply that is cached in case its request is repeated.
 struct Kept {
     request: Request,
-    /// As the released version encodes it.
+    /// The reply in the released version's encoding.
     answer: Blob,
-    /// What the client gets, if that differs.
+    /// The reply for the client, if it differs from `answer`.
     corrected: Option<Blob>,
 }
 
-/// What the items of an entry get.
+/// The replies to the items of one entry.
 #[derive(Debug)]
 struct Answers {
     replies: Vec<ItemReply>,
@@ -580,7 +585,7 @@ struct Answers {
 }
 
 impl Answers {
-    /// Adds one; returns it as it is to be kept, if it is.
+    /// Adds a reply. Returns its encoded form if the reply must be cached.
     fn add(
         &mut self,
         (reply, request): (ItemReply, Option<Request>),

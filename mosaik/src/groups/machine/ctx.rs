@@ -1,4 +1,4 @@
-//! What a command may know besides its arguments and the state.
+//! The deterministic context of a command.
 
 use std::{
     cell::Cell,
@@ -9,16 +9,16 @@ use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
 
 use crate::{groups::proto::founding::charter::CharterId, id::PeerId};
 
-/// The last moment that a group's clock shows, in milliseconds since 1970: the end of the year 9999. What lies
-/// beyond cannot be told on every system.
+/// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
+/// represent later times.
 pub(super) const LAST_MOMENT: u64 = 253_402_300_799_999;
 
-/// What seeds generators, so that no other use of the same bytes gives the same numbers.
+/// Domain separation for the seeds of random number generators.
 const RNG_CONTEXT: &str = "mosaik/group/rng/1";
 
-/// What a command may know besides its arguments and the state: the same on every replica.
+/// The context of a command, which is identical on every replica.
 ///
-/// A command that reads a clock, draws lots or looks at its surroundings by other means makes replicas differ.
+/// If a command gets the time, randomness or other input from any other source, replicas diverge.
 #[derive(Debug)]
 pub struct Ctx {
     pub(super) charter_id: CharterId,
@@ -44,27 +44,30 @@ impl Ctx {
         self.term
     }
 
-    /// The time, in whole milliseconds: the clock of the leader when it proposed the entry, or the median of the voters'
-    /// clocks if that is more than 10 s off it. It never goes back: where clocks were set back, it runs at nine tenths
-    /// of their pace until they have caught up.
+    /// Returns the time on the leader's clock when it proposed the entry, in whole milliseconds.
+    ///
+    /// If the leader's clock is more than 10 s off the median of the voters' clocks, the median is
+    /// used instead. The time never decreases. If the clocks are set back, it advances at 90% speed
+    /// until they catch up.
     pub fn now(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.now)
     }
 
-    /// The same, in milliseconds since 1970.
+    /// Like `now`, in milliseconds since 1970.
     pub(crate) fn now_millis(&self) -> u64 {
         self.now
     }
 
-    /// For how long the group had leaders, in milliseconds. It goes no faster than time does, whatever becomes of wall
-    /// clocks, as leaders measure it by their monotonic ones.
+    /// The total time during which the group has had a leader. Leaders measure it with monotonic
+    /// clocks, so it never runs faster than real time.
     pub(crate) fn uptime_millis(&self) -> u64 {
         self.uptime
     }
 
     /// A generator of random numbers, which are the same on every replica and in every version of mosaik.
     ///
-    /// Each call gives another one. Whoever can read the log can predict them: they are no secrets.
+    /// Each call returns a different generator. Anyone who can read the log can predict the
+    /// numbers, so do not use them as secrets.
     pub fn rng(&self) -> impl Rng + Send + use<> {
         let mut hasher = blake3::Hasher::new_derive_key(RNG_CONTEXT);
         hasher.update(self.charter_id.as_bytes());
@@ -81,12 +84,11 @@ impl Ctx {
         self.caller
     }
 
-    /// The charter that the group lives by.
     pub(crate) fn charter_id(&self) -> [u8; 16] {
         *self.charter_id.as_bytes()
     }
 
-    /// What the command at `command` of the same item sees.
+    /// Returns the context for the command at position `command` of the same item.
     pub(super) fn at(&self, command: u32) -> Self {
         Self {
             command,
@@ -98,12 +100,10 @@ impl Ctx {
 
 #[cfg(test)]
 impl Ctx {
-    /// What some command may know.
     pub(crate) fn example() -> Self {
         Self::example_of([7; 16])
     }
 
-    /// What some command of a charter may know.
     pub(crate) fn example_of(charter_id: [u8; 16]) -> Self {
         Self {
             charter_id: CharterId::from_bytes(charter_id),
@@ -118,7 +118,7 @@ impl Ctx {
         }
     }
 
-    /// What some command at this time may know, in milliseconds since 1970.
+    /// `now` is in milliseconds since 1970.
     pub(crate) fn example_at(now: u64) -> Self {
         Self {
             now,
@@ -158,7 +158,7 @@ mod tests {
         let first = ctx(5, 0, 0);
         let numbers = drawn(&first);
         assert_eq!(numbers, drawn(&ctx(5, 0, 0)));
-        // Every replica of every version draws these.
+        // This value must not change between versions.
         assert_eq!(numbers[0], FIRST_NUMBER);
         let others = [ctx(6, 0, 0), ctx(5, 1, 0), ctx(5, 0, 1), first];
         for other in others {
@@ -166,7 +166,7 @@ mod tests {
         }
     }
 
-    /// What `ctx(5, 0, 0)` draws first.
+    /// The first random number of `ctx(5, 0, 0)`.
     const FIRST_NUMBER: u64 = 14_894_708_209_096_667_644;
 
     #[test]

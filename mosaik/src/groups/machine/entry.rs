@@ -1,4 +1,4 @@
-//! What stands in the log of a group: items of many clients, proposed together.
+//! The format of log entries. One entry holds the items of many clients.
 
 use std::marker::PhantomData;
 
@@ -18,152 +18,138 @@ use crate::{
 
 /// The format of entries that this version writes and reads.
 pub(crate) const ENTRY_FORMAT: u8 = 1;
-/// Items of an entry.
+/// Maximum number of items in an entry.
 pub(crate) const MAX_ITEMS: usize = 4096;
-/// Commands of a batch.
+/// Maximum number of commands in a batch.
 pub(crate) const MAX_COMMANDS: u32 = 65_536;
-/// Bytes of outputs behind which no more of [`Item::Calls`] are applied: 256 KiB. So what a command returns has to be encoded
-/// in as many bytes on all replicas.
+/// Once the outputs of an [`Item::Calls`] reach this size (256 KiB), its remaining commands are not
+/// applied. An output must therefore have the same encoded length on all replicas.
 pub(crate) const MAX_APART: usize = 256 * 1024;
 
-/// An entry of a log, encoded in the format [`ENTRY_FORMAT`]. `B` are the bytes of its commands.
+/// A log entry in the format [`ENTRY_FORMAT`]. `B` is the buffer type of the encoded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "B: Deserialize<'de>"))]
 pub(crate) struct Entry<B = Bytes> {
-    /// The time of the group as the leader tells it, in milliseconds since 1970.
+    /// The group time according to the leader, in milliseconds since 1970.
     pub(crate) now: u64,
-    /// For how long it has led since it said so last, in milliseconds.
+    /// Milliseconds of leadership since the leader last reported its uptime.
     pub(crate) uptime: u64,
-    /// What the leader's state answered up to some entry.
+    /// The digest of the leader's replies up to an earlier entry.
     pub(crate) check: Option<Check>,
     /// At most [`MAX_ITEMS`], applied in this order.
     #[serde(deserialize_with = "items")]
     pub(crate) items: Vec<Item<B>>,
 }
 
-/// A digest of all answers up to an entry: the same on all replicas.
+/// A digest of all replies up to an entry. All replicas must compute the same digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Check {
     /// The entry's index.
     pub(crate) at: u64,
-    /// The digest.
     pub(crate) digest: [u8; 32],
 }
 
-/// What somebody wants.
+/// One request in a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Item<B = Bytes> {
     /// A client of `peer` opens a session.
     Open {
-        /// The peer.
         peer: PeerId,
     },
     /// The client of a session is gone.
     Close {
-        /// The session.
         session: SessionId,
     },
-    /// A batch of a session, applied contiguously, as a whole and once.
+    /// A batch of commands that is applied contiguously, atomically and once.
     Commands {
-        /// Which of the session's.
         request: Request,
-        /// How many commands, at most [`MAX_COMMANDS`].
+        /// The number of commands, at most [`MAX_COMMANDS`].
         count: u32,
-        /// They, one after the other.
+        /// The encoded commands, concatenated.
         commands: B,
     },
-    /// Another charter of the group was met, and one of the two lives on. Only the first release proposes it: this
-    /// charter ends whether it holds commands or not.
+    /// Records the winner of a conflict between two charters. If this charter lost, it ends even if
+    /// it holds commands. Only the first release proposes this item.
     Verdict {
-        /// Which.
         winner: Box<Charter>,
     },
-    /// A batch that may have been applied shall not be, unless it was.
+    /// Cancels a batch, unless the batch has already been applied.
     Withdraw {
-        /// The batch.
         request: Request,
     },
-    /// A state comes from outside.
+    /// One step of a state import.
     Import(Box<Step>),
-    /// Commands of a session that stand for themselves, and share only what an item costs. They are applied contiguously
-    /// and once, but not all if one of them panics, or the outputs are many: from there on none is.
+    /// Independent commands of one session that share an item to reduce overhead. They are applied
+    /// contiguously and once. If a command panics or the outputs grow too large, the remaining
+    /// commands are not applied.
     Calls {
-        /// Which of the session's.
         request: Request,
-        /// How many commands, at most [`MAX_COMMANDS`].
+        /// The number of commands, at most [`MAX_COMMANDS`].
         count: u32,
-        /// They, one after the other.
+        /// The encoded commands, concatenated.
         commands: B,
     },
-    /// This charter ends, and another one of the group goes on.
+    /// Ends this charter in favour of another charter of the group.
     End {
-        /// The other one.
         winner: Box<Charter>,
-        /// Whether this has no effect if a command was committed before.
+        /// If set, the item takes effect only if no command was committed before it.
         empty: bool,
     },
-    /// This charter goes on, though it had ended.
+    /// Resumes this charter after it has ended.
     Resume,
 }
 
-/// What an item gets.
+/// The result of applying an item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ItemReply {
-    /// The session is open.
     Opened(SessionId),
     /// There are too many sessions; none was opened.
     TooManySessions,
-    /// The session is closed.
     Closed,
-    /// The batch is applied, now or before: the outputs, one after the other. Those of [`Item::Calls`] are [`Outputs`].
+    /// The batch was applied, now or earlier. Holds the concatenated outputs, or encoded
+    /// [`Outputs`] for [`Item::Calls`].
     Applied(Blob),
     /// The batch was undone and never will be applied.
     Panicked {
-        /// The command's place in the batch.
+        /// The command's position in the batch.
         command: u32,
-        /// What it said.
         message: String,
     },
-    /// The batch was applied before, and the client had its outputs.
+    /// The batch was applied earlier, and the client has already received the outputs.
     Answered,
-    /// The session is not known. Whether the batch was applied before nobody knows; it was not applied now.
+    /// The session is unknown. The batch was not applied now, but may have been applied earlier.
     Expired,
-    /// The client is further ahead of its answers than it may be. The batch was not applied.
+    /// The client has too many outstanding replies. The batch was not applied.
     Ahead,
-    /// Another charter lives on. The batch was not applied, or no session opened.
+    /// The charter has ended, so the batch was not applied or the session was not opened.
     Superseded,
-    /// That the charter ends, or goes on, is part of the log.
+    /// The request to end or resume the charter is in the log.
     Verdict,
     /// The batch was not applied, and never will be.
     Withdrawn,
-    /// What became of a step of an import.
     Import(Taken),
 }
 
-/// What the commands of [`Item::Calls`] returned, as far as they were applied.
+/// The outputs of the applied commands of an [`Item::Calls`].
 #[derive(Debug)]
 pub(crate) struct Outputs<'a> {
-    /// Where each ends.
+    /// The end offset of each output in `bytes`.
     ends: Vec<usize>,
-    /// They, one after the other.
     bytes: &'a [u8],
 }
 
 impl<'a> Outputs<'a> {
-    /// Outputs that end there, encoded.
     pub(crate) fn encode(ends: &[usize], bytes: &[u8]) -> Result<Vec<u8>, EncodeError> {
         let mut encoded = wire::encode(ends)?;
         encoded.extend_from_slice(bytes);
         Ok(encoded)
     }
 
-    /// What was encoded.
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let (ends, bytes) = wire::decode_first(bytes)?;
         Ok(Self { ends, bytes })
     }
 
-    /// Each of them.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let (bytes, mut begin) = (self.bytes, 0);
         self.ends.iter().map(move |end| {
@@ -175,7 +161,6 @@ impl<'a> Outputs<'a> {
 }
 
 impl<B> Item<B> {
-    /// Which command of which session it is about.
     pub(crate) fn request(&self) -> Option<&Request> {
         match self {
             Self::Commands { request, .. }
@@ -192,7 +177,7 @@ impl<B> Item<B> {
 }
 
 impl ItemReply {
-    /// Bytes of the outputs.
+    /// The size of the outputs in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Applied(outputs) => outputs.len(),
@@ -202,7 +187,7 @@ impl ItemReply {
 }
 
 impl Item {
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         let bytes = match self {
             Self::Commands { commands, .. } | Self::Calls { commands, .. } => commands.len(),
@@ -217,37 +202,35 @@ impl Item {
 }
 
 impl Entry {
-    /// As it is proposed.
     pub(crate) fn encode(&self) -> Result<Bytes, EncodeError> {
         let size: usize = self.items.iter().map(Item::size).sum();
         let mut bytes = Vec::with_capacity(size_of::<Self>() + size);
         wire::encode_onto(self, &mut bytes)?;
-        // It is kept for as long as the log is.
+        // The buffer stays allocated while the entry is in the log.
         bytes.shrink_to_fit();
         Ok(bytes.into())
     }
 }
 
 impl<'a> Entry<&'a [u8]> {
-    /// What was proposed: its commands stay where they are.
+    /// Decodes an entry without copying its commands.
     pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         wire::decode(bytes)
     }
 }
 
 impl ItemReply {
-    /// Appends it as it is kept, and sent.
+    /// Appends the encoding that is used both for caching and on the wire.
     pub(crate) fn encode_onto(&self, bytes: &mut Vec<u8>) -> Result<(), EncodeError> {
         wire::encode_onto(self, bytes)
     }
 
-    /// What was kept.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         wire::decode(bytes)
     }
 }
 
-/// Decodes no more items than an entry may have: an item takes more memory than its bytes.
+/// Decodes at most `MAX_ITEMS` items, because a decoded item takes more memory than its encoding.
 fn items<'de, D, B>(deserializer: D) -> Result<Vec<Item<B>>, D::Error>
 where
     D: Deserializer<'de>,
@@ -308,7 +291,7 @@ mod tests {
         assert!(Entry::decode(&more).is_err());
     }
 
-    /// Logs and members of earlier versions know them by these numbers.
+    /// Existing logs and members of earlier versions depend on these tags.
     #[test]
     fn kinds_of_items_keep_their_numbers() {
         let session = SessionId(1);

@@ -1,4 +1,4 @@
-//! A state of any type, as the rest of groups sees it: commands, queries and snapshots are bytes.
+//! A type-erased state machine whose commands, queries and snapshots are bytes.
 
 use std::{
     any::{Any, type_name},
@@ -18,36 +18,39 @@ use crate::{
     wire::{self, DecodeError, Rules},
 };
 
-/// Commands of a batch for which memory is there before they are decoded, at most.
+/// Maximum number of commands to preallocate when decoding a batch.
 const RESERVED: usize = 1024;
-/// Bytes that are kept of a panic's message: 1 KiB.
+/// Panic messages are truncated to this size: 1 KiB.
 pub(super) const MAX_MESSAGE: usize = 1024;
 
-/// Writes a snapshot that was taken, as often as is wanted.
+/// Writes a captured snapshot. May be called repeatedly.
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
-/// Puts the state of an encoded snapshot in the place of the one that is there.
+/// Replaces the current state with the state in an encoded snapshot.
 pub(crate) type Restore = Box<dyn FnOnce(&[u8]) -> Result<(), RestoreError> + Send>;
 
-/// Is told the numbers of commands that have names, one after the other.
+/// A callback that receives the method number of each named command, in order.
 pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
 
-/// Commands that stand for themselves, though they are applied together.
+/// Tracks commands that share an item but succeed or fail independently.
 #[derive(Debug)]
 pub(crate) struct IndependentCalls {
-    /// So many are applied at most, and none behind outputs of [`MAX_APART`].
+    /// Maximum number of commands to apply. Applying also stops once the outputs reach
+    /// [`MAX_APART`].
     pub(crate) most: u32,
-    /// Where the output of each ends that was applied.
+    /// The end offset of each applied command's output.
     pub(crate) ends: Vec<usize>,
 }
 
-/// A state and its commands, of no particular type.
+/// A type-erased state machine.
 ///
-/// A command that panics leaves the state *torn*: nobody reads it until it is restored and
-/// [mended](Self::mend).
+/// If a command panics, the state is *torn*. A torn state is hidden from readers until it is
+/// restored and [marked readable](Self::mark_readable).
 pub(crate) trait Machine: fmt::Debug + Send + Sync {
-    /// Applies a batch: `count` commands, one after the other, whose outputs are appended to `out`. Nothing is
-    /// applied if not all of them are known. `numbers` are told those of the commands, if they have any. They may stand
-    /// `apart`.
+    /// Applies `count` commands in order and appends their outputs to `out`. If any command is
+    /// unknown, none is applied.
+    ///
+    /// `numbers` is called for each named command. If `apart` is given, the commands are
+    /// independent calls.
     fn apply(
         &mut self,
         ctx: &Ctx,
@@ -58,52 +61,53 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         apart: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError>;
 
-    /// Whether these are `count` commands that this version knows. `numbers` are told those of the commands, if they
-    /// have any.
+    /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
+    /// each named command.
     fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError>;
 
-    /// Answers a query.
     fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError>;
 
-    /// What the time that commands see follows.
+    /// The kind of clock behind the time that commands see.
     fn time_source(&self) -> Source;
 
-    /// Takes a snapshot; only that keeps commands waiting, not its encoding.
+    /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
     fn snapshot(&self) -> Encode;
 
-    /// Prepares to restore the state: what it returns takes long and may run elsewhere.
+    /// Returns a closure that restores the state. The closure is slow and may run on another
+    /// thread.
     fn restore(&mut self) -> Restore;
 
-    /// Whether this is an encoded state: decodes it, and drops it.
+    /// Checks that `bytes` is a valid state by decoding it.
     fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError>;
 
-    /// The state that was restored last was imported, in the entry at `index`, into a group that lives by `charter_id`.
+    /// Notifies the restored state that the entry at `index` imported it into the charter
+    /// `charter_id`.
     fn imported(&mut self, charter_id: [u8; 16], index: u64);
 
-    /// Begins anew, with a state that nobody reads before it is mended.
+    /// Resets to the default state, which is hidden from readers until `mend` is called.
     fn reset(&mut self) -> Result<(), RestoreError>;
 
-    /// Ends that nobody reads the state.
+    /// Makes the state readable again.
     fn mend(&mut self);
 
-    /// What is compared among replicas in place of what commands return.
+    /// The value that replicas compare instead of command outputs, if any.
     fn mark(&self) -> Option<u64>;
 
-    /// Takes what the last batch returned as the released version encodes it, if that differs. It is compared among
-    /// replicas in place of what was returned.
+    /// Takes the last batch's outputs in the released version's encoding, if that encoding differs.
+    /// Replicas then compare these bytes instead.
     fn released(&mut self) -> Option<Released>;
 
-    /// Shows the state, in which `applied` is the last entry, to who looks at it without a lock, unless nobody is to
-    /// read it.
+    /// Publishes the state as of entry `applied` to lock-free readers, unless the state is torn.
     fn publish(&mut self, applied: u64);
 
-    /// Keeps a copy of the state in memory to [roll back](Self::roll_back) to; returns whether that worked.
+    /// Keeps an in-memory checkpoint to [roll back](Self::roll_back) to. Returns whether that
+    /// succeeded.
     fn keep(&mut self) -> bool;
 
-    /// Restores the copy that is kept, and goes on keeping it. Returns whether there is one.
+    /// Restores the checkpoint and retains it. Returns `false` if there is no usable checkpoint.
     fn roll_back(&mut self) -> bool;
 
-    /// Keeps no copy any longer.
+    /// Drops the checkpoint.
     fn forget(&mut self);
 }
 
@@ -116,35 +120,32 @@ pub(crate) enum CommandError {
     /// The state is torn.
     #[error("command {command} of a batch panicked: {message}")]
     Panicked {
-        /// Its place in the batch.
+        /// The command's position in the batch.
         command: u32,
-        /// What it said, up to 1 KiB.
+        /// The panic message, truncated to 1 KiB.
         message: String,
     },
 }
 
-/// Why a batch is none.
+/// Why a batch is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CheckError {
     /// The sender knows commands that this version does not, or is faulty: update this member.
     #[error("not a command of this version: {0}")]
     Unknown(#[from] Unknown),
-    /// A fault of the sender.
+    /// The sender is faulty.
     #[error("{extra} bytes follow the commands of a batch")]
     Trailing {
-        /// How many.
         extra: usize,
     },
-    /// Send them in several batches.
+    /// Split the commands into several batches.
     #[error("{count} commands are more than the {MAX_COMMANDS} of a batch")]
     TooMany {
-        /// How many.
         count: u32,
     },
-    /// A fault of how the commands' type is deserialized.
+    /// The command type's `Deserialize` implementation has a bug.
     #[error("decoding a command panicked: {message}")]
     Panicked {
-        /// What it said.
         message: String,
     },
 }
@@ -155,47 +156,45 @@ pub(crate) enum QueryError {
     /// The sender knows queries that this version does not, or is faulty.
     #[error("not a query of this version: {0}")]
     Unknown(#[source] Unknown),
-    /// A command has panicked and is being undone: ask again once that is done.
+    /// A panicked command is being undone. Retry afterwards.
     #[error("the state is being restored")]
     Restoring,
-    /// A fault of the query. Nothing happened to the state.
+    /// The query has a bug. The state is unaffected.
     #[error("the query panicked: {message}")]
     Panicked {
-        /// What it said.
         message: String,
     },
-    /// Use types that postcard carries.
+    /// Use types that postcard supports.
     #[error("no answer: {0}")]
     Answer(#[source] Unencodable),
 }
 
-/// Why a state was not restored. The one before is still there.
+/// Why a state was not restored. The previous state is left in place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RestoreError {
     /// The snapshot comes from a version that this one cannot read: update this member.
     #[error("not a snapshot of this version: {0}")]
     Unknown(#[from] DecodeError),
-    /// A fault of how the state is restored, or of its default.
+    /// The state's restore function or `Default` implementation has a bug.
     #[error("restoring the state panicked: {message}")]
     Panicked {
-        /// What it said.
         message: String,
     },
 }
 
-/// Makes a [`Machine`] of an [`Application`]. Clones share the state.
+/// Adapts an [`Application`] to [`Machine`]. Clones share the state.
 pub(crate) struct ErasedMachine<M> {
     shared: Arc<Shared<M>>,
     rules: Arc<Rules>,
     released: Option<Released>,
 }
 
-/// Reads a hosted state as what it is. Clones read the same.
+/// Typed read access to the local state. Clones share the state.
 pub(crate) struct Local<M> {
     shared: Arc<Shared<M>>,
 }
 
-/// A hosted state, for a query to look at.
+/// Gives a query read access to the local state.
 pub struct Here<'a, M>(&'a Shared<M>);
 
 struct Shared<M> {
@@ -205,18 +204,18 @@ struct Shared<M> {
 struct Slot<M> {
     state: M,
     torn: bool,
-    /// An image. In a mutex only since it need not be `Sync`, and of any type so that the handles of a state can be
-    /// declared before its commands are.
+    /// The checkpoint image. The mutex is needed only because the image may not be `Sync`. The type
+    /// is erased so that a state's handles can be declared before its commands.
     kept: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
 impl<M: Application> ErasedMachine<M> {
-    /// The state that a group begins with, of types that are written as postcard does it.
+    /// Creates the default state, with plain postcard encoding.
     pub(crate) fn new() -> Self {
         Self::with(Arc::default())
     }
 
-    /// The state that a group begins with, of types that are written by these rules.
+    /// Creates the default state, with the given encoding rules.
     pub(crate) fn with(rules: Arc<Rules>) -> Self {
         Self {
             shared: Shared::holding(M::default()),
@@ -225,7 +224,6 @@ impl<M: Application> ErasedMachine<M> {
         }
     }
 
-    /// Reads the state as what it is.
     pub(crate) fn local(&self) -> Local<M> {
         Local {
             shared: self.shared.clone(),
@@ -234,7 +232,6 @@ impl<M: Application> ErasedMachine<M> {
 }
 
 impl Local<()> {
-    /// A state in which there is nothing to read.
     pub(crate) fn nothing() -> Self {
         Self {
             shared: Shared::holding(()),
@@ -243,20 +240,21 @@ impl Local<()> {
 }
 
 impl<M> Local<M> {
-    /// What `read` makes of the state as it is; `None` while a command that panicked is being undone. No
-    /// command is applied before it returns.
+    /// Calls `read` on the current state, blocking commands meanwhile. Returns `None` while a
+    /// panicked command is being undone.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
         let slot = self.shared.read();
         (!slot.torn).then(|| read(&slot.state))
     }
 
-    /// What `look` makes of what lies beside the state: of the state itself nothing may be told.
+    /// Gives access to data that is not replicated, even while the state is torn. The closure must
+    /// not expose replicated data.
     pub(crate) fn beside<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         look(&self.shared.read().state)
     }
 
-    /// What `look` makes of the state as it is, or of the one that a group begins with while a command that panicked
-    /// is being undone.
+    /// Calls `look` on the current state. While a panicked command is being undone, uses the
+    /// default state instead.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&M) -> T) -> T
     where
         M: Default,
@@ -271,10 +269,10 @@ impl<M> Local<M> {
 }
 
 impl<M> Here<'_, M> {
-    /// What `look` makes of the state as it is. No command is applied before it returns.
+    /// Calls `look` on the current state. No command is applied until `look` returns.
     ///
     /// # Errors
-    /// While a command that panicked is being undone.
+    /// Fails while a panicked command is being undone.
     pub fn look<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, AskError> {
         let slot = self.0.read();
         if slot.torn {
@@ -296,7 +294,7 @@ impl<M> Shared<M> {
         })
     }
 
-    /// What happens to the state under the lock is caught, so that a lock is never poisoned by half a change.
+    /// Ignores poisoning. Panics under the lock are caught, so a partial change never poisons it.
     fn read(&self) -> RwLockReadGuard<'_, Slot<M>> {
         self.slot.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -449,7 +447,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
     }
 
     fn publish(&mut self, applied: u64) {
-        // Who reads is not in the way unless there is something to show.
+        // Take the write lock, which waits for readers, only if there is something to publish.
         if !self.shared.read().state.has_news() {
             return;
         }
@@ -458,7 +456,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
             return;
         }
         if let Err(message) = guarded(|| slot.state.publish(applied)) {
-            tracing::warn!(%message, "a state panicked when it was shown");
+            tracing::warn!(%message, "the state panicked while publishing changes");
         }
     }
 
@@ -530,14 +528,13 @@ impl<M> fmt::Debug for Local<M> {
     }
 }
 
-/// The state of an encoded snapshot.
 fn state_of<M: Application>(bytes: &[u8]) -> Result<M, RestoreError> {
     let restored = guarded(|| wire::decode::<M::Image>(bytes).map(M::from_image));
     let state = restored.map_err(|message| RestoreError::Panicked { message })??;
     Ok(state)
 }
 
-/// All of a batch, or why it is none. Most are of one command, for which nothing is allocated.
+/// Decodes a whole batch. Does not allocate for a single command, which is the common case.
 fn decode<M: Application>(
     count: u32,
     bytes: &[u8],
@@ -547,7 +544,7 @@ fn decode<M: Application>(
         return Err(CheckError::TooMany { count });
     }
     let decoded = guarded(|| {
-        // Not as many as it says before there is one of each.
+        // `count` is untrusted, so do not preallocate from it alone.
         let (mut first, mut others) = (None, Vec::new());
         let mut rest = bytes;
         for _ in 0..count {
@@ -558,7 +555,7 @@ fn decode<M: Application>(
             match &first {
                 None => {
                     first = Some(command);
-                    // As many as there is room for if they are alike.
+                    // Estimate the number of remaining commands from the size of the first.
                     let alike = left.len() / (rest.len() - left.len()).max(1);
                     others.reserve((count as usize - 1).min(alike).min(RESERVED));
                 }
@@ -574,7 +571,7 @@ fn decode<M: Application>(
     decoded.map_err(|message| CheckError::Panicked { message })?
 }
 
-/// Runs what users wrote; a panic becomes its message.
+/// Runs user code and converts a panic into its message.
 fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     rt::caught(run).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().copied();
@@ -584,11 +581,11 @@ fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Remembers why a write failed, which the encoder does not.
+/// A writer that keeps the I/O error, which the encoder would discard.
 struct Sink<'a> {
     write: &'a mut dyn io::Write,
     error: Option<io::Error>,
-    /// What was written, if it is read back.
+    /// A copy of the written bytes, if they must be verified by decoding.
     copy: Option<Vec<u8>>,
 }
 

@@ -1,58 +1,52 @@
-//! Importing a state: it comes in steps through the log, and takes the place of the one that is there in the last.
+//! Imports a state in steps through the log. The last step replaces the current state.
 //!
-//! Every step is an item like any other, so that an import is as safe as a command: whatever leader comes and goes, all
-//! replicas do the same at the same entry, and what is acknowledged a majority has. A step that is sent again does
-//! nothing, so that who imports may send each until it is answered, without a session. What has come so far is
-//! replicated and in snapshots; a pause of [`EXPIRY`] ends it.
+//! Each step is an ordinary item, so an import is as safe as a command. Despite leader changes, all
+//! replicas act at the same entry, and a majority holds every acknowledged step. Steps are
+//! idempotent, so the importer can retry them without a session. A partial import is replicated and
+//! included in snapshots. It is dropped after [`EXPIRY`] without a new chunk.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a state that can be imported: 1 GiB. All replicas hold what has come of it, encoded.
+/// Maximum size of an imported state: 1 GiB. Every replica buffers the encoded chunks.
 pub(crate) const MAX_IMPORT: u64 = 1 << 30;
-/// How long a group, by its uptime in milliseconds, keeps what has come of a state of which no more comes.
+/// How long a stalled import is kept, in milliseconds of group uptime.
 const EXPIRY: u64 = 10 * 60 * 1000;
 
-/// Which import a step is of: random.
+/// A random id shared by the steps of one import.
 pub(crate) type ImportId = [u8; 16];
 
-/// A step of an import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// Begin, in place of any other import that has not come to its end.
+    /// Begins an import, replacing any unfinished import.
     Begin {
-        /// Which one.
         id: ImportId,
-        /// Bytes of the state.
+        /// The size of the encoded state in bytes.
         length: u64,
-        /// Their BLAKE3 digest.
+        /// The BLAKE3 digest of the encoded state.
         digest: [u8; 32],
-        /// Whether a state that commands have made may be lost for it.
+        /// Whether the import may overwrite a state that commands have written.
         replace: bool,
     },
-    /// Here are bytes of it.
+    /// Carries a part of the encoded state.
     Chunk {
-        /// Of which one.
         id: ImportId,
-        /// Where they begin.
+        /// The byte offset of this chunk.
         at: u64,
-        /// They.
         bytes: Bytes,
     },
-    /// Put it in the place of the state that is there.
+    /// Replaces the current state with the imported state.
     Finish {
-        /// Which one.
         id: ImportId,
     },
-    /// Forget what came of it.
+    /// Discards the chunks received so far.
     Abandon {
-        /// Which one.
         id: ImportId,
     },
 }
 
 impl Step {
-    /// Bytes that it brings.
+    /// The payload size in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Chunk { bytes, .. } => bytes.len(),
@@ -61,28 +55,28 @@ impl Step {
     }
 }
 
-/// What a step gets.
+/// The result of an import step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Taken {
-    /// So many bytes are there: send those that follow.
+    /// The number of bytes received. The importer continues from this offset.
     Upto(u64),
-    /// The state is the imported one, now or since before.
+    /// The import completed, now or earlier.
     Imported,
-    /// The import is not known: another took its place, it paused for too long, or it was given up.
+    /// The import is unknown. It was replaced, has expired or was abandoned.
     Unknown,
-    /// The state holds what commands have made, and may not be lost.
+    /// Commands have written the current state, and `replace` is not set.
     HasCommands,
-    /// It is larger than a state may be that is imported.
+    /// The state exceeds `MAX_IMPORT`.
     TooLarge,
-    /// The bytes are not those that were announced.
+    /// The bytes do not match the announced length or digest.
     Damaged,
-    /// They are no state of this machine.
+    /// The bytes do not decode as a state of this machine.
     Unreadable,
-    /// Another charter lives on.
+    /// The charter has ended.
     Superseded,
 }
 
-/// What has come of a state.
+/// A partially received state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Incoming {
     id: ImportId,
@@ -91,38 +85,38 @@ struct Incoming {
     replace: bool,
     chunks: Vec<Bytes>,
     received: u64,
-    /// The uptime when the last came.
+    /// The group uptime when the last chunk arrived.
     touched: u64,
 }
 
-/// The imports of a group, as its replicas keep them.
+/// The replicated import state of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Imports {
     incoming: Option<Box<Incoming>>,
-    /// The last that came to its end.
+    /// The last completed import.
     done: Option<ImportId>,
 }
 
-/// What the state is when a step comes.
+/// Facts about the replica at the time a step is applied.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Standing {
     /// Whether a command was ever applied.
     pub(super) commands: bool,
-    /// Whether another charter lives on.
+    /// Whether the charter has ended.
     pub(super) superseded: bool,
     /// The group's uptime, in milliseconds.
     pub(super) uptime: u64,
 }
 
 impl Imports {
-    /// Time has passed.
+    /// Drops the partial import if it has expired.
     pub(super) fn elapse(&mut self, uptime: u64) {
         self.incoming
             .take_if(|incoming| uptime.saturating_sub(incoming.touched) > EXPIRY);
     }
 
-    /// Takes a step; `restore` puts an encoded state in the place of the one that is there, and returns whether it is
-    /// one.
+    /// Applies a step. `restore` replaces the current state with an encoded state, and returns
+    /// whether it succeeded.
     pub(super) fn take(
         &mut self,
         step: Step,
@@ -206,7 +200,7 @@ impl Imports {
         Taken::Imported
     }
 
-    /// Whether nothing in it can drive a later step into a fault.
+    /// Checks the invariants that later steps rely on.
     pub(super) fn is_sound(&self) -> bool {
         self.incoming.as_ref().is_none_or(|incoming| {
             let held: u64 = incoming.chunks.iter().map(|bytes| bytes.len() as u64).sum();
@@ -218,7 +212,7 @@ impl Imports {
 }
 
 impl Incoming {
-    /// Takes the bytes that come next; those that are there already change nothing.
+    /// Appends the next chunk. A chunk at any other offset is ignored.
     fn add(&mut self, at: u64, bytes: Bytes, uptime: u64) -> Taken {
         self.touched = uptime;
         if at != self.received || bytes.is_empty() {
@@ -270,7 +264,7 @@ mod tests {
         Step::Finish { id: [n; 16] }
     }
 
-    /// Takes steps, each of which gets what stands beside it; returns what was restored.
+    /// Applies the steps and checks each result. Returns the restored states.
     #[track_caller]
     fn check(imports: &mut Imports, steps: Vec<(Step, Standing, Taken)>) -> Vec<Vec<u8>> {
         let mut restored = Vec::new();
@@ -298,7 +292,7 @@ mod tests {
             (chunk(1, 4, &STATE[4..]), FRESH, Taken::Upto(10)),
             (begin(1, false), FRESH, Taken::Upto(10)),
             (finish(1), FRESH, Taken::Imported),
-            // All of that is known to be done, whatever came since.
+            // A completed import is still recognized after later commands.
             (finish(1), USED, Taken::Imported),
             (begin(1, false), USED, Taken::Imported),
             (chunk(1, 0, &STATE[..4]), USED, Taken::Imported),
@@ -311,7 +305,7 @@ mod tests {
         let steps = vec![
             (begin(1, false), USED, Taken::HasCommands),
             (chunk(1, 0, STATE), USED, Taken::Unknown),
-            // One that is used in between.
+            // A command is applied during the import.
             (begin(2, false), FRESH, Taken::Upto(0)),
             (chunk(2, 0, STATE), FRESH, Taken::Upto(10)),
             (finish(2), USED, Taken::HasCommands),
@@ -356,7 +350,7 @@ mod tests {
                 (chunk(1, 0, STATE), FRESH, Taken::Upto(10)),
                 (finish(1), superseded, Taken::Superseded),
             ],
-            // Another takes its place, or it is given up.
+            // The import is replaced or abandoned.
             vec![
                 begun(),
                 (begin(2, false), FRESH, Taken::Upto(0)),

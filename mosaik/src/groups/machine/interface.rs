@@ -1,4 +1,4 @@
-//! What members compare of the programs that they run.
+//! The schemas that members compare to check that their programs are compatible.
 
 use std::{any::type_name, collections::BTreeMap, sync::Arc};
 
@@ -11,27 +11,28 @@ use crate::{
     wire::{self, Rules},
 };
 
-/// What the state is called in errors, and where a version stands for its schema.
+/// The name of the state in errors and in stated schemas.
 const STATE: &str = "the state";
-/// What separates the digests of layouts from all others.
+/// Domain separation for layout digests.
 const CONTEXT: &str = "mosaik/group/machine/1";
-/// The same, of the names of parts.
+/// Domain separation for digests of collection names.
 const PARTS_CONTEXT: &str = "mosaik/group/parts/1";
-/// The same, of signatures.
+/// Domain separation for method signatures.
 const SIGNATURE_CONTEXT: &str = "mosaik/group/signature/1";
 
-/// What a program keeps and understands: the layout of its state, and its commands and queries by name.
+/// The interface of a program: the layout of its state, and its named commands and queries.
 #[derive(Clone, Debug)]
 pub struct Interface {
-    /// Digests of what has no name, in order.
+    /// Digests of everything except the named methods, in order.
     layout: Vec<[u8; 32]>,
     commands: BTreeMap<u64, Method>,
     queries: BTreeMap<u64, Method>,
-    /// The version that stands for the schema of the state, and for others that cannot be traced.
+    /// A stated version that replaces the schema of the state, and any schema that cannot be
+    /// traced.
     stated: Option<&'static str>,
-    /// Why it cannot be compared.
+    /// The first error found while building the interface.
     fault: Option<InterfaceError>,
-    /// How values of all its types are written.
+    /// The encoding rules for all types of the interface.
     rules: Arc<Rules>,
     /// The types of the values that are kept on a disk.
     stored: Arc<StoredTypes>,
@@ -41,36 +42,35 @@ pub struct Interface {
 #[derive(Clone, Debug)]
 struct Method {
     name: &'static str,
-    /// A digest of the schemas of its arguments and of what it returns.
+    /// A digest of the argument and return type schemas.
     signature: Signature,
 }
 
 /// Why programs cannot be compared by their interfaces.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum InterfaceError {
-    /// See what the error says.
+    /// A type has no usable schema.
     #[error("{what}: {error}")]
     Schema {
-        /// What has no schema.
+        /// A description of where the type is used.
         what: String,
-        /// Why.
         error: SchemaError,
     },
-    /// Rename one of the two.
+    /// Two method names hash to the same number.
     #[error("`{0}` and `{1}` have one number: rename one of them")]
     Number(&'static str, &'static str),
-    /// Split the state into several groups, or have one command do what several do.
+    /// Split the state into several groups, or merge commands.
     #[error("{count} {what} are more than the {MAX_METHODS} that a group may have")]
     TooMany {
-        /// Whether they are commands or queries.
+        /// Either "commands" or "queries".
         what: &'static str,
-        /// How many.
         count: usize,
     },
 }
 
 impl Interface {
-    /// That of a program whose commands have names, with its state declared so.
+    /// Creates the interface of a program with named commands. `schema` says whether the state's
+    /// schema is traced or stated.
     pub fn of<State: Serialize + DeserializeOwned>(schema: SchemaSource) -> Self {
         let mut interface = Self::empty();
         if let SchemaSource::Stated(version) = schema {
@@ -87,7 +87,8 @@ impl Interface {
         interface
     }
 
-    /// That of a program whose commands are told apart by how their type is encoded: it is the same or not.
+    /// Creates the interface of a hand-written state machine. Its commands have no names, so all
+    /// its types must match exactly.
     pub(super) fn of_types<M: StateMachine>() -> Self {
         let mut interface = Self::empty();
         interface.part::<M::Command>("the commands", true);
@@ -110,7 +111,8 @@ impl Interface {
         }
     }
 
-    /// Adds a type that all members must have alike, of which values are kept on a disk or not.
+    /// Adds a type that must match on all members. `is_stored` says whether its values are written
+    /// to disk.
     fn part<T: Serialize + DeserializeOwned>(&mut self, what: &str, is_stored: bool) {
         let schema = self.schema::<T>(type_name::<T>(), false, || what.into());
         self.layout.push(digest(&schema));
@@ -119,8 +121,8 @@ impl Interface {
         }
     }
 
-    /// The state consists of collections of these names, in this order. The library writes the commands of collections:
-    /// what these hold are keys and values, so their types are those of the state.
+    /// Declares the collections of the state, in order. The library defines their commands, which
+    /// hold only keys and values, so the state's schema covers their types.
     pub(crate) fn collections(&mut self, names: &[&str]) {
         Arc::make_mut(&mut self.stored).set_collections(names);
         let mut hasher = blake3::Hasher::new_derive_key(PARTS_CONTEXT);
@@ -154,7 +156,7 @@ impl Interface {
         self.same_number(other, name);
     }
 
-    /// A command or query, with the schemas of its arguments and of what it returns.
+    /// Returns a command or query with its argument and return type schemas.
     fn method<Arguments, Output>(&mut self, name: &'static str) -> (Method, [Schema; 2])
     where
         Arguments: Serialize + DeserializeOwned,
@@ -175,8 +177,8 @@ impl Interface {
         (Method { name, signature }, schemas)
     }
 
-    /// The schema of a type. Where too little is known of it, values are read back after they are written: `name` is how
-    /// they are found then. Few samples are tried if another schema is stated.
+    /// Traces the schema of a type. If the trace is incomplete, registers a check under `name` that
+    /// decodes each written value. If `is_stated`, only a few samples are tried.
     fn schema<T: Serialize + DeserializeOwned>(
         &mut self,
         name: &str,
@@ -191,9 +193,10 @@ impl Interface {
         schema.unwrap_or_else(|error| self.stated(what(), error))
     }
 
-    /// The schema that is stated for a type without one.
+    /// Returns the stated schema for a type that cannot be traced.
     fn stated(&mut self, what: String, error: SchemaError) -> Schema {
-        // A version stands for what cannot be traced, not for what cannot be carried.
+        // A stated version covers types that cannot be traced, but not types that postcard does not
+        // support.
         let version = self.stated.filter(|_| !error.forbids_carrying());
         let schema = Schema::stated(&what, version.unwrap_or_default());
         if version.is_none() {
@@ -210,9 +213,11 @@ impl Interface {
         }
     }
 
-    /// The digest of what all members must have alike: the layout of the state, and everything of which commands
-    /// without names are made; with whether the build checks for overflow, as far as that can be told: members that
-    /// differ in it would compute other things.
+    /// Returns the digest of everything that must match on all members: the state layout and the
+    /// types of unnamed commands.
+    ///
+    /// The digest includes whether the build checks for overflow, as far as that is detectable.
+    /// Members that differ in this would compute different results.
     pub(crate) fn fingerprint(&self) -> Result<[u8; 32], InterfaceError> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
@@ -220,7 +225,8 @@ impl Interface {
         Ok(self.fingerprint_if(cfg!(debug_assertions)))
     }
 
-    /// The digests for both kinds of builds: a disk may have been written by either.
+    /// Returns the fingerprints without and with overflow checks, because either build may have
+    /// written the disk.
     pub(super) fn fingerprints(&self) -> [[u8; 32]; 2] {
         [false, true].map(|checks_overflow| self.fingerprint_if(checks_overflow))
     }
@@ -239,7 +245,7 @@ impl Interface {
         &self.stored
     }
 
-    /// What members tell each other that they know.
+    /// Returns the methods that this member announces to other members.
     pub(crate) fn announced(&self) -> Result<Announced, InterfaceError> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());
@@ -257,12 +263,11 @@ impl Interface {
         })
     }
 
-    /// How values of its types are written.
     pub(crate) fn rules(&self) -> &Arc<Rules> {
         &self.rules
     }
 
-    /// What commands and queries are called.
+    /// Maps method numbers to names.
     pub(crate) fn names(&self) -> BTreeMap<u64, &'static str> {
         let methods = self.commands.iter().chain(&self.queries);
         methods
@@ -275,8 +280,10 @@ fn digest(schema: &Schema) -> [u8; 32] {
     *schema.fingerprint().as_bytes()
 }
 
-/// The number by which a command or query travels: the 64-bit FNV-1a hash of its name (G. Fowler, L. C. Noll,
-/// K.-P. Vo, D. Eastlake, *The FNV Non-Cryptographic Hash Algorithm*).
+/// Returns the number that identifies a command or query on the wire: the 64-bit FNV-1a hash of its
+/// name.
+///
+/// See G. Fowler, L. C. Noll, K.-P. Vo, D. Eastlake, *The FNV Non-Cryptographic Hash Algorithm*.
 pub const fn number(name: &str) -> u64 {
     let bytes = name.as_bytes();
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
@@ -294,7 +301,7 @@ mod tests {
 
     const TRACED: SchemaSource = SchemaSource::Traced(Schema::trace::<u64>);
 
-    /// Cannot be carried.
+    /// A type that postcard does not support.
     #[derive(Debug, serde::Serialize)]
     struct Whatever;
 
@@ -304,7 +311,7 @@ mod tests {
         }
     }
 
-    /// Has no schema: it takes no sample.
+    /// A type that cannot be traced, because it rejects every sample.
     #[derive(Debug, serde::Serialize, serde::Deserialize)]
     #[serde(try_from = "u64")]
     struct Picky(u64);
@@ -321,7 +328,7 @@ mod tests {
 
     #[test]
     fn numbers_are_those_of_the_hash() {
-        // From the vectors that its authors publish.
+        // Test vectors published by the authors of FNV.
         assert_eq!(number(""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(number("a"), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(number("foobar"), 0x8594_4171_f739_67e8);
@@ -363,7 +370,7 @@ mod tests {
         check(|i| i.command::<(u32,), u64>("add"), Some("add"));
         check(|i| i.command::<(u64,), ()>("add"), Some("add"));
         check(|i| i.command::<u64, (u64,)>("add"), Some("add"));
-        // The order in which they are declared is no difference.
+        // Declaration order does not matter.
         let both = announced(|i| {
             i.command::<(u64,), u64>("add");
             i.command::<(), ()>("reset");
@@ -405,13 +412,13 @@ mod tests {
         assert!(fault.starts_with("what `all` returns: "), "{fault}");
         let mut versions =
             ["1", "2"].map(|version| Interface::of::<u64>(SchemaSource::Stated(version)));
-        // The version stands for what cannot be traced.
+        // A stated version covers a type that cannot be traced.
         let [one, two] = versions.each_mut().map(|interface| {
             interface.query::<(), Picky>("all");
             interface.announced().unwrap()
         });
         assert_eq!(one.contradicts(&two), Some(number("all")));
-        // It does not stand for what cannot be carried.
+        // A stated version does not cover a type that postcard does not support.
         let [interface, _] = &mut versions;
         interface.command::<(Whatever,), ()>("set");
         let fault = interface.fingerprint().unwrap_err().to_string();

@@ -1,8 +1,8 @@
-//! What becomes of items that a node sends to the leader of a group, as its own replica tells.
+//! Delivers the results of forwarded items from the local replica.
 //!
-//! Every replica answers an item alike. So whoever waits for one that was sent elsewhere need not wait for the answer to
-//! come back: it comes with the log, as soon as the entry is applied here, and that has to be waited for anyway. The
-//! leader's answer still counts where a replica takes a snapshot in place of the entry.
+//! Every replica computes the same reply to an item. A caller must wait for the entry to be applied
+//! locally anyway, so it need not also wait for the leader's response. The leader's response is
+//! still used if the replica installs a snapshot instead of applying the entry.
 
 use std::{
     collections::BTreeMap,
@@ -28,12 +28,11 @@ use crate::{
     rt::lock,
 };
 
-/// What an item got, and where it stands in the log.
 type Reply = (LogId, ItemReply);
-/// Which command of which session, of which charter.
+/// Identifies a request by charter, session and sequence number.
 type Key = (CharterId, SessionId, u64);
 
-/// Those who wait for what a replica answers. Clones share it.
+/// The callers that wait for a result from the local replica. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LocalResults {
     inner: Arc<Inner>,
@@ -42,19 +41,21 @@ pub(crate) struct LocalResults {
 #[derive(Debug, Default)]
 struct Inner {
     waiting: Mutex<Waiting>,
-    /// How many wait, for who applies entries that nobody here waits for.
+    /// The number of waiters. Lets `take` return early when there are none.
     count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// Each with a number of its own: who waits for the same later takes the place of who did before.
+    /// A later waiter for the same key replaces the earlier waiter. A unique number distinguishes
+    /// them.
     replies: BTreeMap<Key, (u64, oneshot::Sender<Reply>)>,
     next: u64,
 }
 
 impl LocalResults {
-    /// Waits for what the replica here answers an item, from now on.
+    /// Registers a waiter for the local result of `request`. Only entries applied from now on are
+    /// matched.
     pub(crate) fn expect(&self, charter_id: CharterId, request: &Request) -> ResultFuture {
         let key = (charter_id, request.session, request.sequence);
         let (reply, told) = oneshot::channel();
@@ -71,7 +72,7 @@ impl LocalResults {
         }
     }
 
-    /// Takes out who waits for items of an entry that is applied, with what they got.
+    /// Removes the waiters for the items of an applied entry, and pairs each waiter with its reply.
     pub(crate) fn take(
         &self,
         charter_id: CharterId,
@@ -81,7 +82,7 @@ impl LocalResults {
         if self.inner.count.load(Ordering::Acquire) == 0 || replies.is_empty() {
             return Vec::new();
         }
-        // It was decoded to be applied.
+        // The applier has already decoded this payload, so this cannot fail.
         let Ok(entry) = Entry::decode(payload) else {
             return Vec::new();
         };
@@ -106,7 +107,7 @@ impl Inner {
     }
 }
 
-/// What an item got, on its way to who waits for it.
+/// A reply that is ready to be sent to its waiter.
 #[derive(Debug)]
 pub(crate) struct LocalResult {
     reply: oneshot::Sender<Reply>,
@@ -114,20 +115,19 @@ pub(crate) struct LocalResult {
 }
 
 impl LocalResult {
-    /// Tells it.
     pub(crate) fn tell(self) {
-        // Who waited may have gone.
+        // The waiter may have been dropped.
         drop(self.reply.send(self.got));
     }
 }
 
-/// Completes with what the replica here answers an item, if it ever does.
+/// Resolves to the local replica's reply to an item. May stay pending forever.
 #[derive(Debug)]
 pub(crate) struct ResultFuture {
     inner: Arc<Inner>,
     key: Key,
     number: u64,
-    /// `None` once nothing can come of it any more.
+    /// `None` once the channel has completed.
     told: Option<oneshot::Receiver<Reply>>,
 }
 
@@ -174,7 +174,7 @@ mod tests {
         }
     }
 
-    /// An entry of a command of each of these numbers, between others that have none.
+    /// Encodes an entry with a `Close` item, followed by one command per sequence number.
     fn payload(sequences: &[u64]) -> Bytes {
         let close = Item::Close {
             session: SessionId(7),
@@ -194,7 +194,7 @@ mod tests {
         entry.encode().unwrap()
     }
 
-    /// Applies such an entry, each item of which gets its place.
+    /// Simulates applying such an entry. Each item's reply holds the item's position.
     fn apply(outcomes: &LocalResults, charter_id: CharterId, sequences: &[u64]) -> usize {
         let place = |place: usize| ItemReply::Opened(SessionId(place as u64));
         let replies = (0..=sequences.len()).map(place).collect();
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!((&mut expected[0]).now_or_never(), got(3));
         assert_eq!((&mut expected[1]).now_or_never(), None);
         assert_eq!((&mut expected[2]).now_or_never(), got(1));
-        // What is applied again was answered.
+        // A repeated item has no waiter left.
         assert_eq!(apply(&outcomes, CHARTER_ID, &[3]), 0);
     }
 

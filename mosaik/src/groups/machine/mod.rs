@@ -1,12 +1,16 @@
-//! The replicated state: what the entries of a group's log are applied to.
+//! The replicated state machine, to which a group's log entries are applied.
 //!
-//! A user's state is a [`StateMachine`] or has `#[mosaik::group]`, which makes it an [`Application`] either way;
-//! [`ErasedMachine`] makes a [`Machine`] of that, for which commands are bytes. An [`Applier`] applies the entries of a log to one, with the sessions that make each batch apply once, the
-//! clock, and the digests by which replicas that differ find out. [`replay`] undoes commands that panic. The
-//! [`Store`] keeps snapshots, and says in the log which of them counts.
+//! A user's state implements [`StateMachine`] or has `#[mosaik::group]`. Either makes it an
+//! [`Application`]. [`ErasedMachine`] wraps the state as a [`Machine`], whose commands are bytes.
 //!
-//! An entry holds [items](entry::Item) of many clients. What an item does must follow from the log alone, since
-//! every member does it on its own: what cannot be done the same everywhere stops the replica with a [`FatalError`].
+//! An [`Applier`] applies log entries to the machine. It also maintains the sessions that
+//! deduplicate batches, the group time, and the digests that detect divergence. [`replay`] undoes
+//! commands that panic. The `SnapshotStore` keeps snapshots and records the current snapshot in the
+//! log metadata.
+//!
+//! An entry holds the [items](entry::Item) of many clients. Each member applies items
+//! independently, so their effect must depend only on the log. If an entry cannot be applied
+//! identically everywhere, the replica stops with a [`FatalError`].
 
 mod application;
 pub(crate) mod applied_index;

@@ -1,4 +1,4 @@
-//! What a group knows of the program that it runs here.
+//! Runtime information about the local program of a group.
 
 use std::{
     any::TypeId,
@@ -16,10 +16,11 @@ use crate::{
     wire::Rules,
 };
 
-/// What a group knows of the program that it runs here.
+/// The methods, encoding rules and stored types of the local program.
 #[derive(Debug, Default)]
 pub(crate) struct Program {
-    /// Whether its commands travel by name, so that it may know others than the programs of other members.
+    /// Whether commands are identified by name. If so, members may support different sets of
+    /// commands.
     named: bool,
     announced: Arc<Announced>,
     names: BTreeMap<u64, &'static str>,
@@ -29,10 +30,10 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// The program of an application, and the digest of what all members must have alike.
+    /// Returns the program of an application, and the fingerprint that must match on all members.
     ///
     /// # Errors
-    /// When it cannot be compared with others.
+    /// Fails if the application's interface is invalid.
     pub(crate) fn of<M: Application>() -> Result<(Self, [u8; 32]), InterfaceError> {
         static TRACED: LazyLock<Known<Interface>> = LazyLock::new(Known::default);
         let interface = once(&TRACED, TypeId::of::<M>(), M::interface);
@@ -52,35 +53,33 @@ impl Program {
         Ok((program, fingerprint))
     }
 
-    /// How values of the application's types are written.
     pub(crate) fn rules(&self) -> &Arc<Rules> {
         &self.rules
     }
 
-    /// The types of the values that it keeps on a disk.
     pub(crate) fn stored(&self) -> &Arc<StoredTypes> {
         &self.stored
     }
 
-    /// Whether a fingerprint is that of this program, built as it is or otherwise.
+    /// Whether `fingerprint` matches this program, built with or without overflow checks.
     pub(crate) fn has_fingerprint(&self, fingerprint: &[u8; 32]) -> bool {
         self.fingerprints.contains(fingerprint)
     }
 
-    /// Whether its commands travel by name.
+    /// Whether commands are identified by name.
     pub(crate) fn is_named(&self) -> bool {
         self.named
     }
 
-    /// What it tells other members that it knows.
+    /// The methods that this member announces to other members.
     pub(crate) fn announced(&self) -> &Arc<Announced> {
         &self.announced
     }
 
-    /// Compares what another program knows with what this one does: what both know takes and returns the same types.
+    /// Checks that the methods which both programs know have the same signatures.
     ///
     /// # Errors
-    /// What does not.
+    /// Names a method whose signatures differ.
     pub(crate) fn compare(&self, other: &Announced) -> Result<(), Refusal> {
         match self.announced.contradicts(other) {
             None => Ok(()),
@@ -90,7 +89,7 @@ impl Program {
         }
     }
 
-    /// What a command or query is called; its number, if it is none of this program.
+    /// Returns the name of a method, or its number in hex if the method is unknown.
     pub(crate) fn name(&self, number: u64) -> String {
         match self.names.get(&number) {
             Some(name) => (*name).into(),
@@ -98,7 +97,8 @@ impl Program {
         }
     }
 
-    /// Takes `announced` for this program's own if it is the same, so that what a thousand members say is kept once.
+    /// If `announced` equals this program's methods, makes both share one allocation. A thousand
+    /// identical announcements are then stored once.
     pub(crate) fn share(&self, announced: &mut Arc<Announced>) {
         if *announced == self.announced {
             *announced = self.announced.clone();

@@ -1,9 +1,12 @@
-//! Applying entries, and undoing those that panic.
+//! Applies entries and undoes commands that panic.
 //!
-//! To undo one, the state is taken back to where it can be gone back to, the newest snapshot or a copy in
-//! memory, and the log is applied from there up to before the entry. Then a copy of the state is kept, so that
-//! the next panic costs no more than a copy and what was applied since; the copy goes with the next snapshot.
-//! Each step either comes further in the log or learns of one more item that panics, so it ends.
+//! To undo a command, the state is restored from the newest snapshot or in-memory checkpoint. The
+//! log is then replayed up to the entry that panicked, and a new checkpoint is taken. The next
+//! panic therefore costs only one copy and a replay of the entries since. The next snapshot
+//! replaces the checkpoint.
+//!
+//! The process terminates, because each step either advances in the log or finds one more item that
+//! panics.
 
 use std::{future::Future, ops::Range};
 
@@ -22,12 +25,12 @@ use crate::{
     rt,
 };
 
-/// Bytes of entries that are read at once, about: 1 MiB.
+/// Approximate size of one log read: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// Where the entries of a log can be read again.
+/// A source of log entries for replay.
 pub(crate) trait Records: Sync {
-    /// The entries in `range` from its start on, at least one if there is one, as many as are read at once.
+    /// Reads a prefix of `range`. Returns at least one entry if any exists.
     fn read(
         &self,
         range: Range<u64>,
@@ -43,10 +46,11 @@ impl Records for GroupLog {
     }
 }
 
-/// Applies the next entry, undoing what panics in it; returns what its items get. It is not [shown](Applier::settle) yet.
+/// Applies the next entry, undoes commands that panic, and returns the replies. The new state is
+/// not [published](Applier::settle) yet.
 ///
 /// # Errors
-/// When it cannot be applied: the replica is done for.
+/// Fails if the entry cannot be applied. The replica must then stop.
 pub(crate) async fn apply(
     applier: &mut Applier,
     record: &Record,
@@ -62,10 +66,10 @@ pub(crate) async fn apply(
     }
 }
 
-/// Takes the state of a snapshot.
+/// Restores and publishes the state of a snapshot.
 ///
 /// # Errors
-/// When it cannot be taken: the replica is done for.
+/// Fails if the snapshot cannot be restored. The replica must then stop.
 pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
     take(applier, snapshot).await?;
     applier.settle();
@@ -79,14 +83,15 @@ async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalErr
     let state = rt::blocking(move || restore(&content)).await?;
     if !state.is_that_of(snapshot.header()) {
         return Err(FatalError::restore(
-            &"the snapshot is not that of its header",
+            &"the snapshot does not match its header",
         ));
     }
     applier.restored(state);
     Ok(())
 }
 
-/// Takes a broken replica to where it was before the entry at `end`, whatever panics on the way.
+/// Rewinds a broken applier to just before the entry at `end`. Handles further panics during the
+/// replay.
 async fn rewind(
     applier: &mut Applier,
     end: u64,
@@ -112,7 +117,7 @@ async fn rewind(
     }
 }
 
-/// Goes back to the latest state that there is from before the entry at `end`.
+/// Restores the newest available state that precedes the entry at `end`.
 async fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Result<(), FatalError> {
     let snapshot = store.current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index < end);
@@ -129,7 +134,7 @@ async fn go_back(applier: &mut Applier, end: u64, store: &SnapshotStore) -> Resu
     }
 }
 
-/// Applies the entries up to before `goal`; returns the index of the one that panicked, if one did.
+/// Applies the entries before `goal`. If an entry panics, returns its index.
 async fn replay(
     applier: &mut Applier,
     goal: u64,
@@ -140,7 +145,7 @@ async fn replay(
         let index = applier.next();
         let records = log.read(index..goal).await?;
         if records.first().is_none_or(|first| first.id.index != index) {
-            // It was purged meanwhile, since a newer snapshot has it.
+            // The entry was purged in the meantime, because a newer snapshot covers it.
             let newer = store.current().filter(|snapshot| {
                 let last = snapshot.header().last.index;
                 (index..goal).contains(&last)

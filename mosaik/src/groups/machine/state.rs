@@ -1,4 +1,4 @@
-//! What is replicated besides the user's state.
+//! The metadata that is replicated alongside the user's state.
 
 use std::collections::VecDeque;
 
@@ -15,21 +15,22 @@ use crate::groups::{
     snapshot::format::Header,
 };
 
-/// Index that no entry reaches: 2^52. Session ids are made of an index and a place in an entry.
+/// Exclusive upper bound of entry indices. A session id combines an entry index with an item
+/// position, and must fit in 64 bits.
 pub(crate) const MAX_INDEX: u64 = 1 << 52;
-/// Entries after which the digest of the answers is remembered.
+/// The number of entries between two saved reply digests.
 pub(crate) const DIGEST_EVERY: u64 = 1024;
-/// Digests that are remembered: a leader may be so many behind when it stamps one.
+/// The number of saved digests. A leader's digest can be checked if it is still among them.
 const DIGESTS: usize = 4;
 
-/// What is replicated besides the user's state.
+/// The metadata that is replicated alongside the user's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
     /// The last entry that was applied.
     pub(super) last: Option<LogId>,
-    /// The last membership among them, as it stands in the log; empty if there is none.
+    /// The last applied membership in its log encoding, or empty if there is none.
     pub(super) membership: Bytes,
-    /// The entry that it is in.
+    /// The entry that holds `membership`.
     pub(super) membership_at: Option<LogId>,
     /// The time that commands see, in milliseconds since 1970.
     pub(super) now: u64,
@@ -42,30 +43,29 @@ pub(super) struct State {
     pub(super) imports: Imports,
 }
 
-/// Why a state does not change any more: another charter of its group lives on.
+/// Records that the charter has ended in favour of another charter, so the state no longer changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Superseded {
-    /// That charter.
     pub(crate) winner: Charter,
-    /// Whether this state has commands, which are then lost to the other; if not, it can dissolve.
+    /// Whether this state holds commands, which the winner lacks. If not, the charter can dissolve.
     pub(crate) commands: bool,
 }
 
 impl Superseded {
-    /// Whether its members go on to the other charter: they lose nothing.
+    /// Whether the members join the winner, which they do if they lose no commands.
     pub(crate) fn moves_on(&self) -> bool {
         !self.commands
     }
 }
 
-/// Digests of all answers: running, and as they were at some entries.
+/// The running digest of all replies, and its saved values at recent entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Digests {
     running: [u8; 32],
     remembered: VecDeque<Check>,
 }
 
-/// The digest of what an entry answers.
+/// Accumulates the replies of one entry.
 #[derive(Debug)]
 pub(super) struct Digest {
     index: u64,
@@ -73,14 +73,15 @@ pub(super) struct Digest {
 }
 
 impl Digest {
-    /// Adds the next answer, encoded; a panic without its message, in which builds may differ.
+    /// Adds the next encoded reply. The caller must strip panic messages, which may differ between
+    /// builds.
     pub(super) fn add(&mut self, answer: &[u8]) {
         self.hasher.update(answer);
     }
 }
 
 impl State {
-    /// Decodes what a snapshot holds: the state besides the user's, then that.
+    /// Decodes the content of a snapshot: first the metadata, then the user's state.
     pub(super) fn restore(content: &[u8], restore: Restore) -> Result<Self, FatalError> {
         let (state, rest): (Self, _) =
             postcard::take_from_bytes(content).map_err(|error| FatalError::restore(&error))?;
@@ -91,14 +92,13 @@ impl State {
         Ok(state)
     }
 
-    /// Whether a snapshot with this header can hold it.
     pub(super) fn is_that_of(&self, header: &Header) -> bool {
         self.last == Some(header.last)
             && self.membership == header.membership
             && self.membership_at == header.membership_at
     }
 
-    /// Whether nothing in it can drive a later step into a fault.
+    /// Checks the invariants that applying later entries relies on.
     fn is_sound(&self) -> bool {
         self.last.is_none_or(|last| last.index < MAX_INDEX)
             && self.now <= LAST_MOMENT
@@ -110,7 +110,6 @@ impl State {
 }
 
 impl Digests {
-    /// Begins with the entry at `index`.
     pub(super) fn begin(&self, index: u64) -> Digest {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.running);
@@ -118,7 +117,7 @@ impl Digests {
         Digest { index, hasher }
     }
 
-    /// All that an entry answered was added.
+    /// Completes the digest of an entry after all its replies were added.
     pub(super) fn end(&mut self, Digest { index, hasher }: Digest) {
         self.running = *hasher.finalize().as_bytes();
         if index.is_multiple_of(DIGEST_EVERY) {
@@ -132,12 +131,11 @@ impl Digests {
         }
     }
 
-    /// The latest that is remembered.
     pub(super) fn latest(&self) -> Option<Check> {
         self.remembered.back().copied()
     }
 
-    /// Whether another digest is remembered of that entry.
+    /// Whether a different digest is saved for the same entry.
     pub(super) fn contradict(&self, check: &Check) -> bool {
         let mut remembered = self.remembered.iter();
         remembered.any(|held| held.at == check.at && held.digest != check.digest)

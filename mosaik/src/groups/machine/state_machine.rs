@@ -1,4 +1,4 @@
-//! What users replicate.
+//! The trait for hand-written replicated state machines.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -6,16 +6,16 @@ use super::Ctx;
 
 /// A state that all members of a group have, and the commands that change it.
 ///
-/// Every member applies the same commands in the same order to a state that began as [`Default`], so all
-/// states are the same, as long as [`apply`](Self::apply) depends on nothing but the state, the command and the
-/// [`Ctx`]: no clock, no randomness, no file, no iteration over a `HashMap`. Members compare digests of their
-/// outputs; one that differs stops and says so.
+/// Every member starts from the [`Default`] state and applies the same commands in the same order.
+/// The states stay identical if [`apply`](Self::apply) depends only on the state, the command and
+/// the [`Ctx`]. It must not use clocks, randomness, files or `HashMap` iteration order. Members
+/// compare digests of their outputs, and a member that diverges stops with an error.
 ///
 /// # Panics
-/// A command that panics is undone on every member, and whoever sent it gets the message as an error; the group
-/// goes on. To undo it, a member restores its state as it was before, from a snapshot and the log, so panics
-/// are for faults of the program: a command that may fail returns a `Result`. An output that cannot be encoded,
-/// or is over 8 MiB, counts as a panic.
+/// If a command panics, it is undone on every member and the caller gets the panic message as an
+/// error. The group keeps running. To undo the command, each member rebuilds its state from a
+/// snapshot and the log. Reserve panics for bugs, and return a `Result` from a command that may
+/// fail. An output that cannot be encoded or exceeds 8 MiB counts as a panic.
 ///
 /// # Example
 /// ```
@@ -79,37 +79,41 @@ use super::Ctx;
     note = "put `#[mosaik::group]` on its `impl` block, or implement `mosaik::groups::StateMachine`"
 )]
 pub trait StateMachine: Default + Send + Sync + 'static {
-    /// What changes the state.
+    /// A request that changes the state.
     ///
-    /// All members of a group run the same version of it. Its whole schema is part of what members compare, like
-    /// those of the other types here: one that differs, if only by a variant that was appended, is refused with
-    /// [`Refusal::Machine`](crate::groups::Refusal::Machine). A durable group that is stopped everywhere and
-    /// started everywhere with another version goes on, if that reads what the log and the snapshots hold as it was
-    /// written: with variants that were appended, for instance. But it lets nobody new in, as its charter names the
-    /// version that founded it. So to change commands, found a group of another name. A member that cannot decode a
-    /// command stops.
+    /// All members must use the same version of this type. Members compare the full schemas of all
+    /// associated types. If a schema differs, even by an appended variant, the member is refused
+    /// with [`Refusal::Machine`](crate::groups::Refusal::Machine).
+    ///
+    /// A durable group can be stopped on all members and restarted with another version. That
+    /// version must decode the existing log and snapshots correctly, which is true after appending
+    /// variants, for example. The group then admits no new members, because its charter names the
+    /// founding version. To change commands, found a group with a new name instead.
+    ///
+    /// A member that cannot decode a command stops.
     type Command: Serialize + DeserializeOwned + Send + 'static;
-    /// What a command answers.
+    /// The result of a command.
     type Output: Serialize + DeserializeOwned + Send + 'static;
-    /// What can be asked of the state; `()` when there is nothing.
+    /// A read-only request. Use `()` if there are no queries.
     type Query: Serialize + DeserializeOwned + Send + 'static;
-    /// What a query answers.
+    /// The result of a query.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
     /// The whole state, as it is stored and sent to members that lack it.
     type Snapshot: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Changes the state.
+    /// Applies a command to the state. Must be deterministic.
     fn apply(&mut self, ctx: &Ctx, command: Self::Command) -> Self::Output;
 
     /// Answers a query. No command is applied meanwhile, so it should be short.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
-    /// The state as it is, encoded later while further commands are applied.
+    /// Captures the current state. The snapshot is encoded later, while further commands are
+    /// applied.
     ///
-    /// No command is applied before it returns: a state whose clone costs nothing, such as a persistent map,
-    /// never stands still, while a plain one does for as long as it takes to clone it.
+    /// No command is applied until this method returns. A state that is cheap to clone, such as a
+    /// persistent map, avoids that pause.
     fn snapshot(&self) -> Self::Snapshot;
 
-    /// The state that `snapshot` was taken of.
+    /// Rebuilds the state from a snapshot.
     fn restore(snapshot: Self::Snapshot) -> Self;
 }

@@ -1,8 +1,9 @@
 //! The types of the values that a group keeps on a disk.
 //!
-//! postcard writes no names: values of one type can be read as values of another. So a file beside the snapshots holds the
-//! schemas that the values were written with, and they are compared with those of the program before a value is read. The
-//! schemas are kept whole, so that a later version can read values of an older type.
+//! postcard writes no names, so a value can be misread as another type. A file next to the
+//! snapshots therefore holds the schemas that the values were written with. They are compared with
+//! the program's schemas before any value is read. Full schemas are stored, so that a later version
+//! can read values of an older type.
 
 use std::collections::BTreeMap;
 
@@ -16,37 +17,36 @@ use crate::{
 
 /// The format of the file.
 const FORMAT: u8 = 1;
-/// Commands that are remembered, those included that the program no longer has.
+/// Maximum number of recorded commands, including commands that the program no longer has.
 const MAX_COMMANDS: usize = 4 * MAX_METHODS;
 
 /// The types of the values that a group keeps on a disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredTypes {
-    /// The parts of the state: what each is called, and its encoded schema.
+    /// The name and encoded schema of each part of the state.
     state: Vec<(String, Vec<u8>)>,
     /// The collections that the state consists of, if it is a store.
     collections: Vec<Collection>,
-    /// The commands by name: the encoded schemas of their arguments and of what they return. A store has none: its
-    /// commands hold keys and values, whose types are in the state.
+    /// The encoded argument and return type schemas of each command. Empty for a store, whose key
+    /// and value types are part of the state.
     commands: BTreeMap<String, [Vec<u8>; 2]>,
 }
 
 /// A collection of a store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Collection {
-    /// The command that writes to it.
+    /// The command that writes to the collection.
     command: String,
-    /// The type of what that takes, which tells a set from a vector of the same items.
+    /// The command's argument type, which distinguishes a set from a vector of the same items.
     writes: String,
 }
 
 impl StoredTypes {
-    /// Adds a part of the state.
     pub(super) fn add_state(&mut self, what: &str, schema: &Schema) {
         self.state.push((what.into(), encoded(schema)));
     }
 
-    /// The state consists of collections, to which the commands of these names write.
+    /// Declares the collections of the state by the names of their write commands.
     pub(super) fn set_collections(&mut self, commands: &[&str]) {
         let collection = |command: &&str| Collection {
             command: (*command).into(),
@@ -55,7 +55,6 @@ impl StoredTypes {
         self.collections = commands.iter().map(collection).collect();
     }
 
-    /// Adds a command.
     pub(super) fn add_command(&mut self, name: &str, schemas: &[Schema; 2]) {
         let mut collections = self.collections.iter_mut();
         if let Some(collection) = collections.find(|known| known.command == name) {
@@ -66,17 +65,16 @@ impl StoredTypes {
         }
     }
 
-    /// What the file holds.
     pub(crate) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
         let mut bytes = vec![FORMAT];
         wire::encode_onto(self, &mut bytes)?;
         Ok(bytes)
     }
 
-    /// Reads the file.
+    /// Decodes the content of the file.
     ///
     /// # Errors
-    /// When it is damaged, or a later version wrote it.
+    /// Fails if the file is damaged or was written by a later version.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         match bytes.split_first() {
             Some((&FORMAT, types)) => wire::decode(types).map_err(|error| error.to_string()),
@@ -87,8 +85,8 @@ impl StoredTypes {
         }
     }
 
-    /// The first difference between the types of this program and those that values were `written` with, in words. `None`
-    /// if this program can read all of them.
+    /// Describes the first incompatibility between this program's types and the `written` types.
+    /// Returns `None` if this program can read all stored values.
     pub(crate) fn difference(&self, written: &Self) -> Option<String> {
         if self.collections != written.collections {
             let (here, there) = (self.collections(), written.collections());
@@ -118,7 +116,7 @@ impl StoredTypes {
         })
     }
 
-    /// The collections, for people.
+    /// Formats the collections for an error message.
     fn collections(&self) -> String {
         let names = self.collections.iter().map(|known| {
             let Collection { command, writes } = known;
@@ -132,7 +130,7 @@ impl StoredTypes {
         }
     }
 
-    /// What the parts of the state are called.
+    /// Formats the names of the state's parts for an error message.
     fn parts(&self) -> String {
         let names = self.state.iter().map(|(what, _)| what.as_str());
         names.collect::<Vec<_>>().join(", ")
@@ -149,12 +147,14 @@ impl StoredTypes {
     }
 }
 
-/// A schema with the names of all members: a later program may have other aliases, or none.
+/// Encodes a schema with all field and variant names, because a later program may have different
+/// aliases or none.
 fn encoded(schema: &Schema) -> Vec<u8> {
     schema.with_aliases().encode()
 }
 
-/// Why values with the schema `there` would not be read as they are with the one `here`, in words. Both are encoded.
+/// Describes why values written with the encoded schema `there` would be misread with the encoded
+/// schema `here`.
 fn difference(here: &[u8], there: &[u8]) -> Option<String> {
     if here == there {
         return None;
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    /// Members that have changed places or names.
+    /// Types whose fields or variants were reordered or renamed.
     mod moved {
         #[derive(serde::Serialize, serde::Deserialize)]
         pub(super) struct Order {
@@ -289,7 +289,7 @@ mod tests {
             &sides,
             Some(&["`Side`", "`Sell` here"]),
         );
-        // An alias changes nothing of what members announce.
+        // Aliases do not affect the announced fingerprint.
         let print = |schema: Result<Schema, _>| schema.unwrap().fingerprint();
         let announced = print(Schema::trace::<aliased::Order>());
         assert_eq!(announced, print(Schema::trace::<moved::Order>()));
@@ -339,7 +339,7 @@ mod tests {
         check(&more, &old, None);
         check(&old, &more, None);
         check(&other, &old, None);
-        // What is gone is still known.
+        // A removed command stays on record.
         let mut later = other;
         later.remember(old);
         check(&new, &later, Some(&["what `put` takes"]));

@@ -1,4 +1,4 @@
-//! Which commands the log of a group ever held, as far as they have names.
+//! Tracks the named commands that have appeared in a group's log.
 
 use std::collections::BTreeSet;
 
@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::groups::proto::versions::MAX_METHODS;
 
-/// The numbers of the commands that were ever applied: whoever does not know one of them cannot apply the log.
-/// Empty where commands have no names.
+/// The method numbers of all commands ever applied. A member must know all of them to apply the
+/// log. Empty if commands have no names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct UsedCommands {
-    /// At most [`MAX_METHODS`], which is what a program knows; any beyond are not remembered.
+    /// Holds at most [`MAX_METHODS`] numbers, the limit for one program. Further numbers are not
+    /// recorded.
     numbers: BTreeSet<u64>,
-    /// The command that was applied last, which is likely to be the next one too: only a short cut.
+    /// Caches the last applied command, which is likely to repeat.
     #[serde(skip)]
     last: Option<u64>,
 }
@@ -26,7 +27,6 @@ impl PartialEq for UsedCommands {
 impl Eq for UsedCommands {}
 
 impl UsedCommands {
-    /// A command is applied.
     pub(super) fn add(&mut self, number: u64) {
         if self.last == Some(number) {
             return;
@@ -37,23 +37,21 @@ impl UsedCommands {
         }
     }
 
-    /// Whether a command was applied.
     pub(crate) fn has(&self, number: u64) -> bool {
         self.numbers.contains(&number)
     }
 
-    /// One that a member who knows `commands`, ascending, could not apply.
+    /// Returns a used command that is not in `commands`, which must be sorted in ascending order.
     pub(crate) fn missing_in(&self, commands: &[u64]) -> Option<u64> {
         let mut numbers = self.numbers.iter().copied();
         numbers.find(|number| commands.binary_search(number).is_err())
     }
 
-    /// Whether no command with a name was applied.
     pub(crate) fn is_empty(&self) -> bool {
         self.numbers.is_empty()
     }
 
-    /// Whether it is as [`add`](Self::add) leaves it.
+    /// Checks the size limit that [`add`](Self::add) maintains.
     pub(super) fn is_sound(&self) -> bool {
         self.numbers.len() <= MAX_METHODS
     }

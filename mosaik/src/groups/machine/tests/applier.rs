@@ -1,4 +1,4 @@
-//! What entries do, in tables.
+//! Table-driven tests of applying entries.
 
 use proptest::prelude::*;
 
@@ -46,7 +46,7 @@ fn a_batch_is_applied_once() {
         (open(), ItemReply::Opened(a)),
         (open(), ItemReply::Opened(b)),
         (commands_of(request(a, 0, 0), &[Add(1, 5)]), five.clone()),
-        // A copy gets the same answer, and so does one that says less than it did.
+        // A duplicate gets the same reply, even if it acknowledges fewer replies.
         (commands_of(request(a, 0, 0), &[Add(1, 5)]), five),
         (
             commands_of(request(b, 0, 0), &[Add(1, 1), Add(2, 7)]),
@@ -56,7 +56,7 @@ fn a_batch_is_applied_once() {
             commands_of(request(a, 2, 1), &[Add(1, 10)]),
             applied(&[Output::Number(16)]),
         ),
-        // It has the answer to the first.
+        // The client has acknowledged the first reply.
         (
             commands_of(request(a, 0, 0), &[Add(1, 5)]),
             ItemReply::Answered,
@@ -145,7 +145,7 @@ fn a_superseded_state_does_not_change() {
             other(2),
             batch(1, &[Add(1, 1)]),
             open(),
-            // It was applied before.
+            // This batch was applied earlier.
             commands_of(request(session(0, 0), 0, 0), commands),
         ];
         let expected = [
@@ -165,7 +165,7 @@ fn a_superseded_state_does_not_change() {
         superseded.commands
     };
     assert!(loser(&[Add(1, 1)]));
-    assert!(!loser(&[]), "it can dissolve");
+    assert!(!loser(&[]), "an empty charter can dissolve");
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn charter_ends_by_order_and_resumes_with_its_state() {
     };
     let mut apply = |items| replica.apply(&journal.push(items)).unwrap();
     apply(vec![open(), batch(0, &[Add(1, 1)])]);
-    // It was proposed before the command was there.
+    // This `End` was proposed while the charter was still empty.
     let after = apply(vec![end(true), batch(1, &[Add(1, 1)])]);
     assert_eq!(after, [ItemReply::Verdict, applied(&[Output::Number(2)])]);
     let after = apply(vec![end(false), batch(2, &[Add(1, 1)]), open()]);
@@ -292,7 +292,7 @@ fn what_is_not_known_stops_it() {
         ("one too few", unknown(2, &add), &is_unknown),
         ("one too many", unknown(1, &trailing), &is_unknown),
         (
-            "more than may be",
+            "over the limit",
             unknown(MAX_COMMANDS + 1, &[]),
             &is_unknown,
         ),
@@ -305,7 +305,7 @@ fn what_is_not_known_stops_it() {
         let record = journal.push_record(Kind::Commands { format }, payload);
         let halt = replica.apply(&record).unwrap_err();
         assert!(expected(&halt), "{name}: {halt}");
-        assert!(replica.apply(&record).is_err(), "{name}: it goes on");
+        assert!(replica.apply(&record).is_err(), "{name}: the replica did not stop");
         assert_eq!(replica.tally().commands, 0, "{name}");
     }
     let record = Journal::default().push_record(Kind::Commands { format: 1 }, good.1);
@@ -343,7 +343,7 @@ fn replicas_that_differ_find_out() {
         other.apply(record)
     };
     apply_all(&journal.push(vec![open()])).unwrap();
-    // One answer is another, long before anybody compares.
+    // One reply differs long before digests are compared.
     apply_all(&journal.push(vec![batch(0, &[Add(1, 1)])])).unwrap();
     for _ in 2..=DIGEST_EVERY {
         apply_all(&journal.push_record(Kind::Blank, Bytes::new())).unwrap();
@@ -355,7 +355,7 @@ fn replicas_that_differ_find_out() {
     same.apply(&record).unwrap();
     let halt = other.apply(&record).unwrap_err();
     assert_eq!(halt, FatalError::Diverged { at: DIGEST_EVERY });
-    // What nobody remembers any more says nothing.
+    // A check for an entry without a saved digest is ignored.
     let unknown = Check {
         at: 1,
         digest: [0; 32],
@@ -388,7 +388,7 @@ fn batches_and_queries_are_checked_on_their_own() {
         Err(QueryError::Panicked { message })
     );
     assert!(matches!(hosted.query(&[9]), Err(QueryError::Unknown(_))));
-    // Queries change nothing, and a state that is torn answers none.
+    // Queries do not change the state. A torn state answers no queries.
     assert_eq!(ask(&hosted, Query::Sum(1)), Ok(five));
     hosted.reset().unwrap();
     assert_eq!(ask(&hosted, Query::Sum(1)), Err(QueryError::Restoring));
@@ -398,14 +398,13 @@ fn batches_and_queries_are_checked_on_their_own() {
 }
 
 proptest! {
-    /// Whatever stands in a log, it is applied, or stops the replica with a name.
+    /// Any payload is either applied or stops the replica with an error.
     #[test]
     fn no_bytes_panic_it(format in 0u8..3, bytes: Vec<u8>) {
         let record = Journal::default().push_record(Kind::Commands { format }, bytes.into());
         drop(fresh().apply(&record));
     }
 
-    /// The same for commands of an open session.
     #[test]
     fn no_commands_panic_it(count in 0u32..4, commands: Vec<u8>) {
         let (journal, mut replica) = (Journal::default(), fresh());
@@ -417,7 +416,7 @@ proptest! {
         prop_assert!(named, "{:?}", applied);
     }
 
-    /// And for what a peer says is a snapshot.
+    /// Snapshot content comes from a peer and may be invalid.
     #[test]
     fn no_content_panics_it(bytes: Vec<u8>) {
         let mut replica = fresh();

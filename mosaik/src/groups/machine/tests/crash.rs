@@ -1,4 +1,4 @@
-//! Power cuts and errors at every change of the disk, while snapshots come and go.
+//! Injects a power cut or an error at every disk change while snapshots are written and replaced.
 
 use std::{io, path::Path};
 
@@ -17,7 +17,7 @@ const DIR: &str = "d";
 /// Bytes of each snapshot: two chunks.
 const LEN: usize = 300_000;
 
-/// What is known to be on the disk.
+/// The snapshot and log indices that are known to be durable.
 #[derive(Debug, Default)]
 struct Known {
     snapshot: Option<u64>,
@@ -38,7 +38,7 @@ async fn append(home: &Home, range: Range<u64>, known: &mut Known) -> io::Result
     Ok(())
 }
 
-/// A life with snapshots that are made and received, behind and ahead of the log.
+/// Creates and receives snapshots, both behind and ahead of the log.
 async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
     let publish = async |index| {
         let snapshot = home.store.write(frozen(index, LEN)).await?;
@@ -51,7 +51,7 @@ async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
     home.log.write(purge).await.map_err(io::Error::other)?;
     publish(5).await?;
     known.snapshot = Some(5);
-    // One comes that is far ahead, and one that nobody asked for.
+    // Receive a snapshot that is far ahead, then a stale snapshot.
     let memory = SnapshotStore::memory(group(), CHARTER_ID);
     for index in [20, 4] {
         let there = memory.write(frozen(index, LEN)).await?;
@@ -66,12 +66,12 @@ async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks that there is what is known, and no more files than that takes.
+/// Checks that all durable data survived and that no extra files remain.
 async fn check(home: &Home, known: &Known) {
     let (purged, last) = home.log.ends();
     let current = home.store.current();
     let held = current.as_ref().map(|held| held.header().last);
-    assert!(purged <= held, "the log lost what no snapshot has");
+    assert!(purged <= held, "purged entries are not covered by a snapshot");
     assert!(held.map(|held| held.index) >= known.snapshot);
     assert!(last.map(|last| last.index) >= known.last);
     if let Some(current) = current {
@@ -96,10 +96,11 @@ enum Fault {
     Fail,
 }
 
-/// Lets `fault` strike after so many changes, then the power be cut. Returns whether it struck.
+/// Injects `fault` after `after` disk changes, then cuts the power. Returns whether the fault was
+/// triggered.
 async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
     let mut known = Known::default();
-    // A database is made first, whose own faults have tests of their own.
+    // Create the database first. Faults during its creation are tested elsewhere.
     let tasks = Tasks::new(tracing::Span::none());
     let storage = Storage::open(DIR.as_ref(), &tasks).await.unwrap();
     storage.close().await;
@@ -121,7 +122,7 @@ async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
     machine
         .disk()
         .set_faults(|faults| *faults = Default::default());
-    // To open it is to change it, too.
+    // Opening also writes to the disk, so interrupt that too.
     machine
         .disk()
         .set_faults(|faults| faults.cut_after = Some(after % 7));
@@ -132,8 +133,7 @@ async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
     struck
 }
 
-/// Whoever makes a snapshot count may be dropped on the way; then the log on the disk may still point to the one
-/// before.
+/// If the `publish` future is dropped, the log on disk may still point to the previous snapshot.
 #[test]
 #[ignore = "long"]
 fn a_publication_that_is_dropped_loses_no_snapshot() {
@@ -161,7 +161,7 @@ fn a_publication_that_is_dropped_loses_no_snapshot() {
                 disk.set_faults(|faults| faults.cut_after = Some(after));
             };
             cut(after);
-            // This removes what nobody needs.
+            // Writing a snapshot removes stale files.
             drop(home.store.write(frozen(5, LEN)).await);
             drop(home.store.write(frozen(5, LEN)).await);
             machine.disk().crash();
@@ -172,11 +172,11 @@ fn a_publication_that_is_dropped_loses_no_snapshot() {
     }
 }
 
-/// Says which run failed.
+/// Prints the parameters of a run if it fails.
 struct Named(Fault, u64, u64);
 
 impl Drop for Named {
-    #[expect(clippy::print_stderr, reason = "it is for whoever reads a failed test")]
+    #[expect(clippy::print_stderr, reason = "identifies the failed run")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             let Self(fault, seed, after) = self;
@@ -196,7 +196,7 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
             }
             after += 1;
         }
-        assert!(after > 50, "{after} changes are not much of a life");
+        assert!(after > 50, "only {after} disk changes were tested");
     }
 }
 

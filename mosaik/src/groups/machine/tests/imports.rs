@@ -1,4 +1,5 @@
-//! A state that is imported is that of all replicas, however each came to it.
+//! Tests that all replicas agree on an imported state, whether they replay the log or restore a
+//! snapshot.
 
 use super::*;
 use crate::groups::machine::{ImportId, Step, Taken};
@@ -11,7 +12,7 @@ fn import(step: Step) -> Item {
     Item::Import(Box::new(step))
 }
 
-/// What brings an encoded state in, in chunks of a few bytes.
+/// Returns the items that import an encoded state in small chunks.
 fn steps(state: &[u8]) -> Vec<Item> {
     let begin = Step::Begin {
         id: ID,
@@ -59,7 +60,7 @@ async fn it_is_there_at_one_entry_and_goes_on_from_there() {
         assert_eq!(replies, [ItemReply::Import(expected)], "step {n}");
     }
     assert_eq!(replica.tally(), state());
-    // It counts as made by commands.
+    // An imported state counts as written by commands.
     assert!(replica.applier.has_commands());
     let opened = journal.push(vec![open()]).id.index;
     let commands = |sequence, commands: &[Command]| {
@@ -67,7 +68,7 @@ async fn it_is_there_at_one_entry_and_goes_on_from_there() {
         commands_of(request, commands)
     };
     journal.push(vec![commands(0, &[Add(0, 1)])]);
-    // Undone by applying the log again, the import with it.
+    // Undoing this panic replays the log, including the import.
     journal.push(vec![
         commands(1, &[Panic("no".into())]),
         commands(2, &[Add(1, 1)]),
@@ -75,7 +76,7 @@ async fn it_is_there_at_one_entry_and_goes_on_from_there() {
     replica.catch_up(&journal).await;
     let sums = replica.tally().sums;
     assert_eq!((sums[&0], sums[&1], sums[&2]), (1001, 1002, 1002));
-    // From any snapshot that was made on the way, or from none.
+    // Catch up from scratch, and from each snapshot taken during the import.
     let mut others = vec![fresh()];
     for snapshot in &snapshots {
         let mut other = fresh();

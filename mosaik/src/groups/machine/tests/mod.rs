@@ -1,4 +1,4 @@
-//! Replicas under faults: whatever happens, they have one state, or one that differs says so.
+//! Tests that replicas under faults either agree on the state or report divergence.
 
 mod applier;
 mod crash;
@@ -38,7 +38,7 @@ const PEER: PeerId = PeerId::from_bytes([9; 32]);
 const CHARTER_ID: CharterId = CharterId::from_bytes([5; 16]);
 
 thread_local! {
-    /// Whether commands that depend on what they must not depend on panic.
+    /// Whether the nondeterministic `Moody` command panics.
     static MOOD: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -46,7 +46,7 @@ fn group() -> GroupId {
     GroupId::from_name("g")
 }
 
-/// A state to be replicated. One with another `SKEW` answers otherwise.
+/// A test state machine. Replicas with different `SKEW` return different outputs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Tally<const SKEW: u64 = 0> {
     sums: BTreeMap<u8, u64>,
@@ -59,17 +59,17 @@ enum Command {
     Add(u8, u64),
     /// Changes the state, then panics.
     Panic(String),
-    /// Panics if the mood is bad.
+    /// Panics if `MOOD` is set.
     Moody,
     Now,
     Index,
     Draw,
     Caller,
-    /// Holds so many bytes.
+    /// Stores the given number of bytes.
     Fill(u32),
-    /// Answers so many bytes.
+    /// Returns the given number of bytes.
     Talk(u32),
-    /// Answers what cannot be encoded.
+    /// Returns an output that cannot be encoded.
     Mumble,
 }
 
@@ -116,7 +116,7 @@ impl<const SKEW: u64> StateMachine for Tally<SKEW> {
             }
             Command::Panic(message) => {
                 self.sums.clear();
-                // Builds may differ in what they say.
+                // Panic messages may differ between builds.
                 assert!(SKEW == 0, "{message} ({SKEW})");
                 panic!("{message}")
             }
@@ -157,7 +157,7 @@ impl<const SKEW: u64> StateMachine for Tally<SKEW> {
     }
 }
 
-/// A log, and the clients that fill it.
+/// An in-memory log.
 #[derive(Debug, Default)]
 struct Journal {
     records: Mutex<Vec<Record>>,
@@ -199,7 +199,7 @@ impl Journal {
 }
 
 impl Records for Journal {
-    /// A few at a time, as logs do.
+    /// Returns only a few entries per call, like a real log.
     async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
         let all = self.all();
         let wanted = all
@@ -218,7 +218,7 @@ struct Replica<const SKEW: u64 = 0> {
 }
 
 impl<const SKEW: u64> Replica<SKEW> {
-    /// One that has applied nothing, with snapshots in memory.
+    /// Creates an empty replica with in-memory snapshots.
     fn new() -> Self {
         Self::on(SnapshotStore::memory(group(), CHARTER_ID))
     }
@@ -242,14 +242,13 @@ impl<const SKEW: u64> Replica<SKEW> {
             })
     }
 
-    /// Applies an entry, and undoes what panics.
+    /// Applies an entry and undoes commands that panic.
     async fn apply_any(&mut self, record: &Record, journal: &impl Records) -> Vec<ItemReply> {
         let applied = replay::apply(&mut self.applier, record, &self.store, journal).await;
         self.applier.settle();
         applied.unwrap()
     }
 
-    /// Applies all that it has not yet applied.
     async fn catch_up(&mut self, journal: &Journal) {
         for record in journal.all() {
             if record.id.index >= self.applier.next() {
@@ -266,7 +265,7 @@ impl<const SKEW: u64> Replica<SKEW> {
         self.applier.freeze().unwrap()
     }
 
-    /// All that is replicated.
+    /// Returns the replicated metadata and the user's state.
     fn contents(&self) -> (State, Tally<SKEW>) {
         let mut content = Vec::new();
         (self.freeze().encode)(&mut content).unwrap();
@@ -297,7 +296,7 @@ fn request(session: SessionId, sequence: u64, unanswered: u64) -> Request {
     }
 }
 
-/// A batch of the first session, whose client waits for no earlier one.
+/// A batch of the first session that acknowledges all earlier replies.
 fn batch(sequence: u64, commands: &[Command]) -> Item {
     commands_of(request(session(0, 0), sequence, sequence), commands)
 }

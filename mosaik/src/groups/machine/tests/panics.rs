@@ -1,4 +1,4 @@
-//! Commands that panic: undone everywhere, and nothing else is.
+//! Tests that every replica undoes exactly the items that panic.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,7 +18,7 @@ fn panic(message: &str) -> Command {
     Panic(message.into())
 }
 
-/// Makes a snapshot of a replica the one that counts, as if it had a log.
+/// Takes a snapshot and publishes it through a temporary log.
 async fn snapshot(replica: &mut Replica) -> Snapshot {
     let snapshot = replica.store.write(replica.freeze()).await.unwrap();
     let storage =
@@ -29,7 +29,7 @@ async fn snapshot(replica: &mut Replica) -> Snapshot {
     current
 }
 
-/// Replicas that got there in other ways.
+/// Builds replicas that reach the same entry by replay, and from a snapshot if one is given.
 async fn others(journal: &Journal, from: Option<Snapshot>) -> Vec<Replica> {
     let mut replayed = fresh();
     replayed.catch_up(journal).await;
@@ -66,7 +66,7 @@ async fn one_item_is_undone_and_the_others_are_not() {
                 applied(&[Output::Number(10)]),
             ],
         ),
-        // A copy gets the same answer, and the next one finds the state whole.
+        // A duplicate is not applied again, and the next item finds the state intact.
         (
             vec![
                 commands_of(request(session(0, 0), 3, 3), &[panic("second")]),
@@ -95,7 +95,7 @@ async fn one_item_is_undone_and_the_others_are_not() {
     }
 }
 
-/// The commands of several calls, of the first session.
+/// Builds an item of independent calls for the first session.
 fn calls(sequence: u64, commands: &[Command]) -> Item {
     match batch(sequence, commands) {
         Item::Commands {
@@ -111,7 +111,7 @@ fn calls(sequence: u64, commands: &[Command]) -> Item {
     }
 }
 
-/// Those that were applied of them.
+/// The reply to independent calls whose applied prefix returned `outputs`.
 fn first(outputs: &[Output]) -> ItemReply {
     let (mut ends, mut bytes) = (Vec::new(), Vec::new());
     for output in outputs {
@@ -152,7 +152,7 @@ async fn of_calls_that_share_an_item_those_before_a_panic_are_applied() {
 fn calls_that_share_an_item_return_so_much_and_one_more() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let third = u32::try_from(MAX_APART / 3).unwrap();
-    // As much as it may return alone.
+    // Nearly the maximum output of a single call.
     let most = u32::try_from(MAX_OUTPUT - 100).unwrap();
     let items = vec![
         open(),
@@ -177,7 +177,8 @@ async fn a_copy_of_what_panicked_gets_the_panic() {
     assert_eq!(replies[1..], [panicked(0, "no"), panicked(0, "no")]);
 }
 
-/// Also where it is the first of what is applied anew, and others of its batch had returned something by then.
+/// The item is the first to be replayed, and an earlier command of its batch has already produced
+/// output.
 #[tokio::test]
 async fn what_is_kept_of_a_panic_is_the_panic_alone() {
     let (journal, mut replica) = (Journal::default(), fresh());
@@ -196,7 +197,8 @@ async fn what_is_kept_of_a_panic_is_the_panic_alone() {
     }
 }
 
-/// With a snapshot before, between and after, and one that is newer than the copy that is kept.
+/// Covers snapshots before, between and after panics, and a snapshot that is newer than the
+/// checkpoint.
 #[tokio::test]
 #[ignore = "long"]
 async fn snapshots_are_gone_back_to() {
@@ -249,9 +251,9 @@ async fn what_panics_only_while_others_are_undone_is_undone_too() {
     MOOD.set(false);
     let expected = [panicked(0, "now"), applied(&[Output::Number(7)])];
     assert_eq!(replies, expected);
-    // The three that panicked this time are undone.
+    // The three commands that panicked during the replay are undone.
     assert_eq!(replica.tally().commands, 3);
-    // It differs now, which replicas find out by their digests.
+    // The replica has now diverged, which the digests reveal.
     let others = others(&journal, None).await;
     assert_ne!(others[0].contents().0.digests, replica.contents().0.digests);
 }
@@ -288,16 +290,16 @@ async fn messages_may_differ() {
     one.catch_up(&journal).await;
     other.catch_up(&journal).await;
     let (one, other) = (one.contents().0, other.contents().0);
-    assert_ne!(one.sessions, other.sessions, "they keep what was said");
+    assert_ne!(one.sessions, other.sessions, "sessions cache the message");
     assert_eq!(one.digests, other.digests);
 }
 
-/// A log that can lose its first entries, and looks at the state of whoever reads it.
+/// A log that can simulate purging, and asserts that the state is hidden during each read.
 struct Watched<'a> {
     journal: &'a Journal,
     local: Local<Tally>,
     purged: AtomicU64,
-    /// Entries that were read.
+    /// The number of entries read.
     read: AtomicU64,
 }
 
@@ -314,7 +316,7 @@ impl<'a> Watched<'a> {
 
 impl Records for Watched<'_> {
     async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
-        assert_eq!(self.local.read(Clone::clone), None, "it is not whole");
+        assert_eq!(self.local.read(Clone::clone), None, "a torn state is readable");
         let first = range.start.max(self.purged.load(Ordering::Relaxed));
         let records = self.journal.read(first..range.end).await?;
         self.read.fetch_add(records.len() as u64, Ordering::Relaxed);
@@ -335,7 +337,7 @@ async fn nobody_reads_a_state_that_is_being_restored() {
     assert_eq!(replica.tally(), Tally::default());
 }
 
-/// What was applied before the last panic is not applied once more for the next.
+/// Entries before the previous panic are not replayed again.
 #[tokio::test]
 async fn the_next_panic_costs_what_came_since() {
     let (journal, mut replica) = (Journal::default(), fresh());

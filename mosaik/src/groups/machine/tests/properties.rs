@@ -1,17 +1,16 @@
-//! Replicas that live through anything have the state of a plain model.
+//! Compares a replica with a simple model under random panics, snapshots and restarts.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What happens.
 #[derive(Clone, Debug)]
 enum Step {
-    /// An entry of these batches, each of which may come again.
+    /// An entry with these batches. The flag duplicates a batch.
     Entry(Vec<(Vec<Command>, bool)>),
     /// The replica makes a snapshot.
     Snapshot,
-    /// It starts anew, from its snapshot.
+    /// The replica restarts from its snapshot.
     Restart,
 }
 
@@ -32,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the sums are when batches that panic do nothing.
+/// The expected state, in which batches that panic have no effect.
 #[derive(Debug, Default)]
 struct Model {
     sums: BTreeMap<u8, u64>,

@@ -1,4 +1,4 @@
-//! Snapshots in memory, in files and on the way between them.
+//! Tests of storing and transferring snapshots, in memory and in files.
 
 use std::{
     io,
@@ -19,7 +19,7 @@ use crate::{
     rt::{Tasks, fs, simulated},
 };
 
-/// Snapshots and the log that they belong to; clones of the log go on with its storage.
+/// A snapshot store with its log. Clones of the log use the same storage.
 pub(super) struct Home {
     pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
@@ -28,7 +28,7 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// One in memory, or in a directory.
+    /// Uses memory if `dir` is `None`.
     pub(super) async fn open(dir: Option<&Path>) -> io::Result<Self> {
         let tasks = Tasks::new(tracing::Span::none());
         let storage = match dir {
@@ -55,7 +55,7 @@ impl Home {
         self.store.write(frozen(index, len)).await.unwrap()
     }
 
-    /// Names of the snapshot files that there are.
+    /// Lists the snapshot files.
     fn files(&self) -> Vec<PathBuf> {
         let Some(dir) = &self.dir else {
             return Vec::new();
@@ -70,7 +70,7 @@ pub(super) fn id(index: u64) -> LogId {
     LogId { term: 1, index }
 }
 
-/// What the snapshot at `index` holds.
+/// The content of the snapshot at `index`.
 pub(super) fn content(index: u64, len: usize) -> Vec<u8> {
     let bytes = (0..len as u64).map(|n| (n * 7 + index).to_le_bytes()[0]);
     bytes.collect()
@@ -81,7 +81,7 @@ pub(super) fn frozen(index: u64, len: usize) -> StateImage {
         last: id(index),
         membership: Bytes::new(),
         membership_at: None,
-        // In pieces that end nowhere in particular.
+        // Write pieces that do not align with chunk boundaries.
         encode: Box::new(move |write| {
             let content = content(index, len);
             content
@@ -109,7 +109,7 @@ pub(super) async fn send(snapshot: &Snapshot, to: &SnapshotStore) -> io::Result<
 
 const SIZES: [usize; 6] = [1, 300, CHUNK - 1, CHUNK, CHUNK + 1, 3 * CHUNK + 7];
 
-/// From memory to a place, there to its end, and back.
+/// Sends snapshots from memory to a store, installs them, and sends them back.
 async fn travel(dir: Option<&Path>) {
     let memory = Home::open(None).await.unwrap();
     let mut home = Home::open(dir).await.unwrap();
@@ -153,7 +153,7 @@ fn they_travel_through_a_simulated_disk() {
     simulated(1, async |_| travel(Some(Path::new("d"))).await);
 }
 
-/// A directory with a snapshot that counts, of two chunks.
+/// Publishes a snapshot of `len` bytes in `dir`. Also returns the file's path and content.
 async fn with_snapshot(dir: &Path, len: usize) -> (Home, PathBuf, Vec<u8>) {
     let home = Home::open(Some(dir)).await.unwrap();
     let snapshot = home.write(5, len).await;
@@ -163,7 +163,7 @@ async fn with_snapshot(dir: &Path, len: usize) -> (Home, PathBuf, Vec<u8>) {
     (home, file, bytes)
 }
 
-/// The refusal to open the snapshots, which names the file.
+/// Returns the error from opening the store, if any, and checks that it names the file.
 async fn refusal(home: &Home, file: &Path) -> Option<OpenError> {
     let error = SnapshotStore::open(file.parent().unwrap(), CHARTER_ID, &home.log).await;
     let error = error.err()?;
@@ -223,21 +223,21 @@ async fn only_headers_that_can_be_are_taken() {
     let table: [(&str, Change); 10] = [
         ("another version", |h| h.version += 1),
         ("another group", |h| h.group = GroupId::from_name("h")),
-        ("another epoch", |h| {
+        ("another charter", |h| {
             h.charter_id = CharterId::from_bytes([0; 16])
         }),
         ("too large", |h| h.bytes = MAX_SNAPSHOT + 1),
         ("more chunks", |h| h.chunks += 1),
         ("no bytes", |h| (h.bytes, h.chunks) = (0, 0)),
-        ("an index that cannot be", |h| h.last.index = u64::MAX),
+        ("an index out of range", |h| h.last.index = u64::MAX),
         ("a large membership", |h| {
             h.membership = vec![0; MAX_MEMBERSHIP + 1].into();
             h.membership_at = Some(h.last);
         }),
-        ("a membership from nowhere", |h| {
+        ("a membership without an entry", |h| {
             h.membership = Bytes::from_static(&[1]);
         }),
-        ("a membership from later", |h| {
+        ("a membership after the last entry", |h| {
             h.membership = Bytes::from_static(&[1]);
             h.membership_at = Some(id(6));
         }),
@@ -268,7 +268,7 @@ async fn resume(dir: Option<&Path>) {
     );
     let parts = chunks(&first).await;
     let mut receiving = begin(&home.store, &first).await;
-    // What is not the next chunk is refused, and harms nothing.
+    // A wrong chunk is refused without affecting the transfer.
     for wrong in [parts[1].clone(), parts[0].slice(1..), Bytes::new()] {
         let refused = receiving.push(wrong).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::InvalidData);
@@ -286,25 +286,25 @@ async fn resume(dir: Option<&Path>) {
     assert!(receiving.push(parts[2].clone()).await.is_err(), "too many");
     let whole = receiving.finish().await.unwrap();
     assert_eq!(whole.content().await.unwrap(), content(5, 3 * CHUNK));
-    // Another header, other chunks.
+    // A different header restarts the transfer.
     let mut receiving = begin(&home.store, &first).await;
     receiving.push(parts[0].clone()).await.unwrap();
     drop(receiving);
     assert_eq!(begin(&home.store, &second).await.next(), 0);
     assert_eq!(begin(&home.store, &first).await.next(), 0);
-    // Chunks that are each whole, and not those of the header.
+    // The chunks are valid, but do not match the header's digest.
     let mut header = first.header().clone();
     header.digest[0] ^= 1;
     for _ in 0..2 {
         let mut receiving = home.store.receive(header.clone()).await.unwrap();
-        assert_eq!(receiving.next(), 0, "what is wrong is not gone on with");
+        assert_eq!(receiving.next(), 0, "a corrupt transfer must not resume");
         for part in &parts {
             receiving.push(part.clone()).await.unwrap();
         }
         let wrong = receiving.finish().await.unwrap_err();
         assert_eq!(wrong.kind(), io::ErrorKind::InvalidData);
     }
-    // So many at once, and no file stays.
+    // Concurrent transfers are limited, and leave no files behind.
     let some = (
         begin(&home.store, &first).await,
         begin(&home.store, &second).await,
@@ -337,7 +337,7 @@ async fn replace(dir: Option<&Path>) {
     assert_eq!(
         home.log.ends(),
         (None, None),
-        "only a log that is read ends"
+        "publishing must not change the log bounds"
     );
     let again = home.write(9, 300).await;
     for late in [old, again] {
@@ -348,7 +348,7 @@ async fn replace(dir: Option<&Path>) {
         assert_eq!(home.store.current().unwrap().header(), new.header());
         assert_eq!(home.log.state().notes[&SNAPSHOT_KEY], note);
     }
-    // Who sends it goes on while a newer one counts.
+    // A snapshot in use stays readable after a newer snapshot is published.
     let newest = home.write(12, 300).await;
     home.store.publish(&home.log, newest).await.unwrap();
     drop(current);
@@ -393,7 +393,7 @@ async fn what_is_left_over_is_removed() {
     for name in &left {
         assert!(!dir.path().join(name).exists(), "{name}");
     }
-    // Without a log that points to it, it is left over too.
+    // Once the log no longer points to the snapshot, its file is stale too.
     let erased = Op::Erase { boot: 1 };
     home.log.write(vec![erased]).await.unwrap();
     let store = SnapshotStore::open(dir.path(), CHARTER_ID, &home.log)
@@ -410,7 +410,7 @@ async fn installing_one_leaves_of_the_log_what_follows_it() {
         kind: Kind::Blank,
         payload: Bytes::new(),
     };
-    // Entries of which term there are, and whether those behind the snapshot stay.
+    // Each case: the entries' term, the commit index, and whether entries after the snapshot stay.
     for (term, committed, stays) in [
         (1, None, true),
         (1, Some(4), true),
@@ -449,7 +449,7 @@ async fn what_cannot_be_encoded_is_an_error() {
         };
         let error = home.store.write(failing).await.unwrap_err();
         assert_eq!(error.error.to_string(), "no more");
-        // Nor is nothing a snapshot.
+        // An empty snapshot is an error too.
         assert!(home.store.write(frozen(5, 0)).await.is_err());
         let whole = home.write(6, 1).await;
         home.store.publish(&home.log, whole).await.unwrap();

@@ -1,4 +1,4 @@
-//! Values of a type that serde writes otherwise than it reads them.
+//! Tests of types that serde serializes and deserializes asymmetrically.
 
 use std::{any::type_name, io, sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ enum Side {
     Cancel,
 }
 
-/// All sides that were commands.
+/// Records every side that it receives as a command.
 #[derive(Default)]
 struct Sides(Vec<Side>);
 
@@ -85,7 +85,7 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
     assert!(encode(&Side::Internal).is_err());
 }
 
-/// What replicas compare of the answers to these sides.
+/// Applies `sides` and returns the metadata, which includes the reply digests.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
     let hosted = ErasedMachine::<Sides>::with(rules.clone());
     let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
@@ -113,19 +113,19 @@ fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
 #[test]
 fn answers_are_compared_in_released_encoding() {
     let (program, _) = Program::of::<Sides>().unwrap();
-    // As readers number them: `Buy`, `Sell`, `Buy`, `Cancel`.
+    // Variant indices as the deserializer numbers them: `Buy`, `Sell`, `Buy`, `Cancel`.
     let sides = [0, 1, 0, 2];
     let (ours, released) = (
         digests(program.rules(), &sides),
         digests(&Arc::default(), &sides),
     );
     assert_eq!(ours.digests, released.digests);
-    assert_eq!(ours.sessions, released.sessions, "answers are kept alike");
+    assert_eq!(ours.sessions, released.sessions, "cached replies differ");
     let other = digests(program.rules(), &[0, 1, 0, 1]);
     assert_ne!(ours.digests, other.digests);
 }
 
-/// What commands return that are sent once, and then again.
+/// Applies the same batch twice and returns the replies and the metadata.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
     let hosted = ErasedMachine::<Sides>::with(rules.clone());
     let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
@@ -152,7 +152,7 @@ fn repeated_command_returns_the_same_answer() {
     assert_eq!(ours.digests, released.digests);
 }
 
-/// Returns how long it took, which is left out if it is nothing: readers expect it.
+/// Returns a duration. The serializer skips a zero duration, but the deserializer expects it.
 #[derive(Debug, Default)]
 struct Timer;
 
@@ -198,7 +198,7 @@ fn command_with_unsendable_answer_is_applied() {
         (output, released)
     };
     assert_eq!(apply(&[3], None), (vec![3, 0], None));
-    // All outputs of a batch are lost: else one would be taken for another.
+    // All outputs of the batch are dropped. Otherwise they would be matched to the wrong commands.
     assert_eq!(apply(&[3, 0, 5], None), (vec![], Some(vec![3, 0, 5, 0])));
     let mut apart = IndependentCalls {
         most: 3,
@@ -228,7 +228,7 @@ fn state_that_cannot_be_encoded_says_why() {
 
 #[test]
 fn values_behind_one_without_a_schema_are_read_back() {
-    /// Takes no sample.
+    /// Rejects every sample, so it cannot be traced.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "String")]
     struct Code(String);

@@ -1,4 +1,5 @@
-//! Programs of different versions on one log: what they do not know stops them, and what was used is remembered.
+//! Tests of different program versions on one log: unknown commands are fatal, and used commands
+//! are recorded.
 
 use super::*;
 use crate::groups::machine::{
@@ -6,7 +7,7 @@ use crate::groups::machine::{
     application::AskError, number,
 };
 
-/// A sum. Version 1 can add, version 2 can take away too and panic.
+/// A sum. Version 1 can add. Version 2 can also subtract and panic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::groups) struct Sum<const VERSION: u8>(u64);
 
@@ -101,7 +102,7 @@ fn programs_of_two_versions_have_one_layout_and_each_says_what_it_knows() {
     assert_eq!(two.announced().commands.numbers().len(), 3);
     assert_eq!(two.name(number("take")), "take");
     assert_eq!(one.name(number("take")), format!("{:016x}", number("take")));
-    // By hand nothing has a name, and all types are the layout.
+    // A hand-written machine has no named methods, and all its types are part of the layout.
     let (tally, print) = Program::of::<Tally>().unwrap();
     assert!(!tally.is_named() && print != print_one);
     assert_eq!(
@@ -128,7 +129,7 @@ fn a_version_that_does_not_know_a_command_stops_and_says_so() {
     }
     new.apply(&records[1]).unwrap();
     let Err(ApplyError::Halt(halt)) = old.apply(&records[1]) else {
-        panic!("it goes on");
+        panic!("the old version did not stop");
     };
     assert!(matches!(halt, FatalError::Unknown { .. }), "{halt:?}");
     let text = halt.to_string();
@@ -136,7 +137,7 @@ fn a_version_that_does_not_know_a_command_stops_and_says_so() {
     for part in ["update this member", &number] {
         assert!(text.contains(part), "`{part}` is not in: {text}");
     }
-    assert!(old.apply(&records[1]).is_err(), "it goes on");
+    assert!(old.apply(&records[1]).is_err(), "the replica did not stop");
     assert_eq!(old.used().missing_in(&knows(&["add"])), None);
 }
 
@@ -156,7 +157,7 @@ fn what_was_used_is_remembered_in_snapshots_and_where_it_panicked() {
     }
     assert_eq!(lacks(&used(&replica), &["add"]), Some(number("take")));
     assert_eq!(lacks(&used(&replica), &["add", "take"]), None);
-    // As a snapshot has it.
+    // A snapshot preserves the used commands.
     let mut content = Vec::new();
     let frozen = replica.freeze().unwrap();
     (frozen.encode)(&mut content).unwrap();
@@ -164,7 +165,7 @@ fn what_was_used_is_remembered_in_snapshots_and_where_it_panicked() {
     let state = other.restoring()(&content).unwrap();
     other.restored(state);
     assert_eq!(used(&other), used(&replica));
-    // A command that panics is undone, and stands in the log all the same.
+    // A panicked command is undone, but stays in the log and so counts as used.
     for replica in [&mut replica, &mut other] {
         replica.keep();
         let panicked = replica.apply(&records[2]);
