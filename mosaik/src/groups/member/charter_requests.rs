@@ -1,4 +1,4 @@
-//! What operators order of the charter that this member runs: to end it, or to go on with it.
+//! Queues admin requests to end or resume the charter that this member runs.
 
 use std::{collections::VecDeque, sync::Mutex};
 
@@ -12,28 +12,28 @@ use crate::{
     rt::{self, lock},
 };
 
-/// Orders that wait for the driver.
+/// Maximum number of queued requests.
 const MAX_WAITING: usize = 8;
 
-/// What is to become of a charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CharterRequest {
-    /// It ends, and another one of the group goes on.
+    /// Ends the charter in favour of another charter of the group.
     End,
-    /// It goes on, though it had ended.
+    /// Resumes a charter that has ended.
     Resume,
 }
 
-/// An order, and who waits for what comes of it.
+/// A queued request and the channel for its result.
 #[derive(Debug)]
 pub(crate) struct Ordered {
     pub(crate) order: CharterRequest,
-    /// The charter that is meant: the member may run another one by now.
+    /// The target charter. The member may run a different charter by the time it handles the
+    /// request.
     pub(crate) charter: CharterId,
     pub(crate) operator: oneshot::Sender<Result<(), CharterError>>,
 }
 
-/// The orders that wait for the driver.
+/// The requests that wait for the driver.
 #[derive(Debug, Default)]
 pub(crate) struct CharterRequests {
     waiting: Mutex<VecDeque<Ordered>>,
@@ -41,7 +41,7 @@ pub(crate) struct CharterRequests {
 }
 
 impl CharterRequests {
-    /// Has the driver carry out an order, and waits until it has, for 30 seconds at most.
+    /// Queues a request for the driver and waits up to 30 seconds for the result.
     pub(crate) async fn give(
         &self,
         order: CharterRequest,
@@ -63,20 +63,20 @@ impl CharterRequests {
         self.news.notify_one();
         match rt::timeout(RECOVERY, outcome).await {
             Ok(Ok(outcome)) => outcome,
-            // Another replica runs by now.
+            // The replica was replaced in the meantime.
             Ok(Err(_)) => Err(CharterError::NotCommitted),
             Err(_) => Err(CharterError::TimedOut),
         }
     }
 
-    /// The next order that somebody still waits for.
+    /// Takes the next request whose caller is still waiting.
     pub(crate) fn next(&self) -> Option<Ordered> {
         let mut waiting = lock(&self.waiting);
         waiting.retain(|ordered| !ordered.operator.is_closed());
         waiting.pop_front()
     }
 
-    /// Waits for an order.
+    /// Waits until a request is queued.
     pub(crate) async fn news(&self) {
         self.news.notified().await;
     }

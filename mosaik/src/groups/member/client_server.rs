@@ -1,4 +1,4 @@
-//! What a member does for clients.
+//! Serves the commands and queries of clients that are not members.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,19 +30,19 @@ use crate::{
     transport::{CloseCode, Halves, Link, LinkError},
 };
 
-/// Clients that a member serves at once.
+/// Maximum number of concurrent clients per member.
 const MAX_CLIENTS: usize = 1024;
-/// Largest message before the first request, in bytes: a membership has at most some dozen members.
+/// Maximum size of a handshake message in bytes. A membership has at most a few dozen members.
 pub(crate) const MAX_GREETING: usize = 16 * 1024;
-/// How long a client may take to say hello.
+/// How long a client may take to send its `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a query may wait here for a leader, or for a state that is restored; then the client asks again, here or
-/// elsewhere.
+/// How long a query waits for a leader or for a restore to finish. The client then retries,
+/// possibly on another member.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How often it is looked whether a state is restored.
+/// Polling interval while the state is being restored.
 const RESTORING: Duration = Duration::from_millis(2);
 
-/// The places for the clients of a member.
+/// Limits the number of concurrent clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients(Arc<Semaphore>);
 
@@ -53,13 +53,13 @@ impl Default for Clients {
 }
 
 impl Clients {
-    /// One of them, if any is free.
+    /// Takes a permit, if one is free.
     pub(crate) fn place(&self) -> Option<OwnedSemaphorePermit> {
         self.0.clone().try_acquire_owned().ok()
     }
 }
 
-/// What a member does for one client.
+/// Handles the requests of one client.
 #[derive(Debug)]
 pub(crate) struct Gateway {
     local_member: Arc<LocalMember>,
@@ -68,7 +68,7 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// The gateway of the replica that runs here, if one does.
+    /// Returns `None` if no replica is running.
     pub(crate) fn open(local_member: &Arc<LocalMember>, client: PeerId) -> Option<Self> {
         let replica = local_member.serving().borrow().clone()?;
         Some(Self {
@@ -82,14 +82,14 @@ impl Gateway {
         &self.replica
     }
 
-    /// How the group is doing, as it changes.
+    /// Subscribes to changes of the leader and the membership.
     pub(crate) fn standings(&self) -> Standings {
         let status = self.local_member.shared().status().subscribe();
         let last = standing(&status.borrow());
         Standings { status, last }
     }
 
-    /// Runs `served` for as long as the replica is the one that runs here.
+    /// Runs `served` until it completes or the replica is stopped or replaced.
     pub(crate) async fn while_served(
         &self,
         served: impl Future<Output = Result<(), LinkError>>,
@@ -97,14 +97,14 @@ impl Gateway {
         self.local_member.while_served(&self.replica, served).await
     }
 
-    /// Has an item applied, by whoever leads.
+    /// Submits an item to the current leader and waits for the result.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
         InFlight::from(ask(|reply_to| self.hand_over(item, reply_to)).await).await
     }
 
     fn hand_over(&self, item: Item, reply_to: ReplyTo) -> Work {
         match self.way_of(&item) {
-            // The leader looks whether it can be applied.
+            // The leader validates the item.
             Ok(LeaderRoute::Here(replica)) => replica.submit_for(item, reply_to),
             Ok(route) => Some(async move { reply_to.tell(route.submit(item).await) }.boxed()),
             Err(failed) => {
@@ -114,13 +114,13 @@ impl Gateway {
         }
     }
 
-    /// The way of an item that may come from this client.
+    /// Checks that this client may submit `item`, and returns the route to the leader.
     fn way_of(&self, item: &Item) -> Result<LeaderRoute, SubmitError> {
         let is_sound = match item {
             Item::Open { peer } => *peer == self.client,
-            // Whoever orders an import has to prove that he may.
+            // An import requires an authenticated admin request.
             Item::Import(_) => false,
-            // What no member would send on.
+            // No member would forward a larger item.
             Item::Commands { commands, .. } | Item::Calls { commands, .. } => {
                 commands.len() <= MAX_ITEM
             }
@@ -132,20 +132,23 @@ impl Gateway {
         self.route().ok_or(SubmitError::NotLeader { leader: None })
     }
 
-    /// The way to the leader of the charter that the client was told: its session is of that one.
+    /// Returns the route to the leader, if it leads the charter that the client's session belongs
+    /// to.
     fn route(&self) -> Option<LeaderRoute> {
         let route = self.local_member.shared().routes().borrow().clone();
         let route = route.ok().flatten();
         route.filter(|route| route.charter_id() == self.replica.charter_id())
     }
 
-    /// Answers a query from a state that holds all that was acknowledged before it came.
+    /// Answers a linearizable query. The state includes every command acknowledged before the query
+    /// arrived.
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
         let read = rt::timeout(PATIENCE, ClientSession::read(shared)).await;
         read.map_err(|_| later())?.map_err(|_| later())?;
-        // What is superseded can be read here, and misses what was acknowledged elsewhere.
+        // A superseded state is still readable locally, but lacks commands that another charter
+        // acknowledged.
         if self.route().is_none() {
             return Err(later());
         }
@@ -195,7 +198,7 @@ impl RequestHandler for Gateway {
     }
 }
 
-/// How a group is doing, for clients, as it changes.
+/// A stream of group status updates for a client.
 #[derive(Debug)]
 pub(crate) struct Standings {
     status: watch::Receiver<GroupStatus>,
@@ -203,12 +206,11 @@ pub(crate) struct Standings {
 }
 
 impl Standings {
-    /// The last that was told.
     pub(crate) fn last(&self) -> &GroupStatusUpdate {
         &self.last
     }
 
-    /// The next that differs from the last; `None` once nobody knows any more.
+    /// Waits for a status that differs from the last. Returns `None` once the sender is dropped.
     pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
         loop {
             self.status.changed().await.ok()?;
@@ -221,7 +223,8 @@ impl Standings {
     }
 }
 
-/// A leader that this member cannot use is of no use to its clients either.
+/// Omits the leader while this member is offline, because its clients cannot use that leader
+/// either.
 fn standing(status: &GroupStatus) -> GroupStatusUpdate {
     GroupStatusUpdate {
         leader: status.leader.filter(|_| status.online),
@@ -230,7 +233,7 @@ fn standing(status: &GroupStatus) -> GroupStatusUpdate {
 }
 
 impl LocalMember {
-    /// Serves a stream that a client opened, on the connection of this control stream.
+    /// Serves a stream that a client opened on the given connection.
     pub(crate) async fn serve_client(
         self: Arc<Self>,
         line: PeerConnection,
@@ -261,7 +264,7 @@ impl LocalMember {
         gateway.while_served(served).await
     }
 
-    /// What a client is told that is not served, if so.
+    /// Returns the response that refuses the client, or `None` if the client is accepted.
     async fn refuse(&self, line: &PeerConnection, hello: &Hello) -> Option<Welcome> {
         if hello.proof != line.proof_as(self.key(), End::Client, self.group()) {
             return Some(Welcome::Refused(Refusal::Key));
@@ -270,12 +273,12 @@ impl LocalMember {
         if let Err(why) = hello.version.compare(program, fingerprint) {
             return Some(Welcome::Refused(why));
         }
-        // Of who is no client of the group no ticket is looked after.
+        // Check tickets last, so that they are monitored only for valid clients of the group.
         let admitted = line.admissions.admit_soon(self.group(), self.tickets());
         match admitted.await {
             Ok(()) => None,
             Err(NotAdmitted::Denied(denial)) => Some(Welcome::Refused(denial.into())),
-            // It is soon: it comes again.
+            // The client's tickets will be known soon, and the client retries.
             Err(NotAdmitted::Unknown) => Some(Welcome::NotNow),
         }
     }

@@ -1,7 +1,8 @@
-//! Members outside the membership: they follow the committed log of any member that is in it.
+//! Lets a node outside the membership follow the committed log of any member.
 //!
-//! The follower says how far it is, and is sent a snapshot if the entries behind that were purged, then entries
-//! as they are applied. Following costs the membership nothing; when the one that is followed goes, another is.
+//! The follower sends its last applied log id. If the next entries were purged, the source first
+//! sends a snapshot. The source then streams entries as it applies them. Following does not affect
+//! the membership. If the source goes away, the follower picks another source.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -33,49 +34,45 @@ use crate::{
     wire,
 };
 
-/// Bytes of entries that are sent at once, about: 1 MiB.
+/// Approximate size of one batch of entries: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
-/// How often a follower that gets nothing else is told that the other is there.
+/// The keep-alive interval on an idle stream.
 const TICK: Duration = Duration::from_secs(1);
-/// How long a follower hears nothing, or nothing but that a quorum is lacking, before it looks for another one to
-/// follow.
+/// How long a source may be silent or lack a quorum before the follower picks another source.
 const SILENCE: Duration = Duration::from_secs(4);
-/// How long to wait, give or take half, before another member is followed.
+/// The delay before trying another source, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// What a follower is sent.
+/// A message from the source to a follower.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Frame {
     /// A snapshot follows, in chunks.
     Snapshot(SnapshotHeader),
-    /// A chunk of it.
     Chunk(Bytes),
     /// Entries that are committed.
     Entries(Vec<Record>),
-    /// Who leads, as far as the sender knows; also a sign of life.
+    /// The sender's view of the group. Also serves as a keep-alive.
     State {
-        /// The leader.
         leader: Option<MemberId>,
-        /// Up to where the sender has applied the log.
+        /// The sender's applied index.
         applied: Option<u64>,
-        /// What the sender lacks of a quorum, if it does.
+        /// Set if the sender lacks a quorum.
         lacks: Option<Lacks>,
     },
 }
 
-/// The voters that a group lacks to commit anything, as a member sees it.
+/// Describes a missing quorum from one member's point of view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lacks {
-    /// Voters that are connected.
+    /// The number of connected voters.
     pub(crate) have: usize,
-    /// Voters that must be.
+    /// The number of voters in a quorum.
     pub(crate) need: usize,
-    /// Those that are not.
+    /// The voters that are not connected.
     pub(crate) missing: Vec<PeerId>,
 }
 
 impl Lacks {
-    /// What a member that runs Raft lacks.
     fn of(status: &GroupStatus) -> Option<Self> {
         match status.unavailable.clone()? {
             Unavailable::NoQuorum {
@@ -107,20 +104,19 @@ impl From<Lacks> for Unavailable {
     }
 }
 
-/// What a follower knows of the group.
+/// A follower's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Followed {
-    /// Whom it follows.
+    /// The member being followed.
     pub(crate) source: Option<MemberId>,
-    /// Who leads.
     pub(crate) leader: Option<MemberId>,
-    /// Up to where the one that is followed has applied the log.
+    /// The source's applied index.
     pub(crate) applied: Option<u64>,
-    /// What the one that is followed lacks of a quorum.
+    /// Set if the source lacks a quorum.
     pub(crate) lacks: Option<Lacks>,
 }
 
-/// Sends the committed log to a follower, from behind `applied` on, until the stream breaks.
+/// Sends the committed entries after `applied` to a follower, until the stream breaks.
 pub(crate) async fn serve(
     shared: &GroupInner,
     replica: &Arc<Replica>,
@@ -149,7 +145,7 @@ pub(crate) async fn serve(
             }
         };
         link.tx.send(&state).await?;
-        // What is applied by now, then whatever comes until there is news of the leader.
+        // Stream applied entries until the next `State` frame is due.
         loop {
             while replica.progress().get().is_some_and(|done| done >= next) {
                 next = send_some(replica, &mut link, next).await?;
@@ -168,7 +164,8 @@ pub(crate) async fn serve(
     }
 }
 
-/// Waits until another member leads than `told`; returns false then.
+/// Waits until Raft stops or the leader differs from the leader in the frame. Always returns
+/// `false`.
 async fn leader_changed(
     status: &mut watch::Receiver<crate::groups::raft::Status>,
     told: &Frame,
@@ -178,12 +175,13 @@ async fn leader_changed(
     };
     let changed =
         |status: &crate::groups::raft::Status| status.leader != *leader || status.stopped.is_some();
-    // If nobody changes it any more, there is nothing to tell.
+    // An error only means that the sender was dropped.
     drop(status.wait_for(changed).await);
     false
 }
 
-/// Sends entries from `next` on, or a snapshot if they are gone; returns which is next.
+/// Sends entries starting at `next`, or a snapshot if they were purged. Returns the next index to
+/// send.
 async fn send_some(
     replica: &Replica,
     link: &mut Link<Frame, ()>,
@@ -221,7 +219,8 @@ async fn send_some(
     Ok(after)
 }
 
-/// Follows whoever announces the charter, until this is dropped or the state machine halts.
+/// Follows any member that announces the charter, until the future is dropped or the state machine
+/// has a fatal error.
 pub(crate) async fn run(
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
@@ -232,7 +231,7 @@ pub(crate) async fn run(
     let mut compaction = Compaction::new(Limits::default());
     loop {
         let sources = local_member.announcers(replica.charter_id());
-        // Another one than the last, if there is another.
+        // Prefer a different source than last time.
         let others: Vec<MemberId> = sources
             .iter()
             .copied()
@@ -249,10 +248,10 @@ pub(crate) async fn run(
             };
             match follow(&local_member, follower, source, &told).await {
                 Ok(()) => {}
-                Err(Broken::Link(error)) => debug!(%error, source = %source, "followed no longer"),
-                // The progress of the replica says why.
+                Err(Broken::Link(error)) => debug!(%error, source = %source, "stopped following"),
+                // The machine status holds the reason.
                 Err(Broken::Halted) => return,
-                Err(Broken::Io(error)) => debug!(%error, "what was sent could not be kept"),
+                Err(Broken::Io(error)) => debug!(%error, "cannot store the followed log"),
             }
             told.send_replace(Followed::default());
         }
@@ -279,7 +278,6 @@ impl From<LinkError> for Broken {
     }
 }
 
-/// What a follower has.
 struct Follower<'a> {
     replica: &'a Replica,
     machine: &'a mut RaftMachine,
@@ -313,7 +311,8 @@ async fn follow(
                 applied,
                 lacks,
             } => {
-                // It may be the only one that is cut off.
+                // The source may be the only member that is cut off, so try another source after a
+                // while.
                 let since = lacks.as_ref().map(|_| lacks_since.unwrap_or_else(rt::now));
                 lacks_since = since;
                 if since.is_some_and(|since| rt::now().duration_since(since) > SILENCE) {
@@ -352,7 +351,7 @@ impl Follower<'_> {
         if !indices.eq((next..).take(records.len())) {
             return Err(LinkError::Stream(CloseCode::Malformed).into());
         }
-        // They are committed whether or not they are on this disk: nobody waits for that.
+        // The entries are already committed, so there is no need to wait for the local write.
         let done = |written: Result<(), WriteError>| {
             if let Err(error) = written {
                 debug!(%error, "entries that are followed were not written");
@@ -395,7 +394,7 @@ impl Follower<'_> {
     }
 }
 
-/// Replaces entries by a snapshot when there are many.
+/// Takes a snapshot and purges entries once the log exceeds its limits.
 async fn compact(
     log: &GroupLog,
     store: &SnapshotStore,
@@ -423,7 +422,7 @@ async fn compact(
 }
 
 impl LocalMember {
-    /// Bonded members that announce this charter.
+    /// Returns the connected members that announce this charter.
     fn announcers(&self, charter_id: CharterId) -> Vec<MemberId> {
         let announcing = |peer_session: &super::local_member::PeerSession| {
             peer_session.announces() == Some(charter_id)
@@ -476,7 +475,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Few entries that are large are replaced like many that are small.
+    /// A few large entries trigger compaction, just as many small entries do.
     #[tokio::test]
     async fn a_follower_bounds_its_log_by_bytes() {
         let mib = 1024 * 1024;

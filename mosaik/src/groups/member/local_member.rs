@@ -1,7 +1,7 @@
-//! This node's part in one group, as its bonds see it: who is bonded, and what founding says to them.
+//! This node's member of one group: its peer sessions and its founding state.
 //!
-//! The founding protocol decides under one lock and at once, whoever brings the fact; what it wants done waits
-//! for the [driver](super::driver).
+//! Any task can pass an input to the founding protocol, which handles it immediately under one
+//! lock. The outputs are queued for the [driver](super::driver).
 
 mod charters;
 mod receive;
@@ -54,21 +54,21 @@ use crate::{
     transport::{CloseCode, Connection, Halves, LinkError},
 };
 
-/// How long enough eligible members are bonded before one proposes a charter.
+/// How long enough eligible members must be connected before a charter is proposed.
 const SETTLE: Duration = Duration::from_millis(500);
 /// How long to wait for answers before proposing, and for acceptances before pledging.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a bound member repeats itself.
+/// How often a member that has accepted a charter resends its messages.
 const RESEND: Duration = Duration::from_secs(1);
 /// How long a Raft stream waits for this member to run Raft.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
-/// By how much more than before a charter has served if this member has learned so from another: more than passes
-/// between two looks of the driver.
+/// If the quorum duration jumps by more than this, the new value came from another member. Longer
+/// than the interval between two driver turns.
 const LEARNED: Duration = Duration::from_secs(60);
-/// Dead boots, and refusals, that are remembered.
+/// Maximum number of remembered dead incarnations, and of remembered refusals.
 const MAX_REMEMBERED: usize = 1024;
 
-/// This node's part in one group.
+/// This node's member of one group.
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
@@ -76,7 +76,7 @@ pub(crate) struct LocalMember {
     writer: bool,
     core: Mutex<Core>,
     news: Notify,
-    /// What runs here, for the streams of others.
+    /// The running replica, which serves incoming streams.
     serving: watch::Sender<Option<Arc<Replica>>>,
     clients: Clients,
     orders: AdminPermits,
@@ -85,114 +85,106 @@ pub(crate) struct LocalMember {
 #[derive(Debug)]
 struct Core {
     me: MemberId,
-    /// Only writers found.
+    /// `None` for observers, which never found a charter.
     founding: Option<Founding>,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
     peer_table: BTreeMap<PeerId, PeerSession>,
-    /// When each was heard from last that is bonded no longer.
+    /// When each disconnected member lost its peer session.
     lost: BTreeMap<MemberId, Instant>,
     deaths: BTreeMap<MemberId, Death>,
-    /// What those who are gone with their logs left.
+    /// The last memberships reported by members whose logs were lost when they stopped.
     last_memberships: BTreeMap<MemberId, LastMembership>,
-    /// The boot of each peer that was admitted last: every other is dead.
+    /// The last admitted incarnation of each peer. All its other incarnations are dead.
     latest: BTreeMap<PeerId, u64>,
-    /// Members that said they leave for good.
+    /// Members that announced that they are leaving permanently.
     left: BTreeSet<MemberId>,
     refusals: BTreeMap<PeerId, Refusal>,
-    /// Who takes part, or wants to, in a group that asks for tickets.
+    /// Pending and admitted peers, if the group requires tickets.
     applicants: BTreeMap<PeerId, JoinRequest>,
-    /// What this member found on its disk.
+    /// The state of the local disk at startup.
     found: Option<DiskState>,
-    /// Whether others remember more than that.
+    /// Whether a peer has detected that the local disk was rolled back.
     rolled_back: bool,
-    /// What must be on the disks of others.
+    /// The data that other members have acknowledged and must still have on disk.
     promises: DurabilityRecord,
-    /// Peers whose disks went back, and how they are told.
+    /// Peers whose disks were rolled back, with their connections.
     went_back: BTreeMap<PeerId, (MemberId, PeerConnection)>,
-    /// Peers that have said how they stand.
+    /// Peers that have sent a founding message.
     spoken: BTreeSet<PeerId>,
-    /// What announcing the established charter says.
+    /// The claim with which this member announces its established charter.
     claim: Option<Claim>,
-    /// How often a member has said what its program knows.
+    /// Incremented whenever a peer announces its methods.
     announcements: u64,
 }
 
-/// A member that this one is bonded to.
+/// An authenticated session with another member of the group.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerSession {
-    /// Who it is.
     pub(crate) member: MemberId,
-    /// Whether it may vote.
+    /// Whether the member may vote.
     pub(crate) writer: bool,
-    /// Whether it keeps its log on disk.
+    /// Whether the member keeps its log on disk.
     pub(crate) durable: bool,
-    /// What it declared about leading.
+    /// The member's leadership preference.
     pub(crate) preference: Preference,
-    /// What its program knows.
+    /// The methods that the member supports.
     pub(crate) announced: Arc<Announced>,
-    /// The charter that it announces, and what it claims of it.
+    /// The member's claim about the charter that it announces.
     pub(crate) claim: Option<Arc<Claimed>>,
-    /// What it last reported of a lost quorum, and when.
+    /// The member's last report of a lost quorum, and its arrival time.
     pub(crate) report: Option<(Instant, Report)>,
-    /// How it is reached.
     pub(crate) line: PeerConnection,
 }
 
 impl PeerSession {
-    /// The charter that it announces.
     pub(crate) fn announces(&self) -> Option<CharterId> {
         self.claim
             .as_ref()
             .map(|said| said.claim.charter.charter_id)
     }
 
-    /// Whether it is that of a member which describes itself so, on this connection.
+    /// Whether this session has the given connection and incarnation.
     fn is(&self, line: &PeerConnection, presence: &Presence) -> bool {
         self.line.is_on(&line.connection) && self.member.boot == presence.boot
     }
 }
 
-/// What the driver has to look at, besides what founding wants done.
+/// An event for the driver that is not an output of the founding protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// A member wants to replicate the log of this charter to this one.
+    /// A peer opened a Raft stream for this charter.
     RaftCalled(CharterId),
-    /// This member is reachable again.
+    /// The given member is reachable again.
     PeerConnected(MemberId),
-    /// Somebody came or went.
+    /// The set of peers or their status has changed.
     Bonds,
-    /// This member only observes, and heard of an established charter.
+    /// This member is an observer and has learned of an established charter.
     Announced(Charter),
-    /// The leader says that this member is none any more.
+    /// The leader reports that this member was removed.
     Removed {
-        /// Which boot of this member.
+        /// The affected incarnation of this member.
         boot: u64,
     },
-    /// A member remembers more of this one than its disk held when it started.
+    /// A peer reports that this member's disk lacked acknowledged data at startup.
     RolledBack {
-        /// Which boot of this member.
+        /// The affected incarnation of this member.
         boot: u64,
-        /// Who.
         from: PeerId,
-        /// What.
         rollback: Rollback,
     },
-    /// A member has said something about resting.
+    /// A member sent a quiesce message.
     Quiesce {
-        /// The charter.
         charter_id: CharterId,
-        /// Who.
         from: MemberId,
-        /// What.
         message: quiesce::Message,
     },
-    /// The node of a member that this one rests with is not heard any more.
+    /// A member's node heartbeats timed out while the group was quiesced.
     Silent,
 }
 
 impl LocalMember {
-    /// A part in a group as `me`, with what it has persisted of the founding, and what was found on its disk.
+    /// Creates the member from its persisted founding record and the state of its disk, if any.
     pub(crate) fn new(
         shared: Arc<GroupInner>,
         settled: ResolvedOptions,
@@ -236,8 +228,8 @@ impl LocalMember {
         Arc::new(local_member)
     }
 
-    /// Begins to found, or goes on, as `me`. Of the charters that are announced it joins `kept`, or a descendant of
-    /// it, before any other.
+    /// Starts or restores the founding protocol as `me`. Among the announced charters, the member
+    /// prefers `kept` or a descendant of it.
     pub(crate) fn begin(&self, me: MemberId, record: Option<Record>, kept: Option<CharterId>) {
         let mut core = self.core();
         if core.me != me {
@@ -278,12 +270,10 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// The group.
     pub(crate) fn group(&self) -> GroupId {
         self.shared.id()
     }
 
-    /// What the handles of the group share.
     pub(crate) fn shared(&self) -> &Arc<GroupInner> {
         &self.shared
     }
@@ -293,37 +283,32 @@ impl LocalMember {
         self.writer
     }
 
-    /// This member.
     pub(crate) fn me(&self) -> MemberId {
         self.core().me
     }
 
-    /// The group's key.
     pub(crate) fn key(&self) -> &[u8; 32] {
         &self.settled.key
     }
 
-    /// The tickets that whoever takes part has to carry.
     pub(crate) fn tickets(&self) -> &RequiredTickets {
         &self.settled.options.tickets
     }
 
-    /// What this member takes the group's state, commands and queries for.
+    /// The fingerprint of the local program's types.
     pub(crate) fn fingerprint(&self) -> Digest {
         self.settled.terms.fingerprint
     }
 
-    /// The clients that this member serves.
     pub(crate) fn clients(&self) -> &Clients {
         &self.clients
     }
 
-    /// The orders that this member carries out.
     pub(crate) fn orders(&self) -> &AdminPermits {
         &self.orders
     }
 
-    /// What this member says of itself.
+    /// Describes this member to a peer. `prove` computes the key proof for an incarnation.
     pub(crate) fn presence(&self, prove: impl FnOnce(u64) -> [u8; 32]) -> Presence {
         let core = self.core();
         Presence {
@@ -339,15 +324,16 @@ impl LocalMember {
         }
     }
 
-    /// Whether a peer is to be dialed for this group.
+    /// Whether this group needs a connection to the peer.
     pub(crate) fn wants(&self, entry: &Entry) -> bool {
         entry.group(self.group()).is_some_and(|info| {
-            // Those who only observe need nobody but those who hold the state.
+            // Observers only need peers that hold the state.
             info.charter.is_some() || (self.writer && info.writer)
         })
     }
 
-    /// What a charter that is proposed now says: the timing that was declared, or what suits those who are bonded.
+    /// Returns the timing for a new charter: the declared timing, or one derived from the round
+    /// trips to connected writers.
     pub(crate) fn timing(&self) -> Timing {
         self.settled.timing.unwrap_or_else(|| {
             let peer_table = self.peer_table();
@@ -356,13 +342,14 @@ impl LocalMember {
         })
     }
 
-    /// Tells founding a fact.
+    /// Passes an input to the founding protocol and wakes the driver.
     pub(crate) fn tell(&self, input: Input) {
         self.core().tell(input);
         self.news.notify_one();
     }
 
-    /// Tells founding that the log of a charter is about to hold an entry of a leader, unless it knows.
+    /// Notifies the founding protocol that a leader's entry is about to be appended, if the
+    /// protocol is waiting for that.
     pub(crate) fn appended(&self, charter_id: CharterId) {
         let mut core = self.core();
         let founding = core.founding.as_ref();
@@ -373,22 +360,21 @@ impl LocalMember {
         }
     }
 
-    /// Waits for something to do.
+    /// Waits until the driver may have work to do.
     pub(crate) async fn news(&self) {
         self.news.notified().await;
     }
 
-    /// The next thing that founding wants done.
+    /// Takes the next output of the founding protocol.
     pub(crate) fn next_output(&self) -> Option<Output> {
         self.core().outputs.pop_front()
     }
 
-    /// The next thing to look at.
     pub(crate) fn next_notice(&self) -> Option<Notice> {
         self.core().notices.pop_front()
     }
 
-    /// What founding waits for.
+    /// The status of the founding protocol, or `None` for an observer.
     pub(crate) fn status(&self) -> Option<status::Status> {
         self.core().founding.as_ref().map(Founding::status)
     }
@@ -399,7 +385,7 @@ impl LocalMember {
         core.founding.as_ref().is_some_and(Founding::is_superseded)
     }
 
-    /// What a restart would restore.
+    /// The founding record that a restart would restore.
     pub(crate) fn record(&self) -> Record {
         let core = self.core();
         core.founding
@@ -408,8 +394,9 @@ impl LocalMember {
             .unwrap_or_default()
     }
 
-    /// What announcing the established charter says from now on; `None` announces nothing. Those whom founding
-    /// does not know, as they never found with this member, are told here.
+    /// Sets the claim that announces the established charter. `None` withdraws the announcement.
+    /// Peers that cannot found with this member are unknown to the founding protocol, so they are
+    /// notified directly.
     pub(crate) fn set_claim(&self, claim: Option<Claim>) {
         let mut core = self.core();
         let before = std::mem::replace(&mut core.claim, claim);
@@ -421,7 +408,8 @@ impl LocalMember {
         let learned = served(&core.claim) > served(&before).saturating_add(LEARNED);
         let news = learned || says(&before) != says(&core.claim);
         if before.is_some() == core.claim.is_some() {
-            // Others decide by whether there are commands, and a quorum.
+            // Peers resolve conflicts by whether a charter has commands and a quorum, so announce
+            // such changes.
             for peer_session in core.peer_table.values().filter(|_| news) {
                 core.announce(peer_session);
             }
@@ -442,7 +430,6 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// What announcing the established charter says.
     pub(crate) fn claim(&self) -> Option<Claim> {
         self.core().claim.clone()
     }
@@ -459,17 +446,16 @@ impl LocalMember {
         }
     }
 
-    /// Who runs here.
+    /// The running replica, if any.
     pub(crate) fn serving(&self) -> &watch::Sender<Option<Arc<Replica>>> {
         &self.serving
     }
 
-    /// Those who are bonded.
     pub(crate) fn peer_table(&self) -> Vec<PeerSession> {
         self.core().peer_table.values().cloned().collect()
     }
 
-    /// The bond to exactly this member.
+    /// Returns the session with exactly this incarnation of the peer.
     pub(crate) fn peer_session(&self, member: &MemberId) -> Option<PeerSession> {
         let core = self.core();
         let peer_session = core.peer_table.get(&member.peer);
@@ -478,14 +464,13 @@ impl LocalMember {
             .cloned()
     }
 
-    /// Whether it is bonded, on this connection.
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
         let peer_session = self.peer_session(member);
         peer_session.is_some_and(|peer_session| peer_session.line.is_on(connection))
     }
 
-    /// What is known of members that are bonded no longer: how long ago each was lost, whether it is proven
-    /// dead, and whether it left for good.
+    /// Returns when a member disconnected, any proof that it is dead, and whether it left
+    /// permanently.
     pub(crate) fn fate(&self, member: &MemberId) -> (Option<Instant>, Option<Death>, bool) {
         let core = self.core();
         let lost = core.lost.get(member).copied();
@@ -496,12 +481,13 @@ impl LocalMember {
         (lost, death, core.left.contains(member))
     }
 
-    /// What a dead member left.
+    /// The last membership that a member reported when it stopped.
     pub(crate) fn last_membership(&self, member: &MemberId) -> Option<LastMembership> {
         self.core().last_memberships.get(member).copied()
     }
 
-    /// Notes, as the leader in `term`, what members hold of the log that is committed up to `commit`.
+    /// Records how much of the committed log each member has acknowledged. Called on the leader of
+    /// `term`.
     pub(crate) fn acknowledged(
         &self,
         (charter_id, term): (CharterId, u64),
@@ -520,40 +506,41 @@ impl LocalMember {
         }
     }
 
-    /// Others owe nothing to this member: it is another, or of another charter.
+    /// Forgets the other members' acknowledgements, after this member changed its incarnation or
+    /// charter.
     pub(crate) fn forgive(&self) {
         self.core().promises.forgive();
     }
 
-    /// What was on the disk is erased.
+    /// Records that the local log was erased.
     pub(crate) fn erased(&self) {
         let mut core = self.core();
         core.found = core.found.map(DiskState::forgotten);
     }
 
-    /// Others remember more of this member than its disk held.
+    /// Records that a peer detected a rollback of the local disk.
     pub(crate) fn set_rolled_back(&self) {
         self.core().rolled_back = true;
     }
 
-    /// Members whose disks went back, and how they are told.
+    /// Returns the members whose disks were rolled back, with their connections.
     pub(crate) fn went_back(&self) -> Vec<(MemberId, PeerConnection)> {
         self.core().went_back.values().cloned().collect()
     }
 
-    /// How often a bonded member has said what its program knows.
+    /// A counter that grows whenever a peer announces its methods.
     pub(crate) fn announcements(&self) -> u64 {
         self.core().announcements
     }
 
-    /// Those who are not let in, or do not let this member in, and why.
+    /// Returns the peers that this member refused or was refused by, with the reasons.
     pub(crate) fn refusals(&self) -> Vec<(PeerId, Refusal)> {
         let core = self.core();
         let refusals = core.refusals.iter();
         refusals.map(|(peer, why)| (*peer, why.clone())).collect()
     }
 
-    /// Whether a bonded member announces this charter.
+    /// Whether a connected member announces this charter.
     pub(crate) fn is_announced(&self, charter_id: CharterId) -> bool {
         let core = self.core();
         core.peer_table
@@ -561,12 +548,12 @@ impl LocalMember {
             .any(|peer_session| peer_session.announces() == Some(charter_id))
     }
 
-    /// Whether a peer has said how it stands with the group.
+    /// Whether the peer has sent a founding message.
     pub(crate) fn has_spoken(&self, peer: &PeerId) -> bool {
         self.core().spoken.contains(peer)
     }
 
-    /// Serves a stream of the group that a bonded member opened.
+    /// Serves a group stream opened by a member that has a peer session.
     pub(crate) async fn serve(
         self: Arc<Self>,
         header: GroupHeader,
@@ -598,7 +585,7 @@ impl LocalMember {
         match (kind, replica.node()) {
             (Kind::Raft(purpose), Some(node)) => {
                 if let Err(error) = raft::serve(node, purpose, from, halves).await {
-                    debug!(%from, %error, "a stream of Raft ended");
+                    debug!(%from, %error, "Raft stream ended");
                 }
                 Ok(())
             }
@@ -617,8 +604,8 @@ impl LocalMember {
         }
     }
 
-    /// Serves a stream from a replica for as long as that is the one that runs here. Whoever opened it opens another
-    /// one then: a replica that was stopped would answer for ever that it is.
+    /// Serves a stream until `replica` is stopped or replaced. The peer then opens a new stream.
+    /// Otherwise, a stopped replica would keep returning errors on the old stream forever.
     pub(crate) async fn while_served(
         &self,
         replica: &Arc<Replica>,
@@ -637,7 +624,7 @@ impl LocalMember {
         }
     }
 
-    /// The replica that runs Raft for a charter, once it does.
+    /// Waits for the replica to run Raft for the charter, and returns the replica.
     async fn raft_replica(
         &self,
         from: MemberId,
@@ -677,8 +664,8 @@ impl LocalMember {
 }
 
 impl Core {
-    /// Who has sent a message on a line as boot `from` to this one's boot `to`, if that is a bonded member and
-    /// it is meant for this one.
+    /// Returns the sender of a message, if incarnation `from` has a session on this connection and
+    /// `to` is the local incarnation.
     fn sender(&self, line: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
         let peer_session = self.peer_table.get(&line.connection.peer())?;
         let same = peer_session.line.is_on(&line.connection);
@@ -694,8 +681,8 @@ impl Core {
         }
     }
 
-    /// A bonded member founds with this one if both may, and both keep their log alike. Others are told of the
-    /// charter once it is established.
+    /// Adds a connected member to the founding protocol if both members are writers with the same
+    /// durability. Any other member only receives the announcement of the established charter.
     fn bonded(&mut self, member: MemberId, writer: bool, durable: bool) {
         let Some(peer_session) = self.peer_table.get(&member.peer) else {
             return;
@@ -733,7 +720,6 @@ impl Core {
         }
     }
 
-    /// Keeps what a member left.
     fn bury(&mut self, member: MemberId, last_membership: Option<LastMembership>) {
         if let Some(last_membership) = last_membership {
             if self.last_memberships.len() >= MAX_REMEMBERED {
@@ -743,7 +729,7 @@ impl Core {
         }
     }
 
-    /// Does not let a member in: its disk went back.
+    /// Excludes a member whose disk was rolled back.
     fn shut_out(&mut self, member: MemberId, line: PeerConnection) {
         if self.peer_table.remove(&member.peer).is_some() {
             self.lose(member);

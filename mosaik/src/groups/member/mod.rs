@@ -1,4 +1,4 @@
-//! A node's life as a member: peer sessions, founding, membership changes and recovery.
+//! The member side of a group: peer sessions, founding, membership changes and recovery.
 //!
 //! Start with [`driver`], the one task of a group that carries out the decisions of [`proto`](super::proto).
 

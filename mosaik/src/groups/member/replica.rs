@@ -1,4 +1,4 @@
-//! A replica: the log and the state of one charter on this node, and Raft if this member is in it.
+//! A replica: the local log and state of one charter, plus Raft if this node is in the membership.
 
 use std::{fmt, sync::Arc};
 
@@ -27,25 +27,24 @@ use crate::{
     rt::Tasks,
 };
 
-/// Changes nothing: where the log begins no session was opened.
+/// A no-op item. Session 0 never exists, because the first log entry opens no session.
 const FENCE: Item = Item::Close {
     session: SessionId(0),
 };
 
-/// A replica that serves others.
+/// The handle through which a running replica serves requests.
 pub(crate) struct Replica {
     charter_id: CharterId,
     me: MemberId,
     log: GroupLog,
     store: SnapshotStore,
     progress: Arc<AppliedIndex>,
-    /// Answers the queries of others.
+    /// Answers queries from other nodes.
     checker: Arc<dyn Machine>,
     gate: Arc<SupportedCommands>,
     raft: Option<Raft>,
 }
 
-/// What a replica is made of.
 pub(crate) struct Parts {
     pub(crate) charter_id: CharterId,
     pub(crate) me: MemberId,
@@ -57,7 +56,7 @@ pub(crate) struct Parts {
     pub(crate) clocks: Clocks,
 }
 
-/// What runs where Raft does.
+/// The components that exist only while Raft runs.
 struct Raft {
     node: Node,
     applied: Applied,
@@ -67,7 +66,7 @@ struct Raft {
 }
 
 impl Replica {
-    /// A replica that runs Raft, or one that follows the log of others.
+    /// Creates a replica. Without `node`, the replica only follows another member's log.
     pub(crate) fn new(parts: Parts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
         let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
         let raft = node.map(|node| {
@@ -111,27 +110,22 @@ impl Replica {
         })
     }
 
-    /// The charter's epoch.
     pub(crate) fn charter_id(&self) -> CharterId {
         self.charter_id
     }
 
-    /// This member.
     pub(crate) fn me(&self) -> MemberId {
         self.me
     }
 
-    /// The log.
     pub(crate) fn log(&self) -> &GroupLog {
         &self.log
     }
 
-    /// Its snapshots.
     pub(crate) fn store(&self) -> &SnapshotStore {
         &self.store
     }
 
-    /// How far it has applied the log.
     pub(crate) fn progress(&self) -> &Arc<AppliedIndex> {
         &self.progress
     }
@@ -146,7 +140,7 @@ impl Replica {
         self.raft.as_ref().map(|raft| &raft.clock)
     }
 
-    /// What it may propose.
+    /// The commands that this replica may propose.
     pub(crate) fn gate(&self) -> &SupportedCommands {
         &self.gate
     }
@@ -156,13 +150,13 @@ impl Replica {
         self.send(item).await?.await
     }
 
-    /// The same, once it is handed over.
+    /// Like `submit`, but returns as soon as the proposer has accepted the item.
     pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
         let (raft, item) = self.admit(item, SupportedCommands::admit_known)?;
         Ok(raft.proposer.submit(item).await.into())
     }
 
-    /// Proposes an item of another member, or of a client that it serves, if it can be applied at all.
+    /// Validates and proposes an item from another member or a client.
     pub(crate) fn submit_for(&self, item: Item, reply_to: ReplyTo) -> Work {
         let admitted = match &item {
             Item::Verdict { .. } | Item::End { .. } | Item::Resume => Err(SubmitError::Malformed),
@@ -177,7 +171,8 @@ impl Replica {
         }
     }
 
-    /// Which commands were used, once all is applied that this member, which leads, has let through.
+    /// Waits until every item that this leader has admitted is applied, then returns the used
+    /// commands.
     pub(crate) async fn fence(&self) -> Result<Arc<UsedCommands>, ChangeError> {
         let raft = self.raft.as_ref();
         let mut progress = raft.ok_or(ChangeError::Stopped)?.applied.watch();
@@ -197,8 +192,8 @@ impl Replica {
             .map_err(|_| ChangeError::Stopped)
     }
 
-    /// Lets an item through to Raft. Passes it through: one that is borrowed there would be kept twice by the call that
-    /// waits for it.
+    /// Admits an item for proposal. Takes the item by value, because with a borrow the calling
+    /// future would store it twice.
     fn admit(
         &self,
         item: Item,
@@ -211,17 +206,17 @@ impl Replica {
         Ok((raft, admitted))
     }
 
-    /// Whether this is an encoded state of what runs here.
+    /// Checks that `bytes` decodes as a state of the local program.
     pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         self.checker.check_state(bytes)
     }
 
-    /// Answers a query from the state as it is here.
+    /// Answers a query from the current local state.
     pub(crate) fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
         self.checker.query(query)
     }
 
-    /// How far the log has to be applied for a query that is asked now.
+    /// Returns the index that must be applied before a linearizable query can be answered.
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match &self.raft {
             Some(raft) => raft.reads.index().await,
@@ -239,7 +234,7 @@ async fn read_index(node: Node) -> ReadIndexResult {
     }
 }
 
-/// A leader answers the members that do not lead.
+/// Handles the requests that other members forward to the leader.
 impl RequestHandler for Replica {
     const CLIENT_HAS_REPLICA: bool = true;
 

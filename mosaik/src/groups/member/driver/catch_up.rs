@@ -1,11 +1,12 @@
-//! When a replica that has joined is as far as the group was then.
+//! Determines when a replica has caught up after joining.
 //!
-//! A replica is online once it has applied everything that was committed when it joined its charter. How far that is,
-//! only the leader knows, and only once a majority confirms that it still leads: the replica asks it as a linearizable
-//! query does. The number of entries that a follower has received says nothing, since one entry may hold thousands of
-//! items.
+//! A replica is online once it has applied everything that was committed when it joined its
+//! charter. Only a leader confirmed by a majority knows that index, so the replica requests it as a
+//! linearizable query does. The number of received entries is no useful measure, since one entry
+//! may hold thousands of items.
 //!
-//! While a member has no leader, others may go on without it. So it asks again after each loss of the leader.
+//! While a member has no leader, the other members may commit without it. The member therefore asks
+//! again each time it loses the leader.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use crate::{
     rt::{self, Tasks, watch},
 };
 
-/// Mean pause before the leader is asked again, where the first answer was an error.
+/// Mean delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Catches up with each charter that a member joins, and again after each loss of the leader.
@@ -34,7 +35,7 @@ pub(super) struct CatchUp {
 struct Asked {
     /// Which member joined which charter.
     joined: (CharterId, MemberId),
-    /// The number of entries that were committed then, once they have been applied.
+    /// The number of entries committed at the time of the request. Set once they are applied.
     committed: watch::Receiver<Option<u64>>,
     tasks: Tasks,
 }
@@ -46,8 +47,8 @@ impl Drop for Asked {
 }
 
 impl CatchUp {
-    /// A replica of this member runs. Does nothing if the member has joined this charter before: a replica that is
-    /// rebuilt has to get as far again, and no further.
+    /// Starts catching up when a replica starts. Does nothing if this member has already joined the
+    /// charter, so a rebuilt replica keeps the same target.
     pub(super) fn begin(
         &mut self,
         joined: (CharterId, MemberId),
@@ -64,8 +65,8 @@ impl CatchUp {
         self.ask(joined, shared, tasks);
     }
 
-    /// The leader is lost: what is committed before there is one again has to be applied as well. Does nothing while the
-    /// last question has no answer, as that is asked again anyway.
+    /// Requests a new target after the leader is lost, to cover entries committed in the meantime.
+    /// Does nothing if a request is pending, because that request is retried anyway.
     pub(super) fn begin_again(&mut self, shared: &Arc<GroupInner>, tasks: &Tasks) {
         let answered = self.asked.as_ref();
         let answered = answered.filter(|asked| asked.committed.borrow().is_some());
@@ -92,7 +93,7 @@ impl CatchUp {
         committed.flatten().is_some_and(|count| applied >= count)
     }
 
-    /// Waits for news of it.
+    /// Waits until the pending request completes.
     pub(super) async fn changed(&mut self) {
         let changed = match &mut self.asked {
             Some(asked) => asked.committed.changed().await.is_ok(),
@@ -104,17 +105,19 @@ impl CatchUp {
     }
 }
 
-/// Asks how far the log is committed, until there is an answer, and tells it once this replica is as far.
+/// Requests the commit index, with retries. Publishes the entry count once this replica has applied
+/// that far.
 async fn ask(shared: Arc<GroupInner>, told: watch::Sender<Option<u64>>) {
     let count = loop {
         match ClientSession::catch_up(&shared).await {
             Ok(count) => break count,
-            // Such as a log that cannot be opened. Without a leader there is no error, only a longer wait.
+            // For example, the log cannot be opened. A missing leader causes a longer wait, not an
+            // error.
             Err(error @ GroupError::Unavailable(_)) => {
                 debug!(group = shared.name(), %error, "cannot catch up yet");
             }
             Err(error) => {
-                debug!(group = shared.name(), %error, "takes part no longer");
+                debug!(group = shared.name(), %error, "catch-up stopped");
                 return;
             }
         }
@@ -161,7 +164,7 @@ mod tests {
         ] {
             assert_eq!(catch_up.is_done(applied), expected, "{applied:?}");
         }
-        // Of a group that has committed nothing there is nothing to wait for.
+        // If the group has committed nothing, the replica is caught up at once.
         told.send_replace(Some(0));
         assert!(catch_up.is_done(None));
     }
@@ -170,7 +173,7 @@ mod tests {
     async fn replica_joins_a_charter_once() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
-        // Where the charter was superseded there is nobody to ask, and nothing to wait for.
+        // With a superseded charter, catching up completes without a leader.
         shared.end(CloseReason::Superseded);
         let (mut catch_up, _told) = catching_up(Some(8));
         let joined = catch_up.asked.as_ref().unwrap().joined;

@@ -1,4 +1,4 @@
-//! What a member does when an operator orders that its charter ends, or goes on after it had ended.
+//! Handles admin requests to end or resume the charter.
 
 use std::time::Duration;
 
@@ -15,22 +15,21 @@ use crate::groups::{
     member::charter_requests::{CharterRequest, Ordered},
 };
 
-/// How long a charter has to have been without a quorum before a member gives its replica up: far longer than it takes to
-/// connect again, or to elect a leader.
+/// How long a charter must lack a quorum before a member may discard its replica. Much longer than
+/// a reconnect or an election takes.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(10);
 
-/// What follows from an order at once.
+/// The immediate action for an admin request.
 enum Outcome {
-    /// An entry of the log, which the operator waits for.
+    /// Commit this item, then reply to the operator.
     Commits(Item),
-    /// This member gives its replica up.
+    /// Discard this member's replica.
     GivesUp,
-    /// Nothing.
+    /// Reply without further action.
     Done(Result<(), CharterError>),
 }
 
 impl Driver {
-    /// Carries out what operators order of the charter that runs here.
     pub(crate) async fn obey(&mut self) -> Result<(), Ending> {
         while !self.conflicts.is_settling()
             && let Some(ordered) = self.parts.shared.charter_orders().next()
@@ -43,19 +42,19 @@ impl Driver {
             } = ordered;
             let done = match outcome {
                 Outcome::Commits(item) => {
-                    warn!(%charter, ?order, "an operator decides on the charter");
+                    warn!(%charter, ?order, "proposing an operator's charter request");
                     self.commit(item, Some(operator));
                     continue;
                 }
                 Outcome::GivesUp => {
-                    warn!(%charter, "gives its replica up, as an operator ordered");
+                    warn!(%charter, "discarding the replica at an operator's request");
                     self.conflicts = SplitBrain::default();
                     self.replace_boot(None).await?;
                     Ok(())
                 }
                 Outcome::Done(done) => done,
             };
-            // An operator who is gone looks at the group again.
+            // An operator that has disconnected can check the group's status later.
             let _ = operator.send(done);
         }
         Ok(())
@@ -79,7 +78,7 @@ impl Driver {
             CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
                 return Outcome::GivesUp;
             }
-            // The others may be electing a leader.
+            // The other members may be electing a leader.
             CharterRequest::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
             CharterRequest::End => match self.conflicts.successor() {
                 Some(other) => Item::End {

@@ -1,5 +1,7 @@
-//! What there is to say of this member's clock. Nothing else follows from one that is wrong: a leader writes the
-//! voters' median into entries then.
+//! Reports when this member's clock is wrong.
+//!
+//! No other action is needed, because a leader with a wrong clock writes the voters' median time
+//! into entries.
 
 use tracing::warn;
 
@@ -7,7 +9,8 @@ use super::run::Driver;
 use crate::groups::proto::clock::Verdict;
 
 impl Driver {
-    /// Compares this member's clock with those of the voters, and says so if it is wrong, or right again.
+    /// Compares this member's clock with the voters' clocks. Logs a warning when the clock becomes
+    /// wrong or correct again.
     pub(super) fn judge_clock(&mut self) {
         let Some(running) = &mut self.running else {
             return;
@@ -21,7 +24,7 @@ impl Driver {
         }
     }
 
-    /// What there is to say of this member's clock.
+    /// Returns a status message if this member's clock is wrong.
     pub(super) fn clock_trouble(&self) -> Option<String> {
         let verdict = self.running.as_ref()?.clock_verdict();
         let wrong = matches!(verdict, Verdict::Wrong { .. });

@@ -1,4 +1,4 @@
-//! Tells the handles how the group is doing.
+//! Publishes the group's status to its handles.
 
 use super::run::Driver;
 use crate::{
@@ -15,11 +15,11 @@ use crate::{
     id::MemberId,
 };
 
-/// Entries that a replica which was online may fall behind, and still count as online.
+/// A replica that has caught up stays online while it lags by fewer entries than this.
 const NEARLY: u64 = 1024;
 
 impl Driver {
-    /// Tells the handles how the group is doing, if that has changed.
+    /// Publishes the group's status if it has changed.
     pub(super) fn describe(&mut self) {
         let membership = self.membership();
         let leader = self.running.as_ref().and_then(|running| running.leader());
@@ -32,7 +32,7 @@ impl Driver {
         }
         let applied = self.parts.shared.progress().get();
         let is_caught_up = applied.is_some() && self.catch_up.is_done(applied);
-        // Who only follows has no part in founding.
+        // An observer does not run the founding protocol, so also check the followed charter.
         let superseded = matches!(
             self.local_member.status(),
             Some(Founding::Superseded { .. })
@@ -100,8 +100,8 @@ impl Driver {
         ended.then_some(charter_id)
     }
 
-    /// What a node outside the membership can do about a charter that has ended, or has no quorum: while it is announced,
-    /// nobody founds another.
+    /// Returns advice for a node outside the membership whose charter has ended or lacks a quorum.
+    /// No new charter is founded while that charter is announced.
     fn waits_for_charter(&self) -> Option<String> {
         if let Some(charter) = self.follows_ended() {
             return Some(format!(
@@ -124,7 +124,7 @@ impl Driver {
         Some(status.term)
     }
 
-    /// Entries that are known to be committed and are not applied here.
+    /// The number of entries that are known to be committed but are not applied locally.
     fn behind(&self) -> u64 {
         let Some(running) = &self.running else {
             return 0;

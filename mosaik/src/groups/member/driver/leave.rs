@@ -1,4 +1,4 @@
-//! Going: handing over first, and saying good-bye.
+//! Graceful shutdown and leaving: transfers leadership, then notifies the peers.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const HAND_OVER: Duration = Duration::from_secs(1);
 const REMOVAL: Duration = Duration::from_secs(10);
 
 impl Driver {
-    /// Goes on with going; returns whether this member may stop.
+    /// Advances the shutdown or departure. Returns whether this member may stop now.
     pub(crate) fn leave(&mut self) -> bool {
         let stop = *self.parts.stop.borrow();
         let began = *self.leaving.get_or_insert_with(rt::now);
@@ -29,7 +29,7 @@ impl Driver {
         let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
         let late = |limit: Duration| rt::now().duration_since(began) >= limit;
         if leads && others && !late(HAND_OVER) {
-            // The roster hands over, now that this member is going.
+            // The membership planner transfers leadership away from a departing member.
             return false;
         }
         if stop == Stop::Leave && !late(REMOVAL) {
@@ -47,11 +47,12 @@ impl Driver {
                 return false;
             }
         }
-        info!("takes part no longer");
+        info!("member stopping");
         true
     }
 
-    /// The last membership that is known, and the last entry of the log behind which there may be others.
+    /// Returns the last known membership and log id. Entries appended after that id may hold a
+    /// newer membership.
     pub(crate) fn known_members(&self) -> Option<(LastMembership, LogId)> {
         let running = self.running.as_ref()?;
         let status = running.raft()?;
@@ -62,7 +63,7 @@ impl Driver {
         Some((last_membership, status.last?))
     }
 
-    /// Says good-bye, now that Raft is stopped.
+    /// Notifies the peers that this member is gone. Raft must already be stopped.
     pub(crate) async fn say_goodbye(&mut self, known: Option<(LastMembership, LogId)>) {
         let last_membership = match known {
             Some((known, last)) if !self.parts.settled.durable => {
@@ -84,8 +85,8 @@ impl Driver {
         self.parts.peer_table.tell_all(group, &goodbye);
     }
 
-    /// The last membership in the log, of which `known` is the last up to `last`. Nothing if the log was cut since, or
-    /// cannot be read: then it is not known.
+    /// Finds the last membership in the log, given that `known` is the last membership up to entry
+    /// `last`. Returns `None` if the log was truncated since, or cannot be read.
     async fn last_membership(
         &mut self,
         known: LastMembership,
@@ -93,7 +94,7 @@ impl Driver {
     ) -> Option<LastMembership> {
         let records = self.log.read_all(last.index..u64::MAX).await;
         let records = records
-            .inspect_err(|error| debug!(%error, "no testament"))
+            .inspect_err(|error| debug!(%error, "cannot read the last membership"))
             .ok()?;
         let cut = records.first().map(|record| record.id) != Some(last);
         let later = records.iter().rev();

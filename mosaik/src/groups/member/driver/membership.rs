@@ -1,5 +1,5 @@
-//! The roster of a group, as long as this member leads: what is known of everybody, and carrying out what is
-//! planned.
+//! Manages the membership on the leader: gathers facts about the members and executes planned
+//! changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,34 +24,34 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// What is kept of the roster while this member leads.
+/// The leader's state for membership changes.
 #[derive(Default)]
 pub(in crate::groups) struct MembershipChanges {
-    /// The leadership that this belongs to: its term, and when it began.
+    /// The term and start time of the current leadership.
     term: Option<(u64, Instant)>,
     silence: Option<FailureDetector>,
     members: BTreeSet<MemberId>,
     last_eviction: Option<u64>,
     last_hand_over: Option<u64>,
     change: Option<Change>,
-    /// Those whom that makes voters.
+    /// The members that `change` promotes to voters.
     promoted: BTreeSet<MemberId>,
     content: bool,
-    /// Why the roster is as it is.
+    /// Explanations of the current membership, for the status.
     pub(crate) reasons: Vec<membership::Reason>,
-    /// Why this member did not join the charter that it heard of.
+    /// Why this member did not join an announced charter.
     pub(crate) refused: Option<Refusal>,
 }
 
 pub(crate) type Change = BoxFuture<'static, Result<(), ChangeError>>;
 
 impl MembershipChanges {
-    /// Forgets everything: another replica runs.
+    /// Called when a new replica starts.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// Waits until the change that is under way is done.
+    /// Waits until the change in flight completes. Stays pending if there is none.
     pub(crate) async fn settled(&mut self) {
         let Some(change) = &mut self.change else {
             return pending().await;
@@ -60,21 +60,21 @@ impl MembershipChanges {
         self.change = None;
         self.promoted.clear();
         if let Err(error) = result {
-            debug!(%error, "a change of the members was not made");
+            debug!(%error, "membership change failed");
         }
     }
 
-    /// Who becomes a voter by the change that is under way.
+    /// The members that the change in flight promotes to voters.
     pub(crate) fn promoted(&self) -> &BTreeSet<MemberId> {
         &self.promoted
     }
 
-    /// Whether nothing is to be changed, as far as a leader that is confirmed can tell.
+    /// Whether the leader is confirmed and has no change to make.
     pub(crate) fn is_content(&self) -> bool {
         self.content
     }
 
-    /// Whether this member leads, in which term, and what the silence clock says.
+    /// Updates the term and the failure detector from `status`. Returns whether this member leads.
     fn lead(&mut self, status: &Status, me: MemberId, gap: Duration) -> bool {
         let Some(membership) = &status.membership else {
             return false;
@@ -105,7 +105,7 @@ impl MembershipChanges {
                 at,
             });
         }
-        // Who votes alone needs nobody to confirm it.
+        // A sole voter needs no confirmation.
         if let Some(at) = status.confirmed.or(membership.one_votes().then_some(now)) {
             let at = self.millis(at);
             self.hear(membership::Input::Confirmed { at });
@@ -128,10 +128,11 @@ impl MembershipChanges {
 }
 
 impl Driver {
-    /// Plans the next change of the roster, if this member leads, and starts to carry it out.
+    /// If this member leads, plans and starts the next membership change.
     pub(crate) fn plan(&mut self) {
         if self.is_resting() {
-            // What it was content with has not changed.
+            // The membership needed no change when the group quiesced, and nothing has happened
+            // since.
             return;
         }
         self.membership_changes.content = false;
@@ -157,7 +158,7 @@ impl Driver {
             self.membership_changes.content = view.confirmed;
             return;
         };
-        info!(step = ?change.step, "changes the members");
+        info!(step = ?change.step, "changing the membership");
         if change.evicts() {
             self.membership_changes.last_eviction = Some(view.now);
         }
@@ -166,13 +167,13 @@ impl Driver {
         }
         if let membership::Step::Voters { promote, .. } = &change.step {
             self.membership_changes.promoted.clone_from(promote);
-            // They must know what is proposed from now on.
+            // The new voters must support every command proposed from now on.
             self.set_gate();
         }
         self.membership_changes.change = Some(self.make(change, running));
     }
 
-    /// How Raft is doing, and the replica, if this member leads.
+    /// Returns the Raft status and the replica if this member leads.
     fn leading(
         &mut self,
     ) -> Option<(
@@ -200,7 +201,7 @@ impl Driver {
             .running
             .as_ref()
             .map(|running| running.charter().charter_id);
-        // Who holds another charter takes no part in this one.
+        // A peer that announces another charter is not a candidate for this charter.
         let apart = |peer_session: &PeerSession| {
             peer_session.announces().is_some() && peer_session.announces() != charter_id
         };
@@ -263,8 +264,8 @@ impl Driver {
         }
     }
 
-    /// Tells bonded members that take themselves for members that they are none: they were removed while they
-    /// could not hear of it, or their disks went back.
+    /// Sends `Removed` to connected peers that wrongly consider themselves members. They were
+    /// removed while unreachable, or their disks were rolled back.
     fn evict(&self, view: &View) {
         if !view.confirmed || !view.membership.committed {
             return;
@@ -283,7 +284,8 @@ impl Driver {
             from: view.leader.boot,
             to: to.boot,
         };
-        // Whose disk went back holds more than nothing: it is given up only where the others are a quorum.
+        // A rolled-back disk still holds some data, so discard it only if the other members form a
+        // quorum.
         if quorum(&view.membership, &self.live()).reached() {
             for (member, line) in self.local_member.went_back() {
                 line.tell(removed(member));

@@ -1,7 +1,9 @@
-//! Acts for one group on one node.
+//! The task that drives one group on one node.
 //!
-//! One task: it does what [founding](crate::groups::proto::founding) wants done, runs or follows the replica, carries out
-//! what the [roster](crate::groups::proto::membership) plans while this member leads, and tells the handles how it goes.
+//! The driver executes the outputs of the [founding](crate::groups::proto::founding) protocol, and
+//! runs Raft or follows another member's log. On the leader, it executes planned
+//! [membership](crate::groups::proto::membership) changes. It also publishes the group's status to
+//! the handles.
 
 mod catch_up;
 mod charter_request;

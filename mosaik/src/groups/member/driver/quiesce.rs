@@ -1,4 +1,5 @@
-//! Resting while there is nothing to do: carrying out what [quiescing](crate::groups::proto::quiesce) decides.
+//! Drives the [quiesce protocol](crate::groups::proto::quiesce), which pauses Raft in an idle
+//! group.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -22,25 +23,24 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// Heartbeats after which a group rests that is one of many: the first tells the others what is committed, the second is
-/// for those who missed it.
+/// Idle heartbeats before a group quiesces when many groups are awake. The first heartbeat carries
+/// the commit index, and the second covers followers that missed it.
 const SOON: u32 = 2;
 
-/// The part in resting of a replica that runs Raft.
+/// The quiesce state of a replica that runs Raft.
 pub(in crate::groups) struct QuiesceState {
     quiesce: Quiesce,
-    /// How long nothing has to happen before the group rests, unless it is one of many.
+    /// The idle time before the group quiesces, unless many groups are awake.
     after: Duration,
     heartbeat: Duration,
-    /// What counts this group as awake, while it is.
+    /// Counts this group as awake while held.
     awake: Option<Awake>,
     began: Instant,
-    /// What the bonds were told.
+    /// The watch that was last registered with the peer table.
     watch: Watch,
 }
 
 impl QuiesceState {
-    /// The part of a replica that begins to run.
     pub(crate) fn new(after: Duration, raft: Timing) -> Self {
         let timing = quiesce::Timing {
             after,
@@ -56,18 +56,17 @@ impl QuiesceState {
         }
     }
 
-    /// Whether the member rests.
     pub(crate) fn rests(&self) -> bool {
         self.quiesce.rests()
     }
 
-    /// When to look at the latest.
+    /// The time by which the protocol must be polled again.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let at = self.quiesce.deadline()?;
         Some(self.began + Duration::from_millis(at))
     }
 
-    /// Counts the group as awake while it is, and decides when it rests.
+    /// Updates the node's count of awake groups, and adapts the idle timeout to that count.
     fn count(&mut self, peer_table: &PeerTable) {
         if self.rests() {
             self.awake = None;
@@ -91,7 +90,7 @@ impl QuiesceState {
 }
 
 impl Driver {
-    /// Looks whether the group may rest, or has to wake.
+    /// Checks whether the group may quiesce or must wake.
     pub(crate) fn rest(&mut self) {
         let stops = *self.parts.stop.borrow() != Stop::No;
         let node = self.running.as_ref().and_then(|r| r.replica().node());
@@ -102,18 +101,16 @@ impl Driver {
         }
     }
 
-    /// Whether the group rests, as far as this member knows.
+    /// Whether the group is quiesced, as far as this member knows.
     pub(crate) fn is_resting(&self) -> bool {
         let running = self.running.as_ref();
         running.is_some_and(|running| running.rest().rests())
     }
 
-    /// Something happened that ends a rest.
     pub(crate) fn stir(&mut self) {
         self.quiesce(Event::Stirred);
     }
 
-    /// A member has said something about resting.
     pub(crate) fn told_of_rest(&mut self, charter_id: CharterId, from: MemberId, message: Message) {
         let ours = self
             .running
@@ -124,7 +121,7 @@ impl Driver {
         }
     }
 
-    /// Takes in an event, and does what follows from it.
+    /// Passes an event to the protocol and executes the outputs.
     pub(crate) fn quiesce(&mut self, event: Event) {
         let Some(running) = &self.running else {
             return;
@@ -145,11 +142,11 @@ impl Driver {
             match output {
                 Output::Tell(member, message) => self.tell_of_rest(&replica, member, message),
                 Output::Still => {
-                    debug!("rests");
+                    debug!("quiescing");
                     node.rest();
                 }
                 Output::Wake => {
-                    debug!(?event, "wakes");
+                    debug!(?event, "waking");
                     node.wake();
                 }
                 Output::Run => node.run(),
@@ -175,7 +172,8 @@ impl Driver {
         }
     }
 
-    /// Whether nothing is left to be done: the roster is as it shall be, and all others hold the log.
+    /// Whether the group has no pending work: the membership needs no change, and all members hold
+    /// the whole log.
     fn is_settled(&self, status: &Status, others: &BTreeSet<MemberId>) -> bool {
         let last = status.last.map(|last| last.index);
         let holds = |member: &MemberId| {
@@ -206,7 +204,7 @@ impl Driver {
         }
     }
 
-    /// Shows this node to those that the group rests with.
+    /// Updates the node heartbeats that replace Raft heartbeats while the group is quiesced.
     fn show(&mut self) {
         let Some(running) = &mut self.running else {
             return;
@@ -222,7 +220,8 @@ impl Driver {
             local_member: self.local_member.clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),
             every: timing.heartbeat,
-            // As long as a follower waits for heartbeats before it stands: the lease and a timeout.
+            // Match the time that a follower waits before it campaigns: the leader lease plus an
+            // election timeout.
             limit: watch.hear.then(|| max + min + rt::jitter(max - min)),
             since: rt::now(),
         });

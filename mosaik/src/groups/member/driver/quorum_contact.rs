@@ -4,21 +4,22 @@ use std::time::Duration;
 
 use crate::rt::Instant;
 
-/// What stands for a charter that has only just got its quorum: zero says that it has none.
+/// The duration reported for a quorum that was just reached. Zero would mean no quorum.
 const JUST_NOW: Duration = Duration::from_nanos(1);
 
 /// Whether a member is connected to a quorum of its charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QuorumContact {
-    /// It was at this moment. By then the charter had had one for so long, without a break.
+    /// Connected at this instant, when the charter had had an uninterrupted quorum for this
+    /// duration.
     Yes(Instant, Duration),
-    /// It has not been since then.
+    /// Not connected since this instant.
     No(Instant),
 }
 
 impl QuorumContact {
-    /// How it is now. `known` is for how long the charter has had a quorum by what other members claim: one that was
-    /// restarted goes on from there.
+    /// Returns the updated state. `known` is the quorum duration that other members claim, from
+    /// which a restarted member continues counting.
     pub(crate) fn look(self, now: Instant, reached: bool, known: Duration) -> Self {
         match (reached, self) {
             (false, Self::No(_)) => self,
@@ -31,7 +32,7 @@ impl QuorumContact {
         }
     }
 
-    /// For how long the charter has had a quorum without a break; zero if it has none.
+    /// How long the charter has had an uninterrupted quorum. Zero if it has no quorum.
     pub(crate) fn duration(self) -> Duration {
         match self {
             Self::Yes(_, served) => served,
@@ -39,7 +40,7 @@ impl QuorumContact {
         }
     }
 
-    /// For how long it has had none, if it has none.
+    /// How long the quorum has been missing, or `None` if there is a quorum.
     pub(crate) fn lacking(self, now: Instant) -> Option<Duration> {
         match self {
             Self::Yes(..) => None,
@@ -60,7 +61,7 @@ mod tests {
     async fn restarted_member_goes_on_from_what_the_others_saw() {
         let began = rt::now();
         let started = QuorumContact::No(began);
-        // Alone, it knows of no time before.
+        // Without claims from other members, counting starts now.
         let alone = started.look(began, true, Duration::ZERO);
         assert_eq!(alone.duration(), JUST_NOW);
         let alone = alone.look(began + MINUTE, true, Duration::ZERO);

@@ -1,19 +1,22 @@
-//! When the quorum of this member's charter is lost: what the survivors tell each other, and founding a
-//! descendant.
+//! Recovers from a lost quorum by founding a descendant charter.
 //!
-//! What may be done, and by whom, is [decided](crate::groups::proto::membership) from what the survivors report. Acting
-//! on it takes three steps, each seen by the others in the reports:
+//! The survivors exchange reports, from which the [recovery
+//! rules](crate::groups::proto::membership) choose a founder. Recovery then takes three steps, each
+//! visible in the reports:
 //!
-//! 1. The one that is to found says so, for [`NAMED_FOR`] at least. It is not said while a voter is connected that
-//!    does not report the loss: that one may have a quorum.
-//! 2. The others stop their Raft, for [`BOUND_FOR`] at most: they are *bound*, and acknowledge nothing.
-//! 3. Once all are bound, the founder makes its log the beginning of the descendant, and founds it alone. They
-//!    give their replicas up when they hear that it is established, and join.
+//! 1. The founder names itself for at least [`NAMED_FOR`]. No founder is named while a connected
+//!    voter does not report the loss, because that voter may have a quorum.
+//! 2. The other survivors stop Raft for at most [`BOUND_FOR`]. They are now *bound* and acknowledge
+//!    nothing.
+//! 3. Once all are bound, the founder alone founds the descendant from its own log. When the
+//!    descendant is established, the other survivors discard their replicas and join it.
 //!
-//! A report counts for [`REPORT_VALID`], and who is bound stops reporting long before it goes on.
+//! A report is valid for [`REPORT_VALID`]. A bound member stops reporting long before it restarts
+//! Raft.
 //!
-//! Nobody founds a second descendant who knows of a first: see [`Known`]. Nor does a member by itself that has yielded to
-//! another charter, one that had a quorum: also once that is gone, and after a restart.
+//! A member that knows of a descendant does not found a second: see [`Successor`]. A member that
+//! has yielded to another charter with a quorum does not found without an operator. This holds even
+//! after that charter is gone, and across restarts.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,52 +49,55 @@ use crate::{
 
 /// How often a survivor repeats its report.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// How long a report counts.
+/// How long a received report is valid.
 const REPORT_VALID: Duration = Duration::from_secs(3);
-/// How long a survivor that stopped its Raft says so.
+/// How long a bound survivor keeps reporting.
 const BOUND_REPORTS: Duration = Duration::from_secs(6);
-/// How long its Raft stays stopped: until well after the last of its reports has ceased to count, even if that one
-/// was under way for as long as a connection may be silent.
+/// How long a bound survivor keeps Raft stopped. Its last report expires well before then, even if
+/// delayed for as long as a connection may be silent.
 const BOUND_FOR: Duration = Duration::from_secs(15);
-/// How long a member names itself before it founds. By then all have reported that are connected, and whoever runs
-/// a descendant has said so: a member that gave its replica up for one is otherwise taken for dead.
+/// How long a member names itself before it founds. This gives all connected members time to report
+/// or to announce a descendant. Otherwise, a member that discarded its replica for a descendant
+/// would be considered dead.
 const NAMED_FOR: Duration = Duration::from_secs(2);
 
-/// What is kept of a lost quorum.
+/// The driver's state for recovery from a lost quorum.
 #[derive(Debug, Default)]
 pub(in crate::groups) struct Recovery {
     loss: Option<Lasting>,
     bound: Option<Bound>,
-    /// When this member reported last, and what.
+    /// The last report sent, and its time.
     reported: Option<(Instant, Report)>,
     waits: Option<String>,
     refounded: u32,
     unfenced: BTreeSet<MemberId>,
-    /// The charter that has yielded, and to which one.
+    /// The charter that yielded, and the charter that it yielded to.
     yielded: Option<(CharterId, CharterId)>,
 }
 
-/// A loss, since it was noticed.
+/// An ongoing loss of quorum.
 #[derive(Debug)]
 struct Lasting {
     charter_id: CharterId,
     since: Instant,
-    /// Who may found, and since when that is so.
+    /// The named founder, and when it was first named.
     names: Option<(MemberId, Instant)>,
-    /// Whom this member has stopped its Raft for.
+    /// The founder for which this member has stopped Raft.
     stopped_for: Option<MemberId>,
 }
 
-/// What is known of charters that descend from the one whose quorum is lost.
+/// A charter that may take over from the charter that lost its quorum.
 #[derive(Debug, PartialEq, Eq)]
 enum Known {
-    /// There is none, or none that this member must not compete with.
+    /// No known charter prevents this member from founding.
     None,
-    /// It takes the place of this member's replica.
+    /// This descendant replaces the local replica.
     Joins(Box<Charter>),
-    /// It prevails, or did when it was met, and does not descend from this one: an operator decides between the two.
+    /// A charter that is not a descendant prevails, or did when it was seen. An operator must
+    /// choose between the two charters.
     Yields(CharterId),
-    /// It lives on, or may, so this member founds no other; and why it does not join it.
+    /// A descendant may be alive, so this member must not found another. The text explains why the
+    /// member does not join it.
     Waits(String),
 }
 
@@ -104,7 +110,7 @@ struct Bound {
     since: Instant,
 }
 
-/// A charter without a quorum, and what this member holds of it.
+/// A charter without a quorum, and this member's replica of it.
 #[derive(Clone, Debug)]
 struct Lost {
     charter: Charter,
@@ -112,17 +118,17 @@ struct Lost {
     replica: Replica,
 }
 
-/// What to do about it.
+/// The next recovery step.
 #[derive(Debug)]
 struct Step {
-    /// Who may found now.
+    /// The member that may found now.
     names: Option<MemberId>,
-    /// What is waited for before this member founds or stops for who does; nothing if it is to do so now.
+    /// The reason to wait. If `None`, this member founds or stops for the founder now.
     waits: Option<String>,
 }
 
 impl Recovery {
-    /// What is left of it after a restart.
+    /// Restores the persisted part of the state after a restart.
     pub(super) fn restore(state: &GroupState) -> Self {
         Self {
             yielded: log_metadata::yielded(&state.notes),
@@ -130,13 +136,11 @@ impl Recovery {
         }
     }
 
-    /// The charter that this one has yielded to.
     fn yielded_to(&self, ours: CharterId) -> Option<CharterId> {
         let (yielded, other) = self.yielded?;
         (yielded == ours).then_some(other)
     }
 
-    /// Whether the quorum is lost.
     pub(super) fn is_lost(&self) -> bool {
         self.loss.is_some()
     }
@@ -151,7 +155,7 @@ impl Recovery {
         self.bound.as_ref().map(|bound| &bound.lost.membership)
     }
 
-    /// Something else is run from here on, or nothing.
+    /// Clears the bound state when the replica is stopped or replaced.
     pub(super) fn release(&mut self) {
         self.bound = None;
     }
@@ -163,19 +167,19 @@ impl Recovery {
             .map(|bound| bound.lost.charter.charter_id)
     }
 
-    /// The time after which the group re-forms by itself begins anew.
+    /// Restarts the timeout for automatic recovery.
     fn postpone(&mut self) {
         if let Some(loss) = &mut self.loss {
             loss.since = rt::now();
         }
     }
 
-    /// What is waited for, for people.
+    /// A status message that says what recovery is waiting for.
     pub(super) fn waits(&self) -> Option<&str> {
         self.waits.as_deref()
     }
 
-    /// How often a descendant was founded, or joined instead of what was lost.
+    /// The number of descendants that this member has founded or joined after a loss.
     pub(super) fn refounded(&self) -> u32 {
         self.refounded
     }
@@ -185,7 +189,7 @@ impl Recovery {
         &self.unfenced
     }
 
-    /// The loss that lasts, which began now if none did.
+    /// Returns the ongoing loss of this charter, recording a new loss if there is none.
     fn lasting(&mut self, charter_id: CharterId) -> &mut Lasting {
         let lasting = self
             .loss
@@ -199,7 +203,7 @@ impl Recovery {
         }))
     }
 
-    /// Notes who may found, and tells for how long it is the same.
+    /// Records the named founder and returns how long it has been unchanged.
     fn name(&mut self, lost: &Lost, names: Option<MemberId>) -> Duration {
         let now = rt::now();
         let lasting = self.lasting(lost.charter.charter_id);
@@ -210,14 +214,14 @@ impl Recovery {
             .map_or(Duration::ZERO, |(_, since)| now.duration_since(since))
     }
 
-    /// The loss is over.
+    /// Clears the current loss.
     fn end(&mut self) {
         self.loss = None;
         self.reported = None;
         self.waits = None;
     }
 
-    /// A descendant takes the place of what was lost.
+    /// Records that a descendant has replaced the charter.
     fn succeed(&mut self, unfenced: BTreeSet<MemberId>) {
         self.end();
         self.refounded = self.refounded.saturating_add(1);
@@ -226,7 +230,7 @@ impl Recovery {
 }
 
 impl Driver {
-    /// Goes on with what is to be done about a lost quorum.
+    /// Advances recovery if the quorum is lost.
     pub(super) async fn recover(&mut self) -> Result<(), Ending> {
         if self.recovery.is_bound() {
             return self.stay_bound().await;
@@ -234,7 +238,8 @@ impl Driver {
         let lost = match self.lost() {
             Ok(lost) => lost,
             Err(why) => {
-                // Raft that was only just started does not know its members yet: the loss goes on.
+                // Just after a start, Raft does not know its membership yet. That does not end the
+                // loss.
                 let starts = why == RecoverError::NotMember && self.is_losing();
                 if !starts {
                     self.recovery.end();
@@ -286,7 +291,7 @@ impl Driver {
         }
     }
 
-    /// The members that are connected and do not run another charter, this one among them.
+    /// Returns this member and all connected members that do not run another charter.
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
         let running = self
             .running
@@ -311,7 +316,7 @@ impl Driver {
         running.is_some_and(|r| r.raft().is_some() && Some(r.charter().charter_id) == charter_id)
     }
 
-    /// What this member holds of a charter whose quorum is lost, or why that is not so.
+    /// Describes the charter that lost its quorum, or returns why recovery does not apply.
     fn lost(&self) -> Result<Lost, RecoverError> {
         let running = self.running.as_ref().ok_or(RecoverError::NotMember)?;
         let charter = running.charter();
@@ -322,7 +327,8 @@ impl Driver {
         if running.machine().superseded.is_some() {
             return Err(RecoverError::Superseded);
         }
-        // Who keeps its log less well than the charter asks for must not be its only copy.
+        // A member whose log is less durable than the charter requires must not become the only
+        // copy.
         let durable = self.parts.settled.durable;
         let member = membership.members().contains(&self.local_member.me());
         if !member || self.leaving.is_some() || charter.terms.durable != durable {
@@ -344,7 +350,7 @@ impl Driver {
         })
     }
 
-    /// What other members of the charter report that are connected.
+    /// Returns the valid reports of the charter's other connected members.
     fn reports(&self, lost: &Lost) -> BTreeMap<MemberId, Report> {
         let (now, members) = (rt::now(), lost.membership.members());
         let peer_table = self.local_member.peer_table();
@@ -395,7 +401,7 @@ impl Driver {
         }
     }
 
-    /// Who may found now, and whether this member is to act.
+    /// Decides which member may found, and whether this member must act now.
     fn step(&self, lost: &Lost, loss: &Loss, reports: &BTreeMap<MemberId, Report>) -> Step {
         let me = self.local_member.me();
         let wait = |names, waits| Step {
@@ -405,7 +411,7 @@ impl Driver {
         let founder = match refound(loss) {
             Ok(descendant) => descendant.founder,
             Err(waiting) => {
-                // Who knows of a later membership is the one to judge.
+                // Defer to the member that knows a later membership.
                 let judge = match waiting {
                     Waiting::LaterMembership { member, .. } => reports.get(&member),
                     _ => None,
@@ -448,7 +454,7 @@ impl Driver {
         }
     }
 
-    /// Tells the other members what this one holds, and what it is about to do.
+    /// Sends this member's log position and intent to the other members.
     fn report(&mut self, lost: &Lost, names: Option<MemberId>, bound: bool) {
         let (me, group, now) = (self.local_member.me(), self.local_member.group(), rt::now());
         let report = Report {
@@ -490,10 +496,10 @@ impl Driver {
         self.stop_running().await;
         let (purged, last) = self.log.ends();
         if last.or(purged) != Some(lost.replica.last) {
-            // Something was still being written, which the founder has to know of.
+            // A write was still in flight, and the founder must learn of it first.
             return self.start_raft(lost.charter, None).await;
         }
-        info!(%founder, "stops, so that a descendant of the charter can be founded");
+        info!(%founder, "stopping Raft so that a descendant charter can be founded");
         self.recovery.lasting(lost.charter.charter_id).stopped_for = Some(founder);
         self.report(&lost, Some(founder), true);
         self.recovery.bound = Some(Bound {
@@ -505,7 +511,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Waits for the descendant, and goes on without it if it does not come.
+    /// Waits for the descendant. Restarts Raft if no descendant appears in time.
     async fn stay_bound(&mut self) -> Result<(), Ending> {
         let Some(bound) = &self.recovery.bound else {
             return Ok(());
@@ -517,7 +523,7 @@ impl Driver {
         }
         let bound_for = rt::now().duration_since(bound.since);
         if bound_for >= BOUND_FOR {
-            warn!(%founder, "no descendant was founded in time: goes on");
+            warn!(%founder, "no descendant was founded in time, restarting Raft");
             return self.start_raft(lost.charter, None).await;
         }
         if bound_for < BOUND_REPORTS {
@@ -527,9 +533,11 @@ impl Driver {
         Ok(())
     }
 
-    /// What there is besides the charter whose quorum is lost. Where the group re-forms in time, a descendant that
-    /// can be reached is joined when this member may found one itself, and one that cannot be reached is as good as
-    /// none, like the voters that cannot be.
+    /// Looks for a charter that takes over from `of`.
+    ///
+    /// If the group recovers after a timeout, this member joins a reachable descendant once it
+    /// could found one itself. An unreachable descendant is then ignored, like the unreachable
+    /// voters.
     fn known(&self, of: &Charter, loss: &Loss, stopped_for: Option<MemberId>) -> Known {
         let any = loss.operator || loss.is_timed_out();
         if let Some(descendant) = self.descendant(of, stopped_for, any) {
@@ -563,7 +571,8 @@ impl Driver {
         }
     }
 
-    /// Remembers which charter has yielded to which one, or that the quorum is back.
+    /// Persists that one charter has yielded to another. `None` clears the record when the quorum
+    /// is back.
     async fn remember_yield(
         &mut self,
         yielded: Option<(CharterId, CharterId)>,
@@ -579,7 +588,7 @@ impl Driver {
         }
     }
 
-    /// What an operator can do about a charter without a quorum, next to one that has a quorum, or had one.
+    /// Returns advice for the operator of a charter that has yielded to `other`.
     fn why_yields(&self, ours: CharterId, other: CharterId) -> String {
         let name = self.parts.shared.name();
         let has = match self.conflicts.serves(other) {
@@ -593,9 +602,11 @@ impl Driver {
         )
     }
 
-    /// A descendant that takes the place of this member's replica: that of the founder that it stopped for, which
-    /// held no less; or any, where an operator asks, or the time is over after which the group re-forms. Without an
-    /// operator it has to have a quorum.
+    /// Returns a descendant that replaces this member's replica.
+    ///
+    /// The descendant founded by `stopped_for` qualifies, because that founder's log was at least
+    /// as complete. After an admin request or the recovery timeout, `any` is set and every
+    /// descendant qualifies. Unless an operator asked, the descendant must have a quorum.
     fn descendant(
         &self,
         of: &Charter,
@@ -611,13 +622,13 @@ impl Driver {
         descendants.find(takes).map(|other| other.charter.clone())
     }
 
-    /// Gives this replica up for a descendant.
+    /// Discards this replica in order to join a descendant.
     async fn give_up(
         &mut self,
         descendant: Charter,
         unfenced: BTreeSet<MemberId>,
     ) -> Result<(), Ending> {
-        warn!(charter_id = %descendant.charter_id, "gives its replica up for a descendant of its charter");
+        warn!(charter_id = %descendant.charter_id, "discarding the replica to join a descendant charter");
         self.recovery.succeed(unfenced);
         self.conflicts = SplitBrain::default();
         self.replace_boot(Some(descendant.charter_id)).await?;
@@ -637,10 +648,11 @@ impl Driver {
             %charter_id,
             ancestor = %lost.charter.charter_id,
             ?unfenced,
-            "the quorum is lost: founds a descendant of the charter"
+            "quorum lost, founding a descendant charter"
         );
         self.stop_running().await;
-        // What founding says of the log goes with it: else a crash in between finds a log that is nobody's.
+        // Write the founding record atomically with the log. Otherwise a crash could leave an
+        // orphaned log.
         let mut also = Vec::new();
         if charter.terms.durable {
             let binding = Binding {
@@ -665,12 +677,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Whether an operator wants a descendant.
+    /// Whether an operator has requested recovery.
     fn is_asked(&self) -> bool {
         self.asked.borrow().waiting > 0
     }
 
-    /// Tells operators what came of what they asked for.
+    /// Sends the result to all pending recovery requests.
     fn answer(&mut self, why_not: Option<RecoverError>) {
         self.parts.shared.asked().send_if_modified(|asked| {
             let (count, _) = asked.answered;
@@ -681,12 +693,12 @@ impl Driver {
             }
             asks
         });
-        // What it says itself is no news to the driver.
+        // The driver's own update must not wake it.
         self.asked.mark_unchanged();
     }
 }
 
-/// Members, for people; `None` if there are none.
+/// Formats members as a list. Returns `None` if there are no members.
 fn list<'a>(members: impl Iterator<Item = &'a MemberId>) -> Option<String> {
     let members: Vec<String> = members.map(ToString::to_string).collect();
     (!members.is_empty()).then(|| members.join(", "))

@@ -1,6 +1,7 @@
-//! What a driver waits for of the replica that runs.
+//! The replica changes that wake the driver.
 //!
-//! Positions in the log are news as well, which a busy group has all the time: they wait for a moment, all else does not.
+//! Log positions change constantly in a busy group, so these events are rate limited. All other
+//! changes wake the driver immediately.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -12,28 +13,27 @@ use crate::{
     rt::{self, Instant, watch},
 };
 
-/// How often at most positions are news.
+/// Minimum interval between events for log positions.
 const PACE: Duration = Duration::from_millis(25);
 
-/// What is known of a replica, as it changes.
+/// Watches the status of a replica.
 pub(crate) struct ReplicaEvents {
     raft: Option<Raft>,
     machine: watch::Receiver<MachineStatus>,
     followed: watch::Receiver<Followed>,
-    /// What was known when there was news last.
+    /// The statuses at the last event.
     known: (Status, MachineStatus),
-    /// When positions are news again.
+    /// The earliest time of the next event for log positions.
     look_again: Instant,
 }
 
-/// The same of Raft, where it runs.
 struct Raft {
     status: watch::Receiver<Status>,
     awake: watch::Receiver<bool>,
 }
 
 impl ReplicaEvents {
-    /// The news of Raft and whether it is awake, of the state machine, and of whom is followed.
+    /// If Raft runs, `raft` holds the receivers for its status and for whether it is awake.
     pub(crate) fn new(
         raft: Option<(watch::Receiver<Status>, watch::Receiver<bool>)>,
         machine: watch::Receiver<MachineStatus>,
@@ -48,24 +48,21 @@ impl ReplicaEvents {
         }
     }
 
-    /// How Raft is doing, if it runs.
     pub(crate) fn raft(&self) -> Option<&watch::Receiver<Status>> {
         self.raft.as_ref().map(|raft| &raft.status)
     }
 
-    /// How the state machine is doing.
     pub(crate) fn machine(&self) -> &watch::Receiver<MachineStatus> {
         &self.machine
     }
 
-    /// What is known of the one that is followed.
     pub(crate) fn followed(&self) -> &watch::Receiver<Followed> {
         &self.followed
     }
 
-    /// Waits for something new. Nothing is lost if this is dropped before.
+    /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) {
-        // Receivers of their own, which look at what is there now before they wait.
+        // Use cloned receivers, which check the current value before they wait.
         let (mut standing, mut facts) = (self.raft().cloned(), self.machine.clone());
         let (known_raft, known_machine) = &self.known;
         let standing = async {
@@ -91,7 +88,7 @@ impl ReplicaEvents {
                 else => pending().await,
             }
         };
-        // A sender that is gone has told its last.
+        // A dropped sender disables its branch.
         tokio::select! {
             biased;
             true = standing => {}
@@ -106,7 +103,7 @@ impl ReplicaEvents {
     }
 }
 
-/// Whether there is something new; there never is where nothing tells.
+/// Waits for a change. Returns `false` if there is no receiver or the sender was dropped.
 async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) -> bool {
     match receiver {
         Some(receiver) => receiver.changed().await.is_ok(),
@@ -114,14 +111,15 @@ async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) -> bool {
     }
 }
 
-/// Whether Raft says more than before, but for positions.
+/// Whether the Raft status changed, ignoring log positions.
 fn is_more(before: &Status, now: &Status) -> bool {
     (before.term, before.role, before.leader) != (now.term, now.role, now.leader)
         || before.membership != now.membership
         || before.stopped != now.stopped
 }
 
-/// The same of the state machine. Whether there are commands is what a conflict is decided by.
+/// Whether the machine status changed, ignoring log positions. `commands` matters because it
+/// decides conflicts between charters.
 fn tells_more(before: &MachineStatus, now: &MachineStatus) -> bool {
     before.is_established() != now.is_established()
         || before.commands != now.commands
@@ -174,7 +172,7 @@ mod tests {
             self.news.next().now_or_never().is_some()
         }
 
-        /// Positions move; told so early that they are no news yet.
+        /// Advances the log positions, which causes no event until the rate limit allows it.
         fn moves(&mut self, index: u64) {
             let at = Some(LogId { term: 1, index });
             self.raft.send_modify(|status| status.committed = at);
@@ -187,7 +185,7 @@ mod tests {
         let mut told = Told::new();
         assert!(!told.is_news());
         told.moves(1);
-        // That the charter is established by that is more than a position.
+        // The first applied entry also establishes the charter, which is a separate event.
         while told.is_news() {}
         let began = rt::now();
         let mut count = 0;
@@ -198,7 +196,7 @@ mod tests {
         }
         let most = rt::now().duration_since(began).as_millis() / PACE.as_millis() + 1;
         assert!((30..=most).contains(&u128::from(count)), "{count}");
-        // The last is told, however many did not wait for it.
+        // The last change is delivered even after cancelled waits.
         told.moves(1002);
         assert!(!told.is_news());
         told.news.next().await;

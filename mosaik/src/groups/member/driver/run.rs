@@ -1,4 +1,4 @@
-//! The loop, and the one place that does what founding wants done.
+//! The driver's main loop, which also executes all outputs of the founding protocol.
 
 use std::{
     collections::BTreeMap,
@@ -39,21 +39,21 @@ use crate::{
     wire,
 };
 
-/// How often the driver looks around without a reason.
+/// The interval at which the loop runs when there are no events.
 const TICK: Duration = Duration::from_secs(1);
-/// The same while the group rests.
+/// The tick interval while the group is quiesced.
 const QUIET_TICK: Duration = Duration::from_secs(10);
-/// The same while it is going, or waits for peers to be found.
+/// The tick interval while the member is stopping or waits for peer discovery.
 const HURRY: Duration = Duration::from_millis(20);
-/// How often at most it looks around for a reason.
+/// The delay that limits how often events run the loop.
 const PACE: Duration = Duration::from_millis(2);
-/// Rebuilds of a replica without progress after which it is given up.
+/// Maximum number of replica rebuilds without progress before the driver stops.
 const MAX_REBUILDS: u32 = 3;
 
 /// Makes the state machine's erased form, which shares its state with the handles.
 pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
 
-/// What a driver is made of.
+/// The dependencies of a driver.
 pub(crate) struct Parts {
     pub(crate) shared: Arc<GroupInner>,
     pub(crate) settled: ResolvedOptions,
@@ -61,7 +61,7 @@ pub(crate) struct Parts {
     pub(crate) machine: MakeMachine,
     pub(crate) peer_table: PeerTable,
     pub(crate) storage: Storage,
-    /// The storage in memory: for a log that may not be on the disk.
+    /// In-memory storage, for a log that must not be written to disk.
     pub(crate) volatile: Storage,
     /// Where snapshots are kept, if on disk.
     pub(crate) dir: Option<PathBuf>,
@@ -71,7 +71,7 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Opens the log of the group, and reads what was kept of the founding.
+    /// Opens the group's log and reads the persisted founding record.
     async fn open(&self) -> Result<(GroupLog, Option<Record>), Ending> {
         let opened = self.storage.open_group(self.shared.id()).await;
         let log = opened.map_err(|error| Ending::Storage(error.to_string()))?;
@@ -79,13 +79,13 @@ impl Parts {
         let record = state.notes.get(&log_metadata::FOUNDING_KEY);
         let record = record.map(|bytes| wire::decode::<Record>(bytes));
         let record = record.transpose().map_err(|error| {
-            let why = format!("what was kept of the founding cannot be read: {error}");
+            let why = format!("the founding record cannot be read: {error}");
             Ending::Halted(why)
         })?;
         Ok((log, record))
     }
 
-    /// Keeps the log in memory from now on, whatever the network has.
+    /// Switches to in-memory storage, even if the network has a disk.
     fn leave_disk(&mut self) {
         self.storage = self.volatile.clone();
         self.dir = None;
@@ -95,37 +95,37 @@ impl Parts {
     }
 }
 
-/// What the handles want of the driver.
+/// A stop request from the group's handles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stop {
-    /// Go on.
+    /// Keep running.
     #[default]
     No,
-    /// Hand over, say good-bye and stop.
+    /// Transfer leadership, notify the peers and stop.
     Shutdown,
-    /// Leave the group for good, then stop.
+    /// Leave the group permanently, then stop.
     Leave,
 }
 
 /// Why a driver ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// It was asked to.
+    /// A stop was requested.
     Asked,
-    /// The storage failed: open it anew, and go on.
+    /// The storage failed. The caller should reopen it and restart the driver.
     Storage(String),
-    /// The replica cannot go on.
+    /// The replica had a fatal error.
     Halted(String),
-    /// This program may not take part with what is on the disk.
+    /// This program is incompatible with the data on disk.
     Refused(Refusal),
 }
 
-/// The snapshots of a group in memory, of one charter.
+/// The in-memory snapshot store of the current charter.
 #[derive(Debug, Default)]
 pub(super) struct InMemory(Mutex<Option<SnapshotStore>>);
 
 impl InMemory {
-    /// Those of this charter; those of another are dropped.
+    /// Returns the store for this charter. Drops the store of any other charter.
     pub(super) fn in_memory(&self, group: GroupId, charter_id: CharterId) -> SnapshotStore {
         let mut held = lock(&self.0);
         let store = held.take().filter(|store| store.charter_id() == charter_id);
@@ -134,7 +134,7 @@ impl InMemory {
         store
     }
 
-    /// Drops them: the log is gone too.
+    /// Drops the snapshots. Called when the log is erased.
     pub(super) fn clear(&self) {
         *lock(&self.0) = None;
     }
@@ -150,40 +150,41 @@ pub(crate) struct Driver {
     pub(super) membership_changes: MembershipChanges,
     pub(super) versions: Versions,
     pub(super) conflicts: SplitBrain,
-    /// The charter that this node keeps to: the one under which it was online last, unless that is gone.
+    /// The charter that this node prefers: the last charter under which it was online, unless that
+    /// charter is gone.
     pub(super) kept: Option<CharterId>,
     pub(super) recovery: Recovery,
     pub(super) measured: Measured,
-    /// What an operator asks for.
     pub(super) asked: watch::Receiver<RecoveryRequests>,
     timers: BTreeMap<(Instant, u64), Timer>,
     timers_set: u64,
-    /// Rebuilds of the replica since it last got further, and up to where it was then.
+    /// The number of rebuilds since the replica last made progress, and the applied index at that
+    /// time.
     pub(super) rebuilds: (u32, Option<u64>),
-    /// All rebuilds.
     pub(super) all_rebuilds: u32,
     pub(super) announced: Option<CharterId>,
     /// The peers whose answers founding waits for.
     awaited: Vec<Awaited>,
-    /// Snapshots in memory: they outlive the replica that made them, as the log does.
+    /// In-memory snapshots. Like the log, they outlive the replica that made them.
     pub(super) snapshots: InMemory,
-    /// What another remembers that the disk here does not hold.
+    /// Describes the rollback, if a peer has detected that this member's disk lost data.
     pub(super) rolled_back: Option<String>,
-    /// How often that was so, and what was said last.
+    /// The number of detected rollbacks, and the last description.
     pub(super) rollbacks: (u32, String),
-    /// Since when this member is going.
+    /// When this member began to shut down or leave.
     pub(super) leaving: Option<Instant>,
 }
 
 impl Drop for Driver {
-    /// However it ends: bonds, what is served and the way to the leader hold each other.
+    /// Breaks the reference cycles between the peer table, the served replica and the leader route,
+    /// however the driver ends.
     fn drop(&mut self) {
         self.withdraw();
     }
 }
 
 impl Driver {
-    /// Opens the log of the group, and takes part in it.
+    /// Opens the group's log and registers the local member.
     ///
     /// A reader does not touch the log that a member has left on the disk: the log may be the last copy of its charter.
     pub(crate) async fn start(mut parts: Parts) -> Result<Self, Ending> {
@@ -194,7 +195,7 @@ impl Driver {
             (log, record) = parts.open().await?;
         }
         if is_orphan(&log, record.as_ref()) {
-            // The log was never known to be a member's: whoever had it in memory is gone.
+            // No founding record names this log, and the member that knew of it in memory is gone.
             let erase = Op::Erase {
                 boot: rt::random_u64(),
             };
@@ -254,7 +255,7 @@ impl Driver {
         ending
     }
 
-    /// Takes part no longer, as far as others and the handles can see.
+    /// Takes this member offline for its peers and for the group's handles.
     fn withdraw(&self) {
         self.parts.peer_table.remove(&self.local_member.group());
         self.local_member.serving().send_replace(None);
@@ -272,7 +273,7 @@ impl Driver {
             self.notice(notice).await?;
         }
         self.answer_awaited();
-        // Before the handles are told who leads.
+        // This must run before the handles learn of the leader.
         self.compare_versions().await?;
         self.look().await?;
         self.meet().await?;
@@ -290,7 +291,7 @@ impl Driver {
         self.wait().await
     }
 
-    /// Waits for something to happen.
+    /// Waits for the next event or timer.
     async fn wait(&mut self) -> Result<(), Ending> {
         let timer = self.timers.first_key_value().map(|(at, _)| at.0);
         let hurry = self.leaving.is_some() || !self.awaited.is_empty();
@@ -322,7 +323,7 @@ impl Driver {
                     return Err(Ending::Asked);
                 }
             }
-            // Before the news, of which a busy group always has some.
+            // Poll these before the replica events, which would starve them in a busy group.
             () = membership_changes.settled() => rt::sleep(PACE).await,
             () = conflicts.settled() => rt::sleep(PACE).await,
             () = catch_up.changed() => {}
@@ -353,7 +354,7 @@ impl Driver {
         }
     }
 
-    /// Does what founding wants done.
+    /// Executes an output of the founding protocol.
     async fn execute(&mut self, output: Output) -> Result<(), Ending> {
         match output {
             Output::SetTimer(delay, timer) => {
@@ -377,11 +378,11 @@ impl Driver {
             }
             Output::Announce { to } => self.local_member.announce(&to),
             Output::StartRaft { charter, recovers } => {
-                info!(charter_id = %charter.charter_id, "starts Raft");
+                info!(charter_id = %charter.charter_id, "starting Raft");
                 self.start_raft(charter, recovers).await?;
             }
             Output::StopRaft(charter_id) => {
-                info!(%charter_id, "stops Raft: the charter was left");
+                info!(%charter_id, "left the charter, stopping Raft");
                 self.stop_charter(charter_id).await;
                 self.erase_keeping_boot().await?;
             }
@@ -390,7 +391,7 @@ impl Driver {
                 fresh_boot,
             } => self.join(charter, fresh_boot).await?,
             Output::Leave(charter_id) => {
-                info!(%charter_id, "joins the charter no longer");
+                info!(%charter_id, "no longer joining the charter");
                 self.stop_charter(charter_id).await;
                 self.replace_boot(self.kept).await?;
             }
@@ -428,17 +429,17 @@ impl Driver {
                     self.follow_to_raft(charter).await?;
                 }
             }
-            // Whether another one is followed instead is looked at in every turn.
+            // Every turn already checks whether to follow a different charter.
             Notice::Announced(_) if self.running.is_some() => {}
             Notice::Announced(charter) => {
                 let first = self.local_member.joins_first(self.held());
                 self.observe(first.unwrap_or(charter)).await?;
             }
-            // What was said of an earlier boot is done.
+            // Ignore notices for an earlier incarnation.
             Notice::Removed { boot } | Notice::RolledBack { boot, .. }
                 if boot != self.local_member.me().boot => {}
             Notice::Removed { .. } => {
-                info!("no longer a member: joins anew");
+                info!("removed from the membership, rejoining");
                 self.replace_boot(self.held()).await?;
             }
             Notice::RolledBack { from, rollback, .. } => self.went_back(from, rollback).await,
@@ -446,11 +447,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Stops: a member remembers more of this one than its disk held. All are told, as who leads may not know.
+    /// Stops the replica after a peer detected that this member's disk was rolled back. Notifies
+    /// all peers, because the leader may not know.
     async fn went_back(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
         if self.rolled_back.is_none() {
-            warn!(why, "takes no part until the leader takes it in anew");
+            warn!(why, "disk rolled back, waiting to be readmitted");
             self.stop_running().await;
             self.local_member.set_claim(None);
             self.local_member.set_rolled_back();
@@ -460,25 +462,26 @@ impl Driver {
         self.rolled_back = Some(why);
     }
 
-    /// Joins an established charter as a newcomer. What is left of a disk that went back does not go with it.
+    /// Joins an established charter as a new member. Data from a rolled-back disk is erased first.
     pub(super) async fn join(&mut self, charter: Charter, fresh_boot: bool) -> Result<(), Ending> {
         if fresh_boot || self.rolled_back.is_some() {
             return self.replace_boot(self.kept).await;
         }
         if let Err(why) = self.parts.settled.joins(&charter.terms) {
-            warn!(charter_id = %charter.charter_id, %why, "does not join the charter");
+            warn!(charter_id = %charter.charter_id, %why, "cannot join the charter");
             self.membership_changes.refused = Some(why);
             return Ok(());
         }
         self.follow(charter).await
     }
 
-    /// The charter whose log is here.
+    /// The charter that the local log belongs to.
     fn held(&self) -> Option<CharterId> {
         log_metadata::charter_id(&self.log.state().notes)
     }
 
-    /// Becomes another member, with nothing. It joins the charter that is `kept`, or a descendant of it, before any other.
+    /// Erases the log and becomes a new incarnation. The new member prefers to join the charter
+    /// `kept` or a descendant of it.
     pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), Ending> {
         self.stop_running().await;
         let before = self.local_member.me();
@@ -508,7 +511,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Forgets a charter's log, and stays the member that it is.
+    /// Erases the log but keeps the incarnation.
     async fn erase_keeping_boot(&mut self) -> Result<(), Ending> {
         let boot = self.local_member.me().boot;
         self.snapshots.clear();
@@ -526,7 +529,7 @@ impl Driver {
         written.map_err(|error| Ending::Storage(error.to_string()))
     }
 
-    /// Tells founding of the peers that it waits for and that have nothing to say about the group.
+    /// Notifies the founding protocol of peers and lookups that it no longer needs to wait for.
     fn answer_awaited(&mut self) {
         if self.awaited.is_empty() {
             return;
@@ -554,7 +557,7 @@ impl Driver {
         });
     }
 
-    /// Rebuilds a replica that failed, unless it does so again and again.
+    /// Rebuilds a failed replica, unless it keeps failing without progress.
     pub(super) async fn rebuild(&mut self, reason: &str) -> Result<(), Ending> {
         let applied = self.parts.shared.progress().get();
         self.all_rebuilds = self.all_rebuilds.saturating_add(1);
@@ -582,7 +585,7 @@ impl Driver {
     }
 }
 
-/// The epoch of a charter that is founded now, with the log on disk or in memory.
+/// Generates the id of a charter that is founded now.
 pub(super) fn new_charter_id(durable: bool) -> CharterId {
     let now = u32::try_from(rt::unix_millis() / 1000).unwrap_or(u32::MAX);
     let charter_id = CharterId::founded_at(now, rt::random_bytes());
@@ -593,7 +596,7 @@ pub(super) fn new_charter_id(durable: bool) -> CharterId {
     }
 }
 
-/// Waits until the storage has failed, and says of what.
+/// Waits until the storage fails, and returns the reason.
 async fn failed(failure: &mut watch::Receiver<Option<Failure>>) -> String {
     match failure.wait_for(Option::is_some).await.as_deref() {
         Ok(Some(failure)) => failure.to_string(),
@@ -609,7 +612,7 @@ pub(super) fn founding_note(record: &Record) -> Result<Op, Ending> {
     ))
 }
 
-/// What a log that was just opened holds.
+/// Summarizes a freshly opened log for rollback detection.
 fn found(state: &GroupState) -> DiskState {
     let last = state.last.max(state.purged);
     DiskState {
@@ -623,7 +626,7 @@ fn found(state: &GroupState) -> DiskState {
     }
 }
 
-/// Whether a log is that of a charter which the record does not name.
+/// Whether the log belongs to a charter that the founding record does not name.
 fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
     let state = log.state();
     let Some(charter_id) = state.notes.get(&log_metadata::CHARTER_KEY) else {

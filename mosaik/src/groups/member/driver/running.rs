@@ -1,4 +1,4 @@
-//! The replica that runs here: starting it, following, and what follows from what it does.
+//! Starts and stops the local replica, and reacts to its status.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -42,10 +42,11 @@ use crate::{
     transport::{RecvHalf, SendHalf},
 };
 
-/// How long the leader of an empty charter that has ended stays: so that the others hear of it.
+/// How long the leader stays in an empty charter that has ended, so that the other members learn of
+/// the end.
 const LEAVES_LAST: Duration = Duration::from_secs(1);
 
-/// A replica that runs here.
+/// The running local replica.
 pub(in crate::groups) struct Running {
     charter: Charter,
     replica: Arc<Replica>,
@@ -53,43 +54,38 @@ pub(in crate::groups) struct Running {
     tasks: Tasks,
     committed: bool,
     verdict: bool,
-    /// When it was seen that the charter has ended.
+    /// When the driver first saw that the charter had ended.
     ended: Option<Instant>,
     served: QuorumContact,
     /// When a connected member last announced the charter.
     announced: Instant,
     rest: QuiesceState,
-    /// What its clock is, by those of the voters.
+    /// The last result of comparing the local clock with the voters' clocks.
     clock_verdict: Verdict,
 }
 
 impl Running {
-    /// The charter.
     pub(super) fn charter(&self) -> &Charter {
         &self.charter
     }
 
-    /// The replica.
     pub(super) fn replica(&self) -> &Arc<Replica> {
         &self.replica
     }
 
-    /// Whether it follows the log of this charter.
+    /// Whether the replica follows this charter's log without running Raft.
     pub(super) fn is_following(&self, charter_id: CharterId) -> bool {
         self.charter.charter_id == charter_id && self.news.raft().is_none()
     }
 
-    /// How Raft is doing, if it runs.
     pub(super) fn raft(&self) -> Option<Status> {
         self.news.raft().map(|raft| raft.borrow().clone())
     }
 
-    /// Its part in resting.
     pub(super) fn rest(&self) -> &QuiesceState {
         &self.rest
     }
 
-    /// The same, to be changed.
     pub(super) fn rest_mut(&mut self) -> &mut QuiesceState {
         &mut self.rest
     }
@@ -99,22 +95,22 @@ impl Running {
         self.replica.clock()
     }
 
-    /// What that is, by those of the voters.
     pub(super) fn clock_verdict(&self) -> Verdict {
         self.clock_verdict
     }
 
-    /// Notes what the clock is; returns what it was.
+    /// Returns the previous verdict.
     pub(super) fn set_clock_verdict(&mut self, verdict: Verdict) -> Verdict {
         std::mem::replace(&mut self.clock_verdict, verdict)
     }
 
-    /// For how long this member has not been connected to a quorum, if it is not.
+    /// How long this member has been without a quorum, or `None` if it has one.
     pub(super) fn lacks_quorum_for(&self) -> Option<Duration> {
         self.served.lacking(rt::now())
     }
 
-    /// For how long no connected member has announced the charter. One does now, or not, as said.
+    /// Records whether a connected member announces the charter now. Returns the time since the
+    /// charter was last announced.
     pub(super) fn unannounced_for(&mut self, is_announced: bool) -> Duration {
         let now = rt::now();
         if is_announced {
@@ -123,13 +119,14 @@ impl Running {
         now.duration_since(self.announced)
     }
 
-    /// How the charter has ended, as soon as this member is to act on it.
+    /// Returns the end of the charter once, when this member should act on it.
     ///
-    /// Its members leave an empty one. The leader does so last: the others hear from it that the end is committed, and
-    /// would be left without a quorum.
+    /// Members leave an empty charter that has ended. The leader leaves last, because the followers
+    /// learn from it that the end is committed. Otherwise they would be left without a quorum.
     fn verdict(&mut self) -> Option<Superseded> {
         let machine = self.machine();
-        // Not before: a descendant inherits a verdict that its log holds.
+        // Wait until the charter is committed, because a descendant inherits any verdict in its
+        // log.
         let ended = machine
             .superseded
             .filter(|_| self.committed && !self.verdict)?;
@@ -144,17 +141,14 @@ impl Running {
         Some(ended)
     }
 
-    /// What is known of the one that is followed.
     pub(super) fn followed(&self) -> Followed {
         self.news.followed().borrow().clone()
     }
 
-    /// What the state machine knows.
     pub(super) fn machine(&self) -> MachineStatus {
         self.news.machine().borrow().clone()
     }
 
-    /// Who leads.
     pub(super) fn leader(&self) -> Option<MemberId> {
         match self.news.raft() {
             Some(raft) => raft.borrow().leader,
@@ -162,7 +156,7 @@ impl Running {
         }
     }
 
-    /// Waits for something new; for ever if nothing runs.
+    /// Waits for the next replica event. Stays pending if no replica runs.
     pub(super) async fn news(running: Option<&mut Self>) {
         match running {
             Some(running) => running.news.next().await,
@@ -172,7 +166,7 @@ impl Running {
 }
 
 impl Driver {
-    /// Starts Raft for a charter: as a founder, or going on with what is in the log.
+    /// Starts Raft for a charter, either as a founder or from the existing log.
     pub(super) async fn start_raft(
         &mut self,
         charter: Charter,
@@ -202,7 +196,7 @@ impl Driver {
 
     /// Follows the log of an established charter.
     pub(super) async fn follow(&mut self, charter: Charter) -> Result<(), Ending> {
-        info!(charter_id = %charter.charter_id, "joins the charter");
+        info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_running().await;
         self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
@@ -219,18 +213,18 @@ impl Driver {
         Ok(())
     }
 
-    /// Goes from following a charter to running its Raft, on the log that was followed.
+    /// Switches from following a charter to running Raft on the same log.
     pub(super) async fn follow_to_raft(&mut self, charter: Charter) -> Result<(), Ending> {
-        info!(charter_id = %charter.charter_id, "becomes a member");
+        info!(charter_id = %charter.charter_id, "becoming a member");
         self.start_raft(charter, None).await
     }
 
-    /// Stops what runs, and waits until nothing of it is left.
+    /// Stops the replica and waits for all its tasks to finish.
     pub(super) async fn stop_running(&mut self) {
         self.recovery.release();
         self.local_member.serving().send_replace(None);
         self.parts.shared.set_route(None);
-        // Whoever rests with it has to find another leader.
+        // Wake the quiesced members, which may have to elect another leader.
         self.stir();
         let Some(running) = self.running.take() else {
             return;
@@ -249,7 +243,8 @@ impl Driver {
         }
     }
 
-    /// Makes the whole log the beginning of a descendant of its charter, in one write with `also`.
+    /// Turns the whole log into the initial state of a descendant charter. `also` is part of the
+    /// same write.
     pub(super) async fn descend(
         &mut self,
         charter: &Charter,
@@ -333,7 +328,7 @@ impl Driver {
         let mut config = Config::new(parts.me, self.local_member.group(), parts.charter_id);
         config.timing = timing;
         let (local_member, charter_id) = (self.local_member.clone(), parts.charter_id);
-        // Told before the entry is acknowledged to anybody.
+        // The founding protocol is notified before the entry is acknowledged.
         let led = move || local_member.appended(charter_id);
         let log = RaftLog::new(self.log.clone()).when_led(led);
         let lines = Arc::new(PeerStreams {
@@ -377,7 +372,7 @@ impl Driver {
             .begin(joined, &self.parts.shared, &self.parts.tasks);
         self.membership_changes.reset();
         self.versions.reset();
-        // Before anybody can propose something.
+        // Set the supported commands before anything can be proposed.
         self.set_gate();
         self.local_member
             .serving()
@@ -385,7 +380,7 @@ impl Driver {
         replica
     }
 
-    /// Looks at what the replica did, and tells founding and the handles.
+    /// Reads the replica's status and passes changes to the founding protocol and the handles.
     pub(super) async fn look(&mut self) -> Result<(), Ending> {
         let me = self.local_member.me();
         let served = self.served();
@@ -412,14 +407,14 @@ impl Driver {
             let next = winner.charter_id;
             self.local_member
                 .tell(Input::VerdictCommitted { winner, commands });
-            // Those who announce the other one have said so before.
+            // The winner's announcements arrived earlier, so replay them.
             self.kept = None;
             self.local_member.tell_of_charters(next);
         }
         let lives = machine.superseded.is_none();
         let is_shown = self.parts.shared.progress().get().is_some();
         if running.committed && lives && is_shown && self.local_member.is_superseded() {
-            info!(%charter_id, "the charter goes on");
+            info!(%charter_id, "charter resumed");
             (running.verdict, running.ended) = (false, None);
             self.local_member.tell(Input::Resumed);
             self.parts.shared.resume();
@@ -442,8 +437,8 @@ impl Driver {
         Ok(())
     }
 
-    /// For how long what runs here has had a quorum without a break, by what this member and those that it is connected
-    /// to have seen; zero if this one is connected to none.
+    /// How long the charter has had an uninterrupted quorum, according to this member and its
+    /// peers. Zero if this member is not connected to a quorum.
     fn served(&mut self) -> Duration {
         let raft = self.running.as_ref().and_then(Running::raft);
         let membership = raft.and_then(|raft| raft.membership);
@@ -493,7 +488,7 @@ impl Driver {
     }
 }
 
-/// Raft's way to the other members.
+/// Opens Raft streams to the other members.
 #[derive(Debug)]
 struct PeerStreams {
     local_member: Arc<LocalMember>,

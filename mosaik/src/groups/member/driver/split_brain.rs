@@ -1,7 +1,9 @@
-//! When other established charters are met: whether ours ends, and which one a newcomer joins.
+//! Resolves conflicts between established charters: whether the local charter ends, and which
+//! charter a new node joins.
 //!
-//! A charter ends by an entry in its own log, which its leader proposes by the
-//! [rules](crate::groups::proto::founding::verdict). What a member claims of its charter counts while it is connected.
+//! A charter ends through an entry in its own log, which its leader proposes according to the
+//! [rules](crate::groups::proto::founding::verdict). A member's claim about its charter is valid
+//! while the member is connected.
 
 use std::{collections::BTreeMap, future::pending, time::Duration};
 
@@ -25,38 +27,36 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// Descendants that are remembered.
+/// Maximum number of remembered descendants.
 const MAX_DESCENDANTS: usize = 16;
 
-/// How long another charter has to say that it has a quorum before ours ends for it by itself. After a partition its
-/// members may not have noticed yet that they lost it.
+/// How long another charter must claim a quorum before the local charter automatically ends in its
+/// favour. After a partition, its members may not yet have noticed that they lost their quorum.
 const CONFIRMED: Duration = Duration::from_secs(3);
 
-/// Other established charters that were met.
+/// Tracks the other established charters of the group.
 #[derive(Default)]
 pub(in crate::groups) struct SplitBrain {
-    /// Those that are announced now.
+    /// The charters that are currently announced.
     rivals: Vec<Rival>,
-    /// Since when those with a quorum have said so without a break.
+    /// The time since which each charter has continuously claimed a quorum.
     serving: BTreeMap<CharterId, Instant>,
-    /// Descendants of ours that were met, connected or not.
+    /// Known descendants of the local charter, connected or not.
     descendants: BTreeMap<CharterId, Charter>,
-    /// An entry that ends our charter, or has it go on.
     committing: Option<Committing>,
 }
 
-/// An entry on its way into the log.
+/// An in-flight proposal to end or resume the local charter.
 struct Committing {
     fate: BoxFuture<'static, SubmitResult>,
-    /// The operator who waits for it.
     operator: Option<Operator>,
 }
 
-/// Who is told what came of an order.
+/// The channel for the result of an admin request.
 pub(crate) type Operator = oneshot::Sender<Result<(), CharterError>>;
 
 impl SplitBrain {
-    /// Waits until the entry that is being committed is.
+    /// Waits until the proposal in flight completes. Stays pending if there is none.
     pub(crate) async fn settled(&mut self) {
         let Some(committing) = &mut self.committing else {
             return pending().await;
@@ -64,27 +64,27 @@ impl SplitBrain {
         let result = (&mut committing.fate).await;
         let operator = self.committing.take().and_then(|done| done.operator);
         let outcome = result.map(drop).map_err(|failed| {
-            info!(?failed, "whether the charter ends is not committed yet");
+            info!(?failed, "ending or resuming the charter is not committed yet");
             CharterError::NotCommitted
         });
         if let Some(operator) = operator {
-            // An operator who is gone looks at the group again.
+            // An operator that has disconnected can check the group's status later.
             let _ = operator.send(outcome);
         }
     }
 
-    /// Whether another charter has said for long enough that it has a quorum.
+    /// Whether another charter has claimed a quorum for at least `CONFIRMED`.
     fn is_confirmed(&self, other: &Rival) -> bool {
         let since = self.serving.get(&other.charter.charter_id);
         since.is_some_and(|since| since.elapsed() >= CONFIRMED)
     }
 
-    /// Whether an entry is being committed.
     pub(crate) fn is_settling(&self) -> bool {
         self.committing.is_some()
     }
 
-    /// Another charter, no descendant of ours, next to which ours is not founded anew without an operator.
+    /// Returns a charter that does not descend from `ours` and prevents its recovery without an
+    /// operator.
     pub(crate) fn prevails(&self, ours: CharterId, durable: bool) -> Option<&Rival> {
         let others = self.rivals.iter();
         let others = others.filter(|other| !other.charter.succeeds(ours));
@@ -92,36 +92,35 @@ impl SplitBrain {
         others.max_by_key(|other| other.served)
     }
 
-    /// Whether this one is announced, and has a quorum.
+    /// Whether `other` is announced and has a quorum.
     pub(crate) fn serves(&self, other: CharterId) -> bool {
         self.serving.contains_key(&other)
     }
 
-    /// The charter that goes on if an operator has ours end.
+    /// The winner if an operator ends the local charter.
     pub(crate) fn successor(&self) -> Option<&Rival> {
         let fit = self.rivals.iter().filter(|rival| may_end_for(rival));
         fit.max_by_key(|rival| rival.served)
     }
 
-    /// The descendants of this charter that are announced.
     pub(crate) fn announced_descendants(&self, of: CharterId) -> impl Iterator<Item = &Rival> {
         let rivals = self.rivals.iter();
         rivals.filter(move |rival| rival.charter.succeeds(of))
     }
 
-    /// The descendants of this charter that were ever met.
+    /// All known descendants of a charter, even if they are no longer announced.
     pub(crate) fn descendants(&self, of: CharterId) -> impl Iterator<Item = &Charter> {
         let descendants = self.descendants.values();
         descendants.filter(move |charter| charter.succeeds(of))
     }
 
-    /// The other charters that are announced, for people.
+    /// Describes the other announced charters for the status.
     pub(crate) fn others(&self) -> Vec<OtherCharter> {
         let others = self.rivals.iter().map(OtherCharter::new);
         others.collect()
     }
 
-    /// Takes in which others are announced besides ours.
+    /// Records which other charters are currently announced.
     fn meet(&mut self, ours: CharterId, rivals: Vec<Rival>) {
         for Rival {
             charter, members, ..
@@ -151,8 +150,8 @@ impl SplitBrain {
 }
 
 impl Driver {
-    /// Looks at the other charters that are announced, and joins one of them if this node is in no membership and that
-    /// one suits it better.
+    /// Updates the list of other charters. If this node is outside the membership, it switches to a
+    /// more suitable charter, if any.
     pub(crate) async fn meet(&mut self) -> Result<(), Ending> {
         let running = self
             .running
@@ -174,7 +173,8 @@ impl Driver {
             return Ok(());
         };
         let joined = self.local_member.described(follows.charter());
-        // What was in memory does not come back. Then a charter that was founded later takes its place.
+        // An in-memory charter that no node holds cannot return. A charter founded later then
+        // replaces it.
         let is_gone =
             !follows.charter().terms.durable && joined.members.is_empty() && !self.is_held(ours);
         let mut rivals = self.conflicts.rivals.clone();
@@ -188,7 +188,7 @@ impl Driver {
         if !keeps {
             self.kept = None;
         }
-        info!(charter_id = %claim.charter.charter_id, instead_of = %ours, "joins another charter");
+        info!(charter_id = %claim.charter.charter_id, instead_of = %ours, "joining another charter");
         if self.local_member.writer() {
             self.local_member.tell(Input::Prefers { from, claim });
             return Ok(());
@@ -196,8 +196,9 @@ impl Driver {
         self.observe(claim.charter).await
     }
 
-    /// Whether this node keeps to the charter that it follows: it was online there or under its parent, and it has not
-    /// ended. Where nobody announces it any more, those who hold it may be cut off or restarted for a moment.
+    /// Whether this node stays with the charter that it follows. The node must have been online
+    /// under the charter or its parent, and the charter must not have ended. An unannounced charter
+    /// gets a grace period, because its members may be briefly partitioned or restarting.
     fn keeps_to(&mut self, ours: CharterId) -> bool {
         let is_announced = self.local_member.is_announced(ours);
         let Some(running) = &mut self.running else {
@@ -211,7 +212,7 @@ impl Driver {
             && (is_announced || away < KEEPS_CHARTER)
     }
 
-    /// Whether a node holds the charter, as the catalog has it.
+    /// Whether the catalog lists a node that holds the charter.
     fn is_held(&self, charter: CharterId) -> bool {
         let (catalog, group) = (self.parts.peer_table.catalog(), self.local_member.group());
         let mut entries = catalog.iter();
@@ -221,21 +222,23 @@ impl Driver {
         })
     }
 
-    /// Follows a charter as a node that only observes.
+    /// Follows a charter as an observer.
     pub(crate) async fn observe(&mut self, charter: Charter) -> Result<(), Ending> {
         let before = self
             .running
             .as_ref()
             .map(|running| running.charter().charter_id);
         if before.is_some_and(|before| before != charter.charter_id) {
-            // The log here is that of another charter. That of a descendant begins anew, with what its founder had.
+            // The local log belongs to another charter. Even a descendant starts a new log, from
+            // its founder's state.
             self.replace_boot(self.kept).await?;
         }
         self.stop_running().await;
         self.join(charter, false).await
     }
 
-    /// Ends our charter for another one, if this member leads and the rules say so.
+    /// Ends the local charter in favour of another charter, if this member leads and the rules
+    /// require it.
     pub(crate) fn arbitrate(&mut self) {
         if self.conflicts.rivals.is_empty() || self.conflicts.is_settling() {
             return;
@@ -255,39 +258,37 @@ impl Driver {
         let Some(winner) = other.map(|other| Box::new(other.charter.clone())) else {
             return;
         };
-        warn!(winner = %winner.charter_id, "ends the charter, as another one goes on");
+        warn!(winner = %winner.charter_id, "ending the charter in favour of another");
         let empty = !ours.commands;
         self.commit(Item::End { winner, empty }, None);
     }
 
-    /// The charter for which ours ends by itself, if there is one.
+    /// Returns the charter in whose favour `ours` ends automatically, if any.
     pub(crate) fn gives_way_to(&self, ours: CharterId, commands: bool) -> Option<&Rival> {
         let unattended = self.is_unattended();
         let mut rivals = self.conflicts.rivals.iter();
         rivals.find(|other| ends_for(ours, commands, other, unattended) && self.may_join(other))
     }
 
-    /// Whether this node may join another charter, which was founded with certain options.
+    /// Whether this node's options are compatible with the other charter's terms.
     fn may_join(&self, other: &Rival) -> bool {
         self.parts.settled.joins(&other.charter.terms).is_ok()
     }
 
-    /// Whether the group is in development mode: it has to do without an operator.
+    /// Whether the group is in development mode, where it must work without an operator.
     pub(crate) fn is_unattended(&self) -> bool {
         self.parts.settled.founders == 1 && !self.parts.settled.durable
     }
 
-    /// Whether this member leads its charter.
     pub(crate) fn leads(&self) -> bool {
         self.leader() == Some(self.local_member.me())
     }
 
-    /// Who leads the charter that runs here.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         self.running.as_ref().and_then(|running| running.leader())
     }
 
-    /// Proposes an entry that ends our charter or has it go on.
+    /// Proposes an item that ends or resumes the local charter.
     pub(crate) fn commit(&mut self, item: Item, operator: Option<Operator>) {
         let Some(running) = &self.running else {
             return;

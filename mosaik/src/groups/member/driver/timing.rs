@@ -1,8 +1,8 @@
-//! The timing that a group goes by: that of its charter, or a faster one if its members are nearer than they seemed when it
-//! was founded.
+//! Switches to a faster Raft timing if round trips are shorter than they were when the charter was
+//! founded.
 //!
-//! A leader beats more often at once. A follower starts its Raft anew, since openraft takes a timing only then: it
-//! keeps its log and its state, and is a member all the while.
+//! The leader shortens its heartbeat interval immediately. A follower restarts Raft, because
+//! openraft reads its timing only at startup. The follower keeps its log, state and membership.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// What was measured since a group was founded.
+/// The timing measurements since the group was founded.
 pub(super) struct Measured {
     began: Instant,
     remeasure: Remeasure,
-    /// The timing that a charter's members can go by in place of its own.
+    /// A timing that overrides the given charter's own timing.
     faster: Option<(CharterId, Timing)>,
 }
 
@@ -37,7 +37,7 @@ impl Measured {
         }
     }
 
-    /// The timing to go by.
+    /// Returns the effective timing.
     pub(super) fn timing(&self, charter: &Charter) -> Timing {
         let faster = self
             .faster
@@ -47,7 +47,7 @@ impl Measured {
 }
 
 impl Driver {
-    /// Goes by a faster timing if the others have been near for a while.
+    /// Switches to a faster timing if round trips have been short for a while.
     pub(super) async fn remeasure(&mut self) -> Result<(), Ending> {
         let Some(timing) = self.faster_timing() else {
             return Ok(());
@@ -56,7 +56,7 @@ impl Driver {
             return Ok(());
         };
         let charter = running.charter().clone();
-        info!(%timing, "the members are nearer than they seemed");
+        info!(%timing, "round trips are shorter, using a faster timing");
         self.measured.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
             return self.start_raft(charter, None).await;
@@ -64,7 +64,7 @@ impl Driver {
         if let Some(node) = running.replica().node() {
             node.beat_every(timing.heartbeat);
         }
-        // The others have to hear it.
+        // Wake the group, so that the followers observe the faster heartbeats.
         self.stir();
         Ok(())
     }
@@ -93,10 +93,11 @@ impl Driver {
         let round_trips: Option<Vec<Duration>> = round_trips.collect();
         let measured = round_trips.map(Timing::measured);
         if leads {
-            // Others may wait for less than it did as a follower.
+            // The followers may use shorter timeouts than this member did as a follower.
             return measured.filter(|timing| timing.is_faster_than(&current));
         }
-        // A leader that beats less often would be taken for one that is gone.
+        // The leader's heartbeats must already be fast enough. Otherwise the new timeout would
+        // treat the leader as failed.
         let beats = |timing: &Timing| {
             let pause = node.longest_pause();
             pause.is_some_and(|pause| pause <= timing.election_min)

@@ -1,4 +1,4 @@
-//! Compares the types of the program with those that the disk was written with, before a value there is read.
+//! Checks the program's types against the types on disk before any stored value is read.
 
 use std::{io, path::PathBuf};
 
@@ -15,15 +15,15 @@ use crate::{
     rt::{self, fs},
 };
 
-/// Entries that are read at once, about, to see whether one holds a value: 1 MiB.
+/// Approximate size of one log read when scanning for values: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// Compares the types of the program with those that the log was written with, and writes down the program's.
+/// Compares the program's types with the stored types, then stores the program's types.
 ///
-/// The released version wrote down only a fingerprint of the state's types, in the charter.
+/// The released version stored only a fingerprint of the state's types, in the charter.
 ///
 /// # Errors
-/// When values there would be read as others, or a disk fails.
+/// Fails if stored values would be misread, or on a disk error.
 pub(super) async fn check(
     parts: &Parts,
     log: &GroupLog,
@@ -36,7 +36,7 @@ pub(super) async fn check(
     let program = parts.shared.program();
     let mut types = StoredTypes::clone(program.stored());
     let mut written = None;
-    // Without an entry, the file is what another log has left.
+    // If the log is empty, any existing file is left over from another log.
     if log.ends().1.is_some() {
         written = read(path.clone()).await?;
         let difference = match &written {
@@ -64,7 +64,7 @@ pub(super) async fn check(
     stored.map_err(|error| Ending::Storage(format!("the types of the state: {error}")))
 }
 
-/// What the file says, if there is one that can be read.
+/// Returns `None` if the file is missing or cannot be decoded.
 async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
     let reading = path.clone();
     let bytes = match rt::blocking(move || fs::read(&reading)).await {
@@ -77,11 +77,11 @@ async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
     };
     let types = StoredTypes::decode(&bytes);
     Ok(types
-        .inspect_err(|why| warn!(why, path = %path.display(), "compares only fingerprints: the file cannot be read"))
+        .inspect_err(|why| warn!(why, path = %path.display(), "cannot decode the types file, comparing only fingerprints"))
         .ok())
 }
 
-/// Compares the fingerprint in the charter whose log it is.
+/// Compares the program's fingerprint with the fingerprint in the log's charter.
 fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -> Option<String> {
     let charter_id = log_metadata::charter_id(&log.state().notes)?;
     let record = record?;

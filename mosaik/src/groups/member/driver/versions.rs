@@ -1,4 +1,4 @@
-//! Members of different versions: hears what each knows, keeps that, and tells the replica what it may propose.
+//! Tracks and persists the commands that each member supports, and restricts proposals accordingly.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,47 +28,47 @@ use crate::{
     wire,
 };
 
-/// Peers that are remembered as not taken in.
+/// Maximum number of peers remembered as outdated.
 const MAX_OUTDATED: usize = 1024;
 
-/// What is known of the programs of members, and of those who may become ones.
+/// The program status of each member and candidate member.
 pub(super) type Programs = BTreeMap<MemberId, Program>;
 
-/// What is known of the programs of the members.
+/// The commands that the members support.
 #[derive(Default)]
 pub(in crate::groups) struct Versions {
     heard: MemberVersions,
-    /// How often somebody had said what it knows when that was heard.
+    /// The local member's announcement count at the last update.
     announcements: u64,
-    /// What the gate was set by last.
+    /// The inputs of the last update of the supported commands.
     seen: Option<Seen>,
     gaps: Gaps,
-    /// Whether it was set since what is known was kept.
+    /// Whether there was an update since the versions were last persisted.
     news: bool,
-    /// Who was not taken in, as which member, and the command that it lacks. They may have stopped since.
+    /// Peers that were not admitted, each with its member id and a command that it lacks. They may
+    /// have stopped since.
     outdated: BTreeMap<PeerId, (MemberId, u64)>,
 }
 
-/// What the gate is set by.
+/// The inputs that determine the supported commands.
 #[derive(PartialEq, Eq)]
 struct Seen {
     /// The last membership in the log.
     membership: Option<LogId>,
-    /// Who is about to vote.
+    /// The members that are being promoted to voters.
     promoted: BTreeSet<MemberId>,
-    /// Which commands were used.
     used: Arc<UsedCommands>,
 }
 
 impl Versions {
-    /// What was kept when this member last ran.
+    /// Restores the versions from the log metadata.
     pub(super) fn restore(state: &GroupState) -> Self {
         let kept = state.notes.get(&log_metadata::VERSIONS_KEY);
         let kept = match kept.map(|bytes| wire::decode::<Kept>(bytes)) {
             Some(Ok(kept)) => kept,
             Some(Err(error)) => {
-                // Whoever is there says it again.
-                warn!(%error, "what members knew cannot be read");
+                // Connected members announce their commands again.
+                warn!(%error, "cannot decode the stored member versions");
                 Kept::default()
             }
             None => Kept::default(),
@@ -88,14 +88,15 @@ impl Versions {
         }
     }
 
-    /// Another replica runs, which has to be told.
+    /// Forces an update for a newly started replica.
     pub(super) fn reset(&mut self) {
         self.seen = None;
         self.outdated.clear();
     }
 }
 
-/// What is known of a member's program, which knows these commands, if it was heard.
+/// Classifies a member's program. `knows` lists its commands, or is `None` if it has not announced
+/// them.
 fn judge(used: &UsedCommands, knows: Option<&Arc<[u64]>>) -> Program {
     match knows {
         Some(knows) if used.missing_in(knows).is_some() => Program::Outdated,
@@ -104,14 +105,14 @@ fn judge(used: &UsedCommands, knows: Option<&Arc<[u64]>>) -> Program {
     }
 }
 
-/// Whether a member that knows these commands, if it was heard, knows all of `commands`.
+/// Whether a member has announced support for all of `commands`.
 fn covers(knows: Option<&Arc<[u64]>>, commands: &[u64]) -> bool {
     let known = |number| knows.is_some_and(|knows| knows.binary_search(number).is_ok());
     commands.iter().all(known)
 }
 
 impl Driver {
-    /// Sees to what the replica may propose, and keeps what members know, if either has changed.
+    /// Updates the supported commands, and persists the members' versions if they have changed.
     pub(super) async fn compare_versions(&mut self) -> Result<(), Ending> {
         self.set_gate();
         if !std::mem::take(&mut self.versions.news) {
@@ -127,8 +128,8 @@ impl Driver {
         self.write(vec![note]).await
     }
 
-    /// Hears what members say they know, and tells the replica what it may propose, if that has changed: what is known
-    /// to all voters of the last membership in its log, and to those who are about to vote.
+    /// Records new announcements and updates the commands that the replica may propose. All voters
+    /// of the log's last membership, and all members being promoted, must support such a command.
     pub(super) fn set_gate(&mut self) {
         let program = self.parts.shared.program();
         if !program.is_named() {
@@ -145,7 +146,7 @@ impl Driver {
         if versions.announcements != announcements {
             versions.announcements = announcements;
             versions.seen = None;
-            // Before there is a membership too: a founder may be gone by then.
+            // Record these even before a membership exists, because a founder may be gone by then.
             versions.hear(&self.local_member.peer_table(), members().as_ref());
         }
         let Some((running, status)) = &running else {
@@ -159,7 +160,7 @@ impl Driver {
         if versions.seen.as_ref() == Some(&seen) {
             return;
         }
-        // Those who are members only now were forgotten.
+        // Announcements from peers that have only now become members were discarded earlier.
         versions.hear(&self.local_member.peer_table(), members().as_ref());
         let me = self.local_member.me();
         let mut voters: BTreeSet<MemberId> = match &status.membership {
@@ -167,7 +168,8 @@ impl Driver {
                 let voters = membership.configs().flatten();
                 voters.chain(&seen.promoted).copied().collect()
             }
-            // Raft has not said yet what stands in its log: those it was founded with, or all who were members.
+            // Raft has not reported a membership yet, so assume the founders and all recorded
+            // members.
             None => {
                 let founders = running.charter().founders.iter();
                 founders.chain(versions.heard.members()).copied().collect()
@@ -188,8 +190,8 @@ impl Driver {
         versions.news = true;
     }
 
-    /// What is known of the programs of all members, and of those who are bonded. Says of each that is kept from voting
-    /// by a command that was used, once, that it does not know that.
+    /// Classifies the programs of all members and connected peers. Warns once for each peer that
+    /// cannot vote because it lacks a used command.
     pub(super) fn programs(&mut self, membership: &Membership) -> Programs {
         let mut programs = Programs::new();
         let Some(running) = self.running.as_ref() else {
@@ -228,9 +230,11 @@ impl Driver {
         programs
     }
 
-    /// Has a change of the members made. Of those whom it makes voters some may lack a command that this member lets
-    /// through until the gate counts them, and that nobody has used before: they are promoted only once all that was
-    /// let through is applied, and if they know that.
+    /// Returns a future that executes a membership change.
+    ///
+    /// A promoted member may lack a command whose first use was admitted just before the promotion
+    /// began. The promotion then waits until all admitted items are applied. It fails if the member
+    /// lacks a command used by then.
     pub(super) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
         let own = self.parts.shared.program().announced().commands.numbers();
         let heard = |member| self.versions.heard.commands(member).cloned();
@@ -254,7 +258,7 @@ impl Driver {
         make.boxed()
     }
 
-    /// What stands in the way of members that are of other versions, as people are told.
+    /// Returns status messages about version mismatches, if this member leads.
     pub(super) fn version_trouble(&self) -> Vec<String> {
         let running = self.running.as_ref();
         if running.and_then(|running| running.leader()) != Some(self.local_member.me()) {
@@ -275,7 +279,7 @@ impl Driver {
     }
 }
 
-/// Members of two versions in one group, and a command that only the later one knows.
+/// Tests a group with two program versions, where only the later version knows some commands.
 #[cfg(test)]
 mod tests {
     use std::{marker::PhantomData, time::Duration};
@@ -289,12 +293,12 @@ mod tests {
         sim::{Conditions, Host, World},
     };
 
-    /// A group with a history, of members that know all commands.
+    /// A group that has applied a command, and whose founders know all commands.
     struct Mixed {
         world: World,
         hosts: Vec<Host>,
         groups: Vec<Group<Sum<2>>>,
-        /// Live as long as their nodes.
+        /// Keeps the nodes running.
         networks: Vec<Network>,
     }
 
@@ -341,7 +345,8 @@ mod tests {
             self.groups[0].call(number(command), &(amount,)).await
         }
 
-        /// What a host is, as far as the first one knows: whether it votes, if it is a member.
+        /// Whether host `at` votes, according to the first member. `None` if the host is not a
+        /// member.
         fn votes(&self, at: usize) -> Option<bool> {
             let peer = self.hosts[at].peer();
             let mut members = self.groups[0].members().into_iter();
@@ -366,9 +371,9 @@ mod tests {
         world.run(async {
             let mut group = Mixed::new(&world).await;
             let _old = group.join::<1>(3).await;
-            group.until("seated", 3, Some(false)).await;
+            group.until("a learner", 3, Some(false)).await;
             group.call("take", 1).await.unwrap();
-            // Long before it would be for its silence.
+            // The learner is removed long before the failure detector would remove it.
             group.until("dropped", 3, None).await;
             for at in [4, 5] {
                 let _new = group.join::<2>(at).await;
@@ -380,7 +385,8 @@ mod tests {
         });
     }
 
-    /// The command is used for the first time about when the learner becomes a voter: one of the two comes first.
+    /// The first use of the command races with the learner's promotion. Only one of them may
+    /// succeed.
     #[test]
     #[ignore = "long"]
     fn nobody_becomes_a_voter_who_lacks_what_is_just_used() {
@@ -394,9 +400,9 @@ mod tests {
             world.run(async {
                 let mut group = Mixed::new(&world).await;
                 let _old = group.join::<1>(3).await;
-                group.until("seated", 3, Some(false)).await;
+                group.until("a learner", 3, Some(false)).await;
                 let _new = group.join::<2>(4).await;
-                group.until("seated", 4, Some(false)).await;
+                group.until("a learner", 4, Some(false)).await;
                 world
                     .sleep(world.random_duration(Duration::from_millis(200)))
                     .await;

@@ -1,4 +1,4 @@
-//! The charters that bonded members announce.
+//! The charters that connected members announce.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     rt::{self, Instant},
 };
 
-/// What a member claimed, and when.
+/// A member's claim and its arrival time.
 #[derive(Debug)]
 pub(crate) struct Claimed {
     at: Instant,
@@ -28,7 +28,7 @@ impl Claimed {
         Arc::new(Self { at, claim })
     }
 
-    /// How long its charter has served by now; zero if it does not.
+    /// The claimed quorum duration, extrapolated to now. Zero if the charter has no quorum.
     fn served(&self) -> Duration {
         let since = match self.claim.served {
             Duration::ZERO => Duration::ZERO,
@@ -39,12 +39,12 @@ impl Claimed {
 }
 
 impl LocalMember {
-    /// The charters that bonded members announce, except for this one.
+    /// Returns the charters that connected members announce, other than `except`.
     pub(crate) fn rivals(&self, except: CharterId) -> Vec<Rival> {
         self.core().announced(|charter_id| charter_id != except)
     }
 
-    /// A charter as the bonded members describe it that announce it.
+    /// Combines the connected members' claims about a charter.
     pub(crate) fn described(&self, charter: &Charter) -> Rival {
         let described = self
             .core()
@@ -53,7 +53,8 @@ impl LocalMember {
         described.unwrap_or_else(|| Rival::silent(charter.clone()))
     }
 
-    /// For how long this charter has had a quorum, by what bonded members claim; zero if none claims that it has one.
+    /// The longest quorum duration that a connected member claims for this charter. Zero if no
+    /// member claims a quorum.
     pub(crate) fn served(&self, charter: CharterId) -> Duration {
         let core = self.core();
         let claims = core
@@ -64,13 +65,15 @@ impl LocalMember {
         of_charter.map(Claimed::served).max().unwrap_or_default()
     }
 
-    /// Tells founding, which has left its charter, who announces the one that it joins instead.
+    /// After the founding protocol has left its charter, passes it the announcement of the charter
+    /// to join next.
     pub(crate) fn tell_of_charters(&self, next: CharterId) {
         self.core().tell_of_charters(&self.settled, Some(next));
         self.news.notify_one();
     }
 
-    /// Tells founding, which waits for a charter that this node may not join, of the best that it may, if there is one.
+    /// Redirects the founding protocol from an incompatible charter to the best compatible charter,
+    /// if any.
     pub(crate) fn pass_over(&self) {
         let mut core = self.core();
         let candidates = core.candidates(&self.settled);
@@ -83,7 +86,7 @@ impl LocalMember {
         }
     }
 
-    /// Of the charters that are announced, the one that a node joins which begins anew, and keeps to `kept` if it can.
+    /// Chooses the announced charter that a fresh node joins, preferring `kept`.
     pub(crate) fn joins_first(&self, kept: Option<CharterId>) -> Option<Charter> {
         let candidates = self.core().candidates(&self.settled);
         joins_first(&candidates, kept).map(|first| first.charter.clone())
@@ -91,7 +94,6 @@ impl LocalMember {
 }
 
 impl Core {
-    /// The charters that bonded members announce, of those that are `wanted`.
     fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
         let claims = self.peer_table.values().filter_map(|peer_session| {
             let said = peer_session.claim.as_deref()?;
@@ -100,8 +102,8 @@ impl Core {
         rivals(claims.filter(|(_, claim, _)| wanted(claim.charter.charter_id)))
     }
 
-    /// The charters that bonded members announce and that this node may join. If it may join none of them, all: it waits
-    /// for them, rather than found another.
+    /// Returns the announced charters that this node may join. If there are none, returns all
+    /// announced charters, so that the node waits instead of founding another.
     fn candidates(&self, settled: &ResolvedOptions) -> Vec<Rival> {
         let announced = self.announced(|_| true).into_iter();
         let (fit, others): (Vec<Rival>, Vec<Rival>) =
@@ -109,7 +111,8 @@ impl Core {
         if fit.is_empty() { others } else { fit }
     }
 
-    /// Tells founding, which begins anew, of the charter that this node joins, and keeps to `kept` if it can.
+    /// Passes the announcement of the best charter to a restarted founding protocol, preferring
+    /// `kept`.
     pub(super) fn tell_of_charters(&mut self, settled: &ResolvedOptions, kept: Option<CharterId>) {
         let candidates = self.candidates(settled);
         if let Some((from, claim)) = joins_first(&candidates, kept).and_then(Rival::claim) {

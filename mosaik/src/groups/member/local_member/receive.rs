@@ -1,4 +1,4 @@
-//! What peers say of themselves and of the group, and what follows from it for who is bonded.
+//! Handles a group's control messages and updates its peer sessions.
 
 use tracing::warn;
 
@@ -23,7 +23,6 @@ use crate::{
 };
 
 impl LocalMember {
-    /// A peer has sent a control message.
     pub(crate) fn received(&self, line: &PeerConnection, message: Control) {
         let peer = line.connection.peer();
         match message {
@@ -53,14 +52,14 @@ impl LocalMember {
                 message,
                 ..
             } => self.quiesce(line, charter_id, (from, to), message),
-            // They are about no group.
+            // These messages do not belong to a group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {}
-            // Said by the first release. Each charter decides for itself.
+            // Only the first release sends this message. Each charter decides for itself.
             Control::Verdict { .. } => {}
         }
     }
 
-    /// A peer says that it takes part.
+    /// Handles a peer's announcement that it participates in the group.
     pub(crate) fn present(&self, line: &PeerConnection, presence: &Presence) {
         let peer = line.connection.peer();
         if let Err(why) = self.compare(line, presence) {
@@ -77,7 +76,7 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// Is bonded to a peer that may take part, unless its disk went back.
+    /// Opens a session with an admitted peer, unless the peer's disk was rolled back.
     pub(super) fn take_in(&self, core: &mut Core, line: &PeerConnection, presence: &Presence) {
         let member = MemberId {
             peer: line.connection.peer(),
@@ -85,7 +84,7 @@ impl LocalMember {
         };
         core.refusals.remove(&member.peer);
         if presence.rolled_back {
-            // It knows.
+            // The peer already knows of its rollback.
             core.shut_out(member, line.clone());
             return;
         }
@@ -126,7 +125,7 @@ impl LocalMember {
         core.notices.push_back(Notice::PeerConnected(member));
     }
 
-    /// Why a peer may not take part as it describes itself, if so.
+    /// Checks the peer's terms, key proof and method signatures.
     fn compare(&self, line: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
         self.settled.compare(&presence.terms)?;
         if line.expected_proof(self.key(), self.group(), presence.boot) != presence.proof {
@@ -135,7 +134,7 @@ impl LocalMember {
         self.shared.program().compare(&presence.announced)
     }
 
-    /// A peer says that it takes part no longer.
+    /// Handles a peer's announcement that it no longer participates.
     fn absent(
         &self,
         peer: PeerId,
@@ -166,7 +165,7 @@ impl LocalMember {
             core.bury(member, last_membership);
             match farewell {
                 None => {}
-                // Its log is on its disk, and it comes back with it.
+                // A durable member keeps its log and can return.
                 Some(LeaveReason::Shutdown) if durable => {}
                 Some(LeaveReason::Shutdown) => core.died(member, Death::Departed),
                 Some(LeaveReason::Left) => {
@@ -180,7 +179,7 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A peer does not let this member take part with it.
+    /// Records that a peer refused this member.
     fn refused(&self, peer: PeerId, why: Refusal) {
         let mut core = self.core();
         core.refused_by(peer, why);
@@ -189,7 +188,7 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A connection is gone.
+    /// Removes all state that belongs to a closed connection.
     pub(crate) fn lost(&self, connection: &Connection) {
         let mut core = self.core();
         let peer = connection.peer();
@@ -210,7 +209,6 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A peer has sent a founding message.
     fn founding_message(&self, line: &PeerConnection, from: u64, to: u64, message: Message) {
         let mut core = self.core();
         let Some(from) = core.sender(line, from, to) else {
@@ -249,7 +247,7 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A member wants to leave for good.
+    /// Records that a member wants to leave permanently.
     fn leaving(&self, peer: PeerId, boot: u64) {
         let mut core = self.core();
         let member = MemberId { peer, boot };
@@ -265,7 +263,7 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A leader says that this member is none any more.
+    /// Handles a leader's notice that this member was removed.
     fn removed(&self, line: &PeerConnection, from: u64, to: u64) {
         let mut core = self.core();
         if core.sender(line, from, to).is_some() {
@@ -275,11 +273,11 @@ impl LocalMember {
         }
     }
 
-    /// A member remembers more of this one than its disk held when it started.
+    /// Handles a peer's report that the local disk was rolled back.
     fn rolled_back(&self, line: &PeerConnection, to: u64, rollback: Rollback) {
         let mut core = self.core();
         let from = line.connection.peer();
-        // It has proved to be of the group.
+        // Trust only a peer that has proved that it belongs to the group.
         if core.peer_table.contains_key(&from) && core.me.boot == to {
             let notice = Notice::RolledBack {
                 boot: to,
@@ -304,7 +302,6 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    /// A member says something about resting.
     fn quiesce(
         &self,
         line: &PeerConnection,
@@ -324,7 +321,7 @@ impl LocalMember {
         }
     }
 
-    /// The node of a member that rests with this one is not heard any more.
+    /// Notifies the driver that a member's node heartbeats timed out while the group was quiesced.
     pub(crate) fn silent(&self) {
         self.core().notices.push_back(Notice::Silent);
         self.news.notify_one();

@@ -1,9 +1,9 @@
-//! Who is let into a group that asks for tickets.
+//! Admits peers to a group that requires tickets.
 //!
-//! Each of two members looks at the tickets of the other, and tells it when they are valid; they are bonded once
-//! both have. Otherwise one would act on what it takes for a bond, and the other would not hear it. Since a member
-//! says that it admits another before anything else, and what is said on a connection keeps its order, whatever is
-//! said over a bond arrives at one.
+//! Two members check each other's tickets and send `Admitted` if the tickets are valid. The peer
+//! session opens only after both have done so. Otherwise, one side could send messages that the
+//! other side ignores. Control messages are ordered and `Admitted` is sent first, so every later
+//! message finds an open session.
 
 use std::time::SystemTime;
 
@@ -22,23 +22,23 @@ use crate::{
 pub(crate) struct JoinRequest {
     pub(crate) line: PeerConnection,
     presence: Presence,
-    /// Whether its tickets were found valid.
+    /// Whether the peer's tickets were found valid.
     admitted: bool,
-    /// What it was last told of them otherwise.
+    /// The last denial sent to the peer.
     denial: Option<Denial>,
-    /// Why it does not admit this member, as it last said.
+    /// The peer's last reason for refusing this member.
     refused: Option<Refusal>,
-    /// The boot of this member that it admits.
+    /// The local incarnation that the peer has admitted.
     admits: Option<u64>,
 }
 
 impl LocalMember {
-    /// Whether all may take part who know the key.
+    /// Whether the group key alone is enough to join.
     pub(crate) fn is_open(&self) -> bool {
         self.tickets().is_empty()
     }
 
-    /// A peer asks to take part as it describes itself, by which it may.
+    /// Records the join request of a peer whose presence is compatible, and checks its tickets.
     pub(crate) fn apply(&self, line: &PeerConnection, presence: &Presence) {
         let mut core = self.core();
         let peer = line.connection.peer();
@@ -53,11 +53,12 @@ impl LocalMember {
             admits: before.and_then(|before| before.admits),
         };
         core.applicants.insert(peer, applicant);
-        // Where it is not known yet, or carries nothing valid, that is for the next look.
+        // If the peer is still unknown or has no valid tickets, the next review checks it again.
         self.examine(&mut core, peer);
     }
 
-    /// Looks again at all who were not admitted; returns when to look next, if by the clock.
+    /// Rechecks all peers that are not admitted yet. Returns the time of the next scheduled check,
+    /// if any.
     pub(crate) fn examine_all(&self) -> Option<SystemTime> {
         if self.is_open() {
             return None;
@@ -76,7 +77,7 @@ impl LocalMember {
         again
     }
 
-    /// Looks at the tickets of an applicant, and tells it what follows.
+    /// Checks a peer's tickets and sends it the result. Returns when to check again.
     fn examine(&self, core: &mut Core, peer: PeerId) -> Option<SystemTime> {
         let group = self.group();
         let applicant = core.applicants.get_mut(&peer)?;
@@ -105,7 +106,8 @@ impl LocalMember {
         }
     }
 
-    /// Is bonded to an applicant, if each admits the other and they are not yet.
+    /// Opens the peer session if both sides have admitted each other and the session is not open
+    /// yet.
     fn welcome(&self, core: &mut Core, peer: PeerId) {
         let me = core.me.boot;
         let applicant = core.applicants.get(&peer);
@@ -121,7 +123,7 @@ impl LocalMember {
         self.take_in(core, &line, &presence);
     }
 
-    /// A peer admits this member, as this boot.
+    /// Records that a peer has admitted the local incarnation `to`.
     pub(crate) fn admitted(&self, line: &PeerConnection, to: u64) {
         let mut core = self.core();
         let peer = line.connection.peer();
@@ -139,7 +141,6 @@ impl LocalMember {
 }
 
 impl Core {
-    /// A peer does not let this member take part with it.
     pub(crate) fn refused_by(&mut self, peer: PeerId, why: Refusal) {
         match self.applicants.get_mut(&peer) {
             Some(applicant) => {
@@ -150,7 +151,8 @@ impl Core {
         }
     }
 
-    /// Shows people why an applicant and this member are not bonded: what this one finds wrong counts first.
+    /// Updates the refusal that the status shows for a peer. A local denial takes precedence over
+    /// the peer's refusal.
     fn show_refusal(&mut self, peer: PeerId) {
         let applicant = self.applicants.get(&peer);
         let own = applicant.and_then(|a| a.denial.clone().map(Refusal::from));
@@ -160,7 +162,6 @@ impl Core {
         }
     }
 
-    /// An applicant asks no longer.
     pub(crate) fn withdraw_application(&mut self, peer: PeerId, boot: u64) {
         let applicant = self.applicants.get(&peer);
         let Some(applicant) = applicant.filter(|a| a.presence.boot == boot) else {

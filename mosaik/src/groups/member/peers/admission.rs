@@ -1,7 +1,8 @@
-//! Whose tickets were found valid, and until when.
+//! Tracks the validity and expiry of peers' tickets.
 //!
-//! A right is held on a connection: where it ends, the connection is closed, which ends in both directions whatever
-//! was open on it. What the two still share begins anew at once, and the group that asked for the ticket is left out.
+//! An authorization belongs to a connection. When the authorization ends, the connection is closed,
+//! which ends all streams in both directions. The peers reconnect immediately for their other
+//! groups, without the group that required the ticket.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,7 @@ use crate::{
     transport::CloseCode,
 };
 
-/// The rights that the peer at the other end of a connection was found to have.
+/// The authorizations of the peer on one connection.
 #[derive(Debug)]
 pub(crate) struct Admissions {
     peer: PeerId,
@@ -32,7 +33,7 @@ pub(crate) struct Admissions {
 }
 
 impl Admissions {
-    /// None yet, on a connection to `peer`. Tells `news` of those that are found.
+    /// Creates an empty set. `news` is notified of each new authorization.
     pub(super) fn new(peer: PeerId, discovery: Discovery, news: Arc<Notify>) -> Self {
         Self {
             peer,
@@ -42,7 +43,8 @@ impl Admissions {
         }
     }
 
-    /// Whether the peer may take part in a group. If so, it is looked after from now on.
+    /// Checks the peer's tickets for a group. On success, the authorization is monitored from then
+    /// on.
     pub(crate) fn admit(
         &self,
         group: GroupId,
@@ -58,7 +60,7 @@ impl Admissions {
         Ok(())
     }
 
-    /// The same, once the catalog shows what the peer carries, for which it waits a moment.
+    /// Like `admit`, but waits briefly for the peer's tickets to appear in the catalog.
     pub(crate) async fn admit_soon(
         &self,
         group: GroupId,
@@ -76,16 +78,16 @@ impl Admissions {
         self.news.notify_one();
     }
 
-    /// This node, or the peer, takes part in a group no longer.
+    /// Drops the authorization after this node or the peer has left the group.
     pub(crate) fn forget(&self, group: &GroupId) {
         lock(&self.held).remove(group);
     }
 
-    /// Looks again at the rights whose time is over, or whose holder says something else now. Returns when the next
-    /// one ends, or why one is lost.
+    /// Rechecks authorizations that have expired or whose catalog entry has changed. Returns the
+    /// next expiry, or the denial if an authorization is lost.
     fn review(&self, catalog: &Catalog) -> Result<Option<SystemTime>, Denial> {
         let mut held = lock(&self.held);
-        // Of a peer that is gone its connection tells.
+        // If the peer is gone, its connection detects that.
         let entry = catalog.get(&self.peer);
         let mut denied = None;
         held.retain(|_, right| match right.review(entry.as_ref()) {
@@ -109,7 +111,8 @@ impl From<Denial> for Refusal {
     }
 }
 
-/// Cuts off whose tickets end, and lets in who carries valid ones now, as long as the network.
+/// Disconnects peers whose tickets expire, and admits peers whose tickets become valid. Runs until
+/// the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
     let mut catalogs = peer_table.catalogs();
     loop {

@@ -1,13 +1,12 @@
-//! What the clocks of other nodes show, and how far away those are: questions and answers on each connection, for all
-//! groups.
+//! Measures the clock offset and round-trip time of each peer, once for all groups.
 //!
-//! Clocks belong to nodes. Each is asked when its connection opens, and every [`EVERY`] from then on if it
-//! takes part in a group as a writer. What it told is kept together with the moment on the monotonic clock, so
-//! that an own clock that jumps is noticed at the next look, without asking anybody; what is known of a node
-//! stays when its connection is gone, since its clock goes on.
+//! A peer is probed when its connection opens. If it is a writer in any group, it is probed again
+//! at the interval [`EVERY`]. Each reading is stored with a monotonic timestamp, so a jump of the
+//! local clock is detected without a new probe. A reading outlives its connection, because the
+//! peer's clock keeps running.
 //!
-//! Busy nodes answer late. So one that seems to be far away is asked again at once, some times: it is as far away as its
-//! fastest answer says, at most.
+//! Busy nodes reply late, so a peer that seems distant is probed several times in a row. The
+//! fastest reply is an upper bound on the round-trip time.
 
 use std::{
     collections::BTreeMap,
@@ -24,33 +23,34 @@ use crate::{
     rt::{self, Instant, lock},
 };
 
-/// How often a peer is asked what its clock shows: a clock of another that jumps is noticed within this.
+/// The probe interval. A jump of a peer's clock is detected within this time.
 const EVERY: Duration = Duration::from_secs(10);
-/// A peer that answers within this is on the same site: two of them are at most twice as far from each other.
+/// A peer that replies within this time is on the same site. Two such peers are at most twice as
+/// far apart.
 const NEAR: Duration = Duration::from_millis(20);
-/// How often a peer is asked at most when its connection opens, if it is not near.
+/// Maximum number of probes on a new connection to a distant peer.
 const TRIES: u32 = 32;
-/// Peers whose clocks are remembered; of more, who was asked longest ago is forgotten.
+/// Maximum number of tracked peers. The least recently probed peer is evicted first.
 const MAX_PEERS: usize = 4096;
 
-/// What two nodes say to each other about their clocks.
+/// A clock probe or its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// What does the receiver's clock show?
+    /// Requests the receiver's wall clock time.
     Ask {
-        /// The number of the question.
+        /// The probe's sequence number.
         question: u64,
     },
-    /// What the sender's clock shows.
+    /// Reports the sender's wall clock time.
     Tell {
-        /// The question that it answers.
+        /// The sequence number of the answered probe.
         question: u64,
         /// Milliseconds since 1970.
         now: u64,
     },
 }
 
-/// What is known of the clocks of other nodes. Clones share it.
+/// The clock readings of other nodes. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clocks {
     known: Arc<Mutex<BTreeMap<PeerId, Known>>>,
@@ -58,19 +58,19 @@ pub(crate) struct Clocks {
 
 #[derive(Debug)]
 struct Known {
-    /// The last question, and when it was asked.
+    /// The sequence number of the last probe, which was sent at `asked`.
     question: u64,
     asked: Instant,
-    /// What was told last, and when.
+    /// The last reading and its arrival time.
     told: Option<(Reading, Instant)>,
-    /// How long the fastest answer on its connection took.
+    /// The shortest round trip on the current connection.
     round_trip: Option<Duration>,
-    /// How many more questions may follow at once.
+    /// The number of immediate retries left.
     tries: u32,
 }
 
 impl Clocks {
-    /// The first question on a connection to a peer.
+    /// Returns the first probe for a new connection.
     pub(super) fn meet(&self, peer: PeerId) -> Control {
         let question = self.ask(peer);
         if let Some(known) = lock(&self.known).get_mut(&peer) {
@@ -79,7 +79,7 @@ impl Clocks {
         question
     }
 
-    /// A question to a peer. Answers to earlier ones do not count any more.
+    /// Returns a new probe. Replies to earlier probes are ignored from now on.
     pub(super) fn ask(&self, peer: PeerId) -> Control {
         let mut all = lock(&self.known);
         if all.len() >= MAX_PEERS && !all.contains_key(&peer) {
@@ -104,7 +104,7 @@ impl Clocks {
         })
     }
 
-    /// A peer has said something; returns what to answer.
+    /// Handles a clock message and returns the response, if any.
     pub(super) fn received(&self, peer: PeerId, message: Message) -> Option<Control> {
         match message {
             Message::Ask { question } => Some(Control::Clock(Message::Tell {
@@ -122,7 +122,7 @@ impl Clocks {
                 known.told = Some((Reading::new(now, took), arrived));
                 let fastest = known.round_trip.map_or(took, |known| known.min(took));
                 known.round_trip = Some(fastest);
-                // Nobody answers twice.
+                // Ignore duplicate replies.
                 known.question += 1;
                 if fastest <= NEAR || known.tries == 0 {
                     return None;
@@ -136,12 +136,12 @@ impl Clocks {
         }
     }
 
-    /// How long the way to a peer and back takes at most, by the fastest answer on its connection.
+    /// The shortest round trip measured on the peer's connection.
     pub(super) fn round_trip(&self, peer: &PeerId) -> Option<Duration> {
         lock(&self.known).get(peer)?.round_trip
     }
 
-    /// How far the clocks of these peers are ahead of the own, which shows `mine`; of each, if it is known.
+    /// Returns how far each peer's clock is ahead of the local time `mine`, if known.
     pub(crate) fn offsets(
         &self,
         peers: impl IntoIterator<Item = PeerId>,
@@ -157,7 +157,7 @@ impl Clocks {
     }
 }
 
-/// Asks the peers that matter again and again, as long as the network.
+/// Probes all writers periodically until the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
     loop {
         rt::sleep(EVERY).await;
@@ -196,25 +196,25 @@ mod tests {
             assert_eq!(answer, None);
         };
         tell(1, 9000);
-        assert_eq!(offset(&clocks), None, "nobody asked");
+        assert_eq!(offset(&clocks), None, "unsolicited reply");
         let first = question(&clocks.ask(peer(1)));
         let second = question(&clocks.ask(peer(1)));
         tell(first, 9000);
-        assert_eq!(offset(&clocks), None, "another was asked since");
+        assert_eq!(offset(&clocks), None, "stale reply");
         tokio::time::advance(Duration::from_millis(100)).await;
         tell(second, 3000);
         assert_eq!(offset(&clocks), Some((1998, 2102)));
         tell(second, 9000);
-        assert_eq!(offset(&clocks), Some((1998, 2102)), "it was answered");
+        assert_eq!(offset(&clocks), Some((1998, 2102)), "duplicate reply");
         tokio::time::advance(Duration::from_secs(10)).await;
-        assert_eq!(offset(&clocks), Some((11_988, 12_112)), "it goes on");
+        assert_eq!(offset(&clocks), Some((11_988, 12_112)), "the clock advances");
         assert_eq!(clocks.offsets([peer(2)], 0), [None]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn peer_that_seems_far_is_asked_again_and_its_fastest_answer_counts() {
         let clocks = Clocks::default();
-        // Milliseconds that the answers take, and those of the fastest.
+        // Each case: the reply delays and their minimum, in milliseconds.
         for (answers, fastest) in [
             (vec![3], 3),
             (vec![90, 20], 20),

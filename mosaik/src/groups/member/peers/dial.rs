@@ -1,4 +1,4 @@
-//! Dials every peer that shares a group with this node, and others that are asked for something.
+//! Dials every peer that shares a group with this node, and other peers on demand.
 
 use std::{
     collections::BTreeSet,
@@ -16,10 +16,10 @@ use crate::{
     transport::{CloseCode, ConnectError, Halves, Link, LinkError},
 };
 
-/// How long to wait, give or take half, before a peer that could not be reached is dialed again.
+/// The delay before redialing a peer, with ±50% jitter.
 const REDIAL: Duration = Duration::from_millis(500);
 
-/// Keeps a connection to every peer that is wanted, as long as the network.
+/// Maintains a connection to every wanted peer until the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
     let dialing = Arc::new(Mutex::new(BTreeSet::new()));
     let mut catalog = peer_table.discovery().snapshots();
@@ -63,7 +63,7 @@ fn is_wanted(peer_table: &PeerTable, entry: &Entry) -> bool {
         .any(|local_member| local_member.wants(entry))
 }
 
-/// Keeps a connection to a peer until it is wanted no longer.
+/// Maintains a connection to a peer while a group needs it.
 async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<PeerId>>>) {
     let catalog = peer_table.discovery().snapshots();
     let entry = |catalog: &Catalog| {
@@ -75,7 +75,7 @@ async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<P
         let found = entry(&catalog.borrow());
         let Some(found) = found else {
             lock(&dialing).remove(&peer);
-            // It may have become wanted between the two.
+            // The peer may have become wanted between the lookup and the removal.
             if entry(&catalog.borrow()).is_some() && lock(&dialing).insert(peer) {
                 continue;
             }
@@ -84,9 +84,10 @@ async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<P
         match peer_table.pool().connect(found.addr()).await {
             Ok(connection) => {
                 let closed = connection.closed().await;
-                debug!(peer = %peer.short(), %closed, "a bond is gone");
+                debug!(peer = %peer.short(), %closed, "peer connection closed");
                 if closed.code == CloseCode::TicketExpired {
-                    // For one group: the others go on.
+                    // The ticket affects only one group, so reconnect immediately for the other
+                    // groups.
                     continue;
                 }
             }
@@ -101,10 +102,9 @@ async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<P
 /// Why no stream to a peer could be opened.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    /// The catalog does not know it.
+    /// The peer is not in the catalog.
     #[error("no such peer is known")]
     Unknown,
-    /// There is no connection to it.
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// The connection broke.
@@ -113,8 +113,9 @@ pub(crate) enum OpenError {
 }
 
 impl PeerTable {
-    /// Opens a stream to a peer with which this node need share no group, connecting to it if need be; returns its
-    /// control stream too, by which the two prove things to each other, and which keeps the connection open.
+    /// Opens a stream to any peer, connecting first if necessary. The peer need not share a group
+    /// with this node. The returned `PeerConnection` computes key proofs and keeps the connection
+    /// open.
     pub(crate) async fn open_to(
         &self,
         peer: PeerId,

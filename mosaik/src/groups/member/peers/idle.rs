@@ -1,5 +1,6 @@
-//! Ends connections that nobody uses any more. Members keep theirs; those that were opened for clients and operators
-//! would stay open for ever.
+//! Closes idle connections that were opened for clients and operators.
+//!
+//! These connections would otherwise stay open forever. Connections between members are kept.
 
 use std::{
     collections::BTreeMap,
@@ -15,10 +16,10 @@ use tracing::debug;
 use super::PeerTable;
 use crate::{id::PeerId, rt, transport::CloseCode};
 
-/// How often it is looked for connections that nobody uses. One that was not used in between is closed.
+/// The interval between sweeps. A connection that is unused between two sweeps is closed.
 const LOOK: Duration = Duration::from_secs(30);
 
-/// How a connection is used by others than members. Clones share it.
+/// Counts the uses of a connection by clients and operators. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Uses(Arc<Counts>);
 
@@ -29,14 +30,14 @@ struct Counts {
 }
 
 impl Uses {
-    /// Something begins to use it, until what is returned is dropped.
+    /// Marks the connection as in use until the returned guard is dropped.
     pub(super) fn begin(&self) -> Use {
         self.0.begun.fetch_add(1, Ordering::AcqRel);
         self.0.active.fetch_add(1, Ordering::AcqRel);
         Use(self.0.clone())
     }
 
-    /// How often something has begun to use it, if nothing does now.
+    /// Returns the total number of uses if the connection is idle now.
     pub(super) fn idle(&self) -> Option<u64> {
         let begun = self.0.begun.load(Ordering::Acquire);
         (self.0.active.load(Ordering::Acquire) == 0).then_some(begun)
@@ -53,8 +54,8 @@ impl Drop for Use {
     }
 }
 
-/// Closes what this node has dialed for clients and operators once they have gone, as long as the network. What
-/// another has dialed is that one's to close: it may want to keep it.
+/// Closes idle connections that this node dialed, until the network stops. Accepted connections are
+/// left to the dialer, which may still want them.
 pub(super) async fn run(peer_table: PeerTable) {
     let mut before = BTreeMap::new();
     loop {
@@ -63,10 +64,11 @@ pub(super) async fn run(peer_table: PeerTable) {
     }
 }
 
-/// A connection, and how often it had been used.
+/// A connection's stable id and its total number of uses.
 type Seen = (u64, u64);
 
-/// Closes the connections that are as they were before; returns the others that are not in use.
+/// Closes the connections that were unused since the previous sweep. Returns the remaining idle
+/// connections.
 fn look(peer_table: &PeerTable, before: &BTreeMap<PeerId, Seen>) -> BTreeMap<PeerId, Seen> {
     let mut idle = BTreeMap::new();
     for line in peer_table.unshared() {
@@ -76,7 +78,7 @@ fn look(peer_table: &PeerTable, before: &BTreeMap<PeerId, Seen>) -> BTreeMap<Pee
         };
         let seen = (line.connection.stable_id(), begun);
         if before.get(&peer) == Some(&seen) {
-            debug!(peer = %peer.short(), "nobody uses a connection any more");
+            debug!(peer = %peer.short(), "closing an idle connection");
             line.connection.close(CloseCode::Done, "not used any more");
         } else {
             idle.insert(peer, seen);
@@ -103,7 +105,8 @@ mod tests {
         network.groups().peer_table().lines().len()
     }
 
-    /// Looks so often that what nobody uses is closed, and nothing else; how many connections there are then.
+    /// Sweeps often enough to close all idle connections. Returns the number of remaining
+    /// connections.
     async fn looked(world: &World, network: &Network) -> usize {
         let peer_table = network.groups().peer_table();
         let mut before = BTreeMap::new();
@@ -129,7 +132,7 @@ mod tests {
             for _ in 0..2 {
                 let client = clients.groups().connect::<Nothing>("g");
                 client.execute(()).await.unwrap();
-                // One that has nothing to say keeps its own.
+                // An inactive client keeps its connection.
                 assert_eq!(looked(&world, &clients).await, 1);
                 let second = clients.groups().connect::<Nothing>("g");
                 second.execute(()).await.unwrap();
@@ -138,12 +141,12 @@ mod tests {
                 drop(second);
                 assert_eq!(looked(&world, &clients).await, 0);
             }
-            // Operators come and go, too.
+            // An operator's connections are closed too.
             clients.groups().report("g").await.unwrap();
             assert_eq!(lines(&clients), 2);
-            assert_eq!(looked(&world, &member).await, 2, "not its own to close");
+            assert_eq!(looked(&world, &member).await, 2, "only the dialer closes");
             assert_eq!(looked(&world, &clients).await, 0);
-            // Members keep what they have, and so does who becomes one.
+            // Members keep their connections, including a client that becomes a member.
             assert_eq!(looked(&world, &member).await, 1);
             assert_eq!(looked(&world, &other).await, 1);
             clients.groups().report("g").await.unwrap();

@@ -1,4 +1,4 @@
-//! What two members say to each other on their bond.
+//! The stream headers and control messages of a peer connection.
 
 use std::sync::Arc;
 
@@ -27,52 +27,44 @@ use crate::{
 /// The first frame of a stream: what the stream is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Header {
-    /// [`Control`] messages both ways, from whoever dialed; one a connection.
+    /// [`Control`] messages in both directions. The dialer opens one such stream per connection.
     Control,
     /// A stream of a group.
     Group(GroupHeader),
-    /// Commands and queries of a client of a group, which has no bond.
+    /// Commands and queries of a client, which has no peer session.
     Client {
-        /// The group.
         group: GroupId,
     },
-    /// A report of a group, for who looks after it.
+    /// A request for a group's status report.
     Report {
-        /// The group.
         group: GroupId,
     },
-    /// An order of an operator who knows the group's key.
+    /// An admin request from an operator that knows the group's key.
     Order {
-        /// The group.
         group: GroupId,
     },
 }
 
-/// What a stream of a group is for. Whoever is not `to` exactly, or does not hold the charter, refuses it.
+/// The header of a group stream. The receiver refuses the stream unless it is exactly `to` and
+/// holds the charter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupHeader {
-    /// The group.
     pub(crate) group: GroupId,
-    /// The charter's epoch.
     pub(crate) charter_id: CharterId,
-    /// Who opens it.
     pub(crate) from: MemberId,
-    /// Whom it is for.
     pub(crate) to: MemberId,
-    /// What it carries.
     pub(crate) kind: Kind,
 }
 
-/// What a stream of a group carries.
+/// The purpose of a group stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// Raft.
     Raft(Purpose),
     /// Commands and queries for the leader.
     Forward,
     /// The committed log, for a member outside the membership.
     Follow {
-        /// The last entry that it has applied.
+        /// The follower's last applied entry.
         applied: Option<LogId>,
     },
 }
@@ -80,130 +72,112 @@ pub(crate) enum Kind {
 /// A message of the control stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// The sender takes part in a group, as said.
+    /// The sender participates in a group.
     Present(Presence),
-    /// The sender takes part in the group no longer, as this boot.
+    /// This incarnation of the sender no longer participates in the group.
     Absent {
-        /// The group.
         group: GroupId,
-        /// The boot that took part.
+        /// The departing incarnation.
         boot: u64,
-        /// How it went, if it went for good as this boot.
+        /// The reason, if this incarnation has ended.
         farewell: Option<LeaveReason>,
-        /// What it leaves to those who may have to go on without a quorum, if its log is gone with it.
+        /// Set if the sender's log is lost when it stops. The survivors may need this to recover
+        /// from a lost quorum.
         last_membership: Option<LastMembership>,
     },
-    /// The sender does not let the receiver take part with it.
+    /// The sender refuses a peer session with the receiver.
     Refused {
-        /// The group.
         group: GroupId,
-        /// Why.
         why: Refusal,
     },
-    /// The sender lets the receiver take part with it, in a group that asks for tickets.
+    /// The sender accepts the receiver's tickets.
     Admitted {
-        /// The group.
         group: GroupId,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
     },
-    /// Founding.
+    /// A message of the founding protocol.
     Founding {
-        /// The group.
         group: GroupId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         from: u64,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
-        /// The message.
         message: Message,
     },
-    /// The sender no longer announces the charter that it announced.
+    /// The sender withdraws its charter announcement.
     Withdrawn {
-        /// The group.
         group: GroupId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         from: u64,
     },
-    /// The sender wants to leave the group for good.
+    /// The sender wants to leave the group permanently.
     Leaving {
-        /// The group.
         group: GroupId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         boot: u64,
     },
-    /// The sender leads, and the receiver is a member no longer, though it takes itself for one.
+    /// Sent by the leader to a removed member that still considers itself a member.
     Removed {
-        /// The group.
         group: GroupId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         from: u64,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
     },
-    /// The sender remembers that the receiver has acknowledged more than its disk holds, and has no more to do
-    /// with it.
+    /// The receiver has acknowledged more than its disk now holds, so the sender excludes it.
     RolledBack {
-        /// The group.
         group: GroupId,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
-        /// What the sender remembers, and what it was told.
+        /// The acknowledged state and the reported disk state.
         rollback: Rollback,
     },
-    /// The sender runs a charter whose quorum is lost, as far as it knows. Said again and again while it is.
+    /// The sender believes that its charter has lost its quorum. Repeated while the loss lasts.
     Survivor {
-        /// The group.
         group: GroupId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         from: u64,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
-        /// What the sender holds, and what it is about to do.
         report: Report,
     },
-    /// Resting, as long as a group has nothing to do.
+    /// A message of the quiesce protocol.
     Quiesce {
-        /// The group.
         group: GroupId,
-        /// The charter's epoch.
         charter_id: CharterId,
-        /// The sender's boot.
+        /// The sender's incarnation.
         from: u64,
-        /// The receiver's boot.
+        /// The receiver's incarnation.
         to: u64,
-        /// The message.
         message: quiesce::Message,
     },
-    /// The sender's node is there: said for all the groups that rest.
+    /// A node heartbeat, shared by all quiesced groups.
     Beat,
-    /// A charter met another and committed which of the two lives on. Only the first release says so, and heeds it.
+    /// A charter has committed the winner of a conflict. Only the first release sends or handles
+    /// this message.
     Verdict {
-        /// The group.
         group: GroupId,
-        /// The charter that committed it.
+        /// The charter that committed the verdict.
         by: CharterId,
-        /// The other.
         other: CharterId,
-        /// The one that lives on.
         winner: Charter,
     },
-    /// Has the receiver heard everything before this?
+    /// A ping. Its reply confirms that all earlier messages were received.
     Echo {
-        /// The number of the question.
+        /// The ping's sequence number.
         question: u64,
     },
-    /// The sender has.
+    /// The reply to `Echo`.
     Echoed {
-        /// The question that it answers.
+        /// The sequence number of the answered ping.
         question: u64,
     },
-    /// What the nodes' clocks show.
+    /// A clock probe or its reply.
     Clock(clocks::Message),
 }
 
 impl Control {
-    /// The group that it is about, if it is about one.
     pub(crate) fn group(&self) -> Option<GroupId> {
         match self {
             Self::Beat | Self::Echo { .. } | Self::Echoed { .. } | Self::Clock(_) => None,
@@ -223,18 +197,17 @@ impl Control {
     }
 }
 
-/// What a member of a charter whose quorum is lost tells the others.
+/// A survivor's report to the other members after a loss of quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// The charter.
     pub(crate) charter_id: CharterId,
     /// The last entry of the sender's log.
     pub(crate) last: LogId,
-    /// The entry of the last membership in it.
+    /// The last membership entry in the sender's log.
     pub(crate) membership: LogId,
-    /// Who may found a descendant now, by what the sender knows.
+    /// The member that may found a descendant now, according to the sender.
     pub(crate) names: Option<MemberId>,
-    /// Whether the sender has stopped its Raft, so that this one founds.
+    /// Whether the sender has stopped Raft so that the named member can found.
     pub(crate) bound: bool,
     /// Whether an operator asked the sender to recover.
     pub(crate) operator: bool,
@@ -243,47 +216,47 @@ pub(crate) struct Report {
 /// A member of a group, as it describes itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Presence {
-    /// The group.
     pub(crate) group: GroupId,
-    /// The member's boot.
+    /// The member's incarnation.
     pub(crate) boot: u64,
-    /// Whether it may vote; else it only observes.
+    /// Whether the member may vote. Otherwise it is an observer.
     pub(crate) writer: bool,
-    /// What it declared about leading.
+    /// The member's leadership preference.
     pub(crate) preference: Preference,
-    /// What it means to agree on.
+    /// The charter terms that the member expects.
     pub(crate) terms: Terms,
-    /// What its program knows.
+    /// The methods that the member supports.
     pub(crate) announced: Arc<Announced>,
-    /// What it found on its disk when it started; nothing if it keeps its log in memory.
+    /// The state of the member's disk at startup. `None` if its log is in memory.
     pub(crate) found: Option<DiskState>,
-    /// Whether it was told that its disk went back: it takes part no longer, and waits to be taken in anew.
+    /// Whether the member knows that its disk was rolled back. If so, it is inactive until it is
+    /// readmitted.
     pub(crate) rolled_back: bool,
-    /// Proves that it knows the group's key, in this session.
+    /// Proves knowledge of the group's key. Valid only on this connection.
     pub(crate) proof: [u8; 32],
 }
 
-/// What a member that is gone with its log knew last of who votes. It has stopped, and will know of nothing later.
+/// The last membership known to a member whose log is lost. The member has stopped, so it cannot
+/// learn a later membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastMembership {
-    /// The charter.
     pub(crate) charter_id: CharterId,
-    /// The entry of the last membership in its log.
+    /// The last membership entry in the member's log.
     pub(crate) membership: LogId,
 }
 
-/// How a member went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaveReason {
-    /// It was shut down, and its log with it if that was volatile.
+    /// The member shut down. If its log was volatile, the log is lost.
     Shutdown,
-    /// It left for good.
+    /// The member left permanently.
     Left,
-    /// It lost its log, or gave it up, and comes back as another boot.
+    /// The member lost or discarded its log, and returns as a new incarnation.
     Replaced,
 }
 
-/// What proves the knowledge of a group's key in one session: a MAC over who says it and what of.
+/// Proves knowledge of a group's key on one connection. The MAC covers the sender's side, the
+/// keying material, the group and the incarnation.
 pub(crate) fn proof(
     key: &[u8; 32],
     session: &[u8; 32],
@@ -343,7 +316,7 @@ mod tests {
         let bytes = wire::encode(&message).unwrap();
         assert!(bytes.len() < 16 * 1024, "{} bytes", bytes.len());
         assert_eq!(wire::decode(&bytes), Ok(message));
-        // The same with one method more, as somebody malicious would say it.
+        // Forge the same message with one method too many.
         let announced = wire::encode(&*presence.announced).unwrap();
         let more = (methods(MAX_METHODS + 1), methods(0));
         let more = wire::encode(&more).unwrap();

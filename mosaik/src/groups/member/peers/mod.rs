@@ -1,9 +1,12 @@
-//! Bonds: one authenticated connection a peer pair, for all the groups that the two share.
+//! Peer connections: one authenticated connection per pair of peers, shared by all their groups.
 //!
-//! A node dials every peer whose catalog entry names one of its groups. On each connection there is one control
-//! stream, on which both say which groups they take part in and as which boot, proved by the group's key and
-//! the session; only then is a member *bonded*. Every other stream begins with a header that names group,
-//! charter, sender and receiver, so that nothing of another charter or boot is ever taken for one's own.
+//! A node dials every peer whose catalog entry names one of the node's groups. Each connection has
+//! one control stream, on which both sides announce their groups and incarnations. Each
+//! announcement carries a proof of the group's key that is bound to the connection. A *peer
+//! session* opens only after that proof is verified.
+//!
+//! Every other stream between members begins with a header that names the group, charter, sender
+//! and receiver. Traffic for another charter or incarnation is therefore never accepted by mistake.
 
 mod admission;
 mod clocks;

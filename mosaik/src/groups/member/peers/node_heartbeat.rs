@@ -1,9 +1,11 @@
-//! Signs of life between nodes, one for all the groups that rest between them.
+//! Node heartbeats, shared by all quiesced groups between two nodes.
 //!
-//! A group that rests sends no heartbeats of its own; its members show themselves by their nodes instead, as often
-//! as the most impatient of these groups wants. Nothing is sent where nothing rests.
+//! A quiesced group sends no Raft heartbeats. Its nodes send node heartbeats instead, at the
+//! shortest interval that any quiesced group needs. If no group is quiesced, no node heartbeats are
+//! sent.
 //!
-//! The heartbeats of the groups that are awake are counted. Where they are many, a group rests between two commands.
+//! This module also tracks the total heartbeat rate of awake groups. If that rate is high, groups
+//! quiesce even between two commands.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,44 +25,43 @@ use crate::{
     rt::{self, Instant, lock},
 };
 
-/// Heartbeats a second, of all the groups of a node, above which a group rests as soon as it can: those of twelve groups on
-/// one site.
+/// Above this number of heartbeats per second on a node, groups quiesce as soon as possible.
+/// Corresponds to twelve groups on one site.
 const MANY: u64 = 200;
 
-/// What a group that rests wants of the nodes of its members.
+/// The node heartbeats that one quiesced group needs.
 #[derive(Clone, Debug)]
 pub(crate) struct WatchGuard {
-    /// This node's part in the group.
     pub(crate) local_member: Arc<LocalMember>,
-    /// To whom this node shows itself.
+    /// The peers to send heartbeats to.
     pub(crate) peers: BTreeSet<PeerId>,
-    /// How often.
+    /// The heartbeat interval.
     pub(crate) every: Duration,
-    /// How long one of them may be silent before the group is told, once; if it cares.
+    /// If set, the group is notified once when a peer has been silent for this long.
     pub(crate) limit: Option<Duration>,
-    /// Since when.
+    /// When the watch began.
     pub(crate) since: Instant,
 }
 
-/// The groups of a node that rest, and the heartbeats of those that do not.
+/// Tracks a node's quiesced groups and the heartbeat rate of its awake groups.
 #[derive(Debug, Default)]
 pub(crate) struct NodeHeartbeats {
     watched: Mutex<BTreeMap<GroupId, WatchGuard>>,
     changed: Notify,
-    /// Heartbeats a second of the groups that are awake.
+    /// The total heartbeats per second of all awake groups.
     rate: Arc<AtomicU64>,
 }
 
-/// A group of this node that is awake.
+/// Counts a group as awake until dropped.
 #[derive(Debug)]
 pub(crate) struct Awake {
-    /// Its heartbeats a second.
+    /// The group's heartbeats per second.
     rate: u64,
     all: Arc<AtomicU64>,
 }
 
 impl Awake {
-    /// Whether so many groups are awake that this one should rest as soon as it can.
+    /// Whether the node's heartbeat rate is high enough that this group should quiesce early.
     pub(crate) fn is_one_of_many(&self) -> bool {
         self.all.load(Ordering::Relaxed) > MANY
     }
@@ -83,7 +84,7 @@ impl NodeHeartbeats {
         }
     }
 
-    /// What a group wants from now on.
+    /// Sets or removes the watch of a group.
     pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
         let mut all = lock(&self.watched);
         let wakes = all.is_empty() && watched.is_some();
@@ -97,13 +98,13 @@ impl NodeHeartbeats {
         }
     }
 
-    /// How often the most impatient group wants a sign, if any does.
+    /// The shortest interval that any quiesced group needs.
     fn every(&self) -> Option<Duration> {
         let all = lock(&self.watched);
         all.values().map(|watched| watched.every).min()
     }
 
-    /// To whom this node shows itself.
+    /// The peers to send heartbeats to.
     fn peers(&self) -> BTreeSet<PeerId> {
         let all = lock(&self.watched);
         all.values()
@@ -112,7 +113,8 @@ impl NodeHeartbeats {
             .collect()
     }
 
-    /// The groups that miss somebody, as of `heard`; they are not told again.
+    /// Returns the groups in which a peer has timed out, given each peer's last contact. Each watch
+    /// fires only once.
     fn missing(&self, heard: &BTreeMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
         let now = rt::now();
         let mut local_members = Vec::new();
@@ -132,7 +134,7 @@ impl NodeHeartbeats {
     }
 }
 
-/// Shows this node to those who want it, and looks for who is missing, as long as the network.
+/// Sends node heartbeats and detects silent peers until the network stops.
 pub(crate) async fn run(peer_table: PeerTable) {
     let beats = peer_table.beats();
     loop {
@@ -168,7 +170,7 @@ mod tests {
         assert!(!awake[0].is_one_of_many());
         awake.push(beats.awake(heartbeat));
         assert!(awake[0].is_one_of_many());
-        // Members that are far from each other send fewer.
+        // Groups with distant members send fewer heartbeats.
         awake.truncate(10);
         awake.extend((0..20).map(|_| beats.awake(Duration::from_millis(600))));
         assert!(!awake[0].is_one_of_many());

@@ -1,4 +1,5 @@
-//! Waiting until peers have heard what was said to them: for a node that goes, whose connections end with it.
+//! Waits until peers have received all control messages, before a stopping node closes its
+//! connections.
 
 use std::{
     sync::{
@@ -13,7 +14,7 @@ use futures::future::join_all;
 use super::{Control, PeerConnection, PeerTable};
 use crate::rt::{self, watch};
 
-/// What was asked and answered on one line.
+/// The pings sent and acknowledged on one connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PingTracker {
     asked: Arc<AtomicU64>,
@@ -21,7 +22,7 @@ pub(crate) struct PingTracker {
 }
 
 impl PingTracker {
-    /// The peer has heard everything up to this question.
+    /// Records that the peer has received everything up to this ping.
     pub(crate) fn heard(&self, question: u64) {
         self.heard.send_if_modified(|heard| {
             let news = *heard < question;
@@ -36,26 +37,26 @@ impl PingTracker {
 }
 
 impl PeerTable {
-    /// Waits until every peer has heard what was said to it before, or is gone; at most for `limit`. Messages arrive
-    /// in order: who answers a question has heard all before it.
+    /// Waits up to `limit` until every peer has received all earlier messages or has disconnected.
+    /// Messages arrive in order, so a ping reply confirms all earlier messages.
     pub(crate) async fn flush(&self, limit: Duration) {
         let lines = self.lines();
         let flushed = rt::timeout(limit, join_all(lines.iter().map(PeerConnection::flush))).await;
         if flushed.is_err() {
-            tracing::debug!("not every peer has heard the last of the groups here");
+            tracing::debug!("timed out flushing control messages");
         }
     }
 }
 
 impl PeerConnection {
-    /// Waits until the other end has heard what was said to it before, or is gone.
+    /// Waits until the peer has received all earlier messages or has disconnected.
     pub(crate) async fn flush(&self) {
         let question = self.echoes.ask();
         let mut heard = self.echoes.heard.subscribe();
         self.tell(Control::Echo { question });
         tokio::select! {
             biased;
-            // The sender lives as long as the line.
+            // `self` owns the sender, so this cannot fail.
             Ok(_) = heard.wait_for(|heard| *heard >= question) => {}
             _ = self.connection.closed() => {}
         }

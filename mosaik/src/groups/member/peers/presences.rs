@@ -5,27 +5,30 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{Control, Presence};
 use crate::{groups::proto::versions::Announced, id::GroupId};
 
-/// Groups that a peer may take part in, as far as this node remembers; beyond, only those that it takes part in too.
+/// Maximum number of groups remembered per peer. Groups shared with this node are remembered even
+/// beyond the limit.
 const MAX_PRESENCES: usize = 4096;
-/// Programs of groups that only the peer takes part in, as far as this node remembers: of 12 KiB each at most. Groups
-/// with one program share it.
+/// Maximum number of distinct programs remembered for groups that this node is not in. Each program
+/// takes at most 12 KiB.
 const MAX_PROGRAMS: usize = 64;
 
-/// The groups that a peer takes part in, for groups that this node joins later. A few megabytes at most.
+/// A peer's groups, remembered in case this node joins one of them later. Takes a few megabytes at
+/// most.
 #[derive(Debug, Default)]
 pub(super) struct Presences {
     groups: BTreeMap<GroupId, Presence>,
-    /// The programs of groups that only the peer takes part in, each once.
+    /// The distinct programs of the groups that this node is not in.
     programs: Vec<Arc<Announced>>,
     forgot: bool,
 }
 
 impl Presences {
-    /// Remembers what a message says of a group, which this node takes part in or not.
+    /// Records a `Present` or `Absent` message. `takes_part` says whether this node is in the
+    /// group.
     pub(super) fn remember(&mut self, message: &Control, takes_part: bool) {
         match message {
             Control::Present(presence) => {
-                // It may hold a program that nothing else does.
+                // Remove the old presence first, because it may be the last user of a program.
                 let known = self.groups.remove(&presence.group).is_some();
                 let mut presence = presence.clone();
                 let room = known || self.groups.len() < MAX_PRESENCES;
@@ -44,7 +47,7 @@ impl Presences {
         }
     }
 
-    /// Puts the program in the place of one that is the same; returns whether there is room for it.
+    /// Interns a program. Returns `false` if the program is new and the limit is reached.
     fn share(&mut self, program: &mut Arc<Announced>) -> bool {
         if let Some(same) = self.programs.iter().find(|known| *known == program) {
             *program = same.clone();
@@ -58,27 +61,24 @@ impl Presences {
         room
     }
 
-    /// What the peer said of a group.
     pub(super) fn get(&self, group: &GroupId) -> Option<&Presence> {
         self.groups.get(group)
     }
 
-    /// The same, to share its program with that of this node.
     pub(super) fn get_mut(&mut self, group: &GroupId) -> Option<&mut Presence> {
         self.groups.get_mut(group)
     }
 
-    /// Whether the peer takes part in a group, as far as is remembered.
     pub(super) fn has(&self, group: &GroupId) -> bool {
         self.groups.contains_key(group)
     }
 
-    /// Whether it takes part in any as a writer.
+    /// Whether the peer is a writer in any group.
     pub(super) fn writes(&self) -> bool {
         self.groups.values().any(|presence| presence.writer)
     }
 
-    /// Whether it said more than is remembered.
+    /// Whether a presence was ever dropped because of a limit.
     pub(super) fn forgot(&self) -> bool {
         self.forgot
     }
@@ -142,12 +142,12 @@ mod tests {
         assert_eq!(presences.programs.len(), 1);
         let program = |n| &presences.get(&group(n)).unwrap().announced;
         assert!(Arc::ptr_eq(program(0), program(MAX_PRESENCES - 1)));
-        // One that is known may change; for another there is no room.
+        // A known group can be updated, but a new group does not fit.
         presences.remember(&present(0, 2), false);
         assert!(presences.has(&group(0)) && !presences.forgot());
         presences.remember(&present(MAX_PRESENCES, 1), false);
         assert!(!presences.has(&group(MAX_PRESENCES)) && presences.forgot());
-        // This node's own are its own business.
+        // This node's own groups are exempt from the limit.
         presences.remember(&present(MAX_PRESENCES, 1), true);
         assert!(presences.has(&group(MAX_PRESENCES)));
     }
@@ -158,10 +158,10 @@ mod tests {
         for n in 0..MAX_PROGRAMS {
             presences.remember(&present(n, n), false);
         }
-        // Nor do those of this node's groups count here.
+        // The programs of this node's own groups are exempt from the limit.
         presences.remember(&present(1000, 1000), true);
         assert!(presences.has(&group(1000)) && !presences.forgot());
-        // One that changes or goes makes room.
+        // A replaced or removed program frees its slot.
         presences.remember(&present(0, 2000), false);
         presences.remember(&absent(1), false);
         presences.remember(&present(2001, 2001), false);

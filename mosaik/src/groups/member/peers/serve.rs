@@ -1,4 +1,4 @@
-//! Serves the streams of every bond.
+//! Serves the streams of every peer connection.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use crate::{
 pub(super) const MAX_HEADER: usize = 1024;
 /// Largest control message, in bytes.
 const MAX_CONTROL: usize = 64 * 1024;
-/// Control messages that are written at once.
+/// Maximum number of control messages per write.
 const MAX_BATCH: usize = 1024;
-/// How long a stream may take to say what it is for.
+/// How long a peer may take to send a stream's header.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves the connections, dialed and accepted alike, as long as the network.
+/// Serves both dialed and accepted connections until the network stops.
 pub(super) async fn run(peer_table: PeerTable, mut connections: mpsc::Receiver<Connection>) {
     while let Some(connection) = connections.recv().await {
         let (tasks, peer_table) = (peer_table.tasks().clone(), peer_table.clone());
@@ -30,7 +30,7 @@ pub(super) async fn run(peer_table: PeerTable, mut connections: mpsc::Receiver<C
             let peer = connection.peer();
             let ended = serve(&peer_table, &connection).await;
             if let Err(error) = ended {
-                debug!(peer = %peer.short(), %error, "a bond ended");
+                debug!(peer = %peer.short(), %error, "peer connection ended");
             }
             peer_table.closed(&connection);
         });
@@ -48,7 +48,7 @@ async fn serve(peer_table: &PeerTable, connection: &Connection) -> Result<(), Li
     loop {
         let (send, recv) = connection.accept_bi().await?;
         if !controlled {
-            // The first stream is the control stream: nothing else means anything before it.
+            // The control stream must come first, because all other streams depend on it.
             let (header, halves) = header(send, recv).await?;
             if header != Header::Control {
                 connection.close(CloseCode::Malformed, "the first stream is not for control");
@@ -96,7 +96,7 @@ async fn stream(
             return Ok(());
         }
     };
-    // Kept until this ends.
+    // Keeps the connection open while this stream is served.
     let line = peer_table.line(connection).map(PeerConnection::in_use);
     if let Some(local_member) = peer_table.local_member(&group) {
         match header {
@@ -155,7 +155,8 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
     });
 }
 
-/// Sends what there is, many messages at once: where a thousand groups begin, one at a time would not keep up.
+/// Sends queued messages in batches. Single writes would not keep up when a thousand groups start
+/// at once.
 async fn send(tx: &mut SendHalf, mut messages: mpsc::Receiver<Control>) -> Result<(), LinkError> {
     let mut batch = Vec::new();
     let mut frames = Vec::new();

@@ -1,4 +1,4 @@
-//! Which peers are connected, and the groups of this node.
+//! The table of a node's peer connections and local members.
 
 use std::{
     collections::BTreeMap,
@@ -28,13 +28,13 @@ use crate::{
     transport::{CloseCode, Connection, LinkError, Pool},
 };
 
-/// Control messages that wait to be sent to a peer; one that does not take them is disconnected. It has to hold
-/// what a thousand groups say at once.
+/// The capacity of a peer's control message queue. If the queue fills up, the peer is disconnected.
+/// The queue must hold a burst from a thousand groups.
 const BACKLOG: usize = 16_384;
-/// How often at most the catalog is told of changes: with a thousand groups each costs something.
+/// Minimum interval between catalog updates, which are expensive with a thousand groups.
 const ANNOUNCE_PACE: Duration = Duration::from_millis(20);
 
-/// The bonds of a node. Clones share them.
+/// The peer connections and local members of a node. Clones share the state.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerTable {
     inner: Arc<Inner>,
@@ -52,9 +52,9 @@ struct Inner {
     opened: watch::Sender<u64>,
     beats: NodeHeartbeats,
     clocks: Clocks,
-    /// Something is to be said in the catalog.
+    /// Notified when the local catalog entry needs an update.
     announces: Notify,
-    /// Somebody was admitted for its tickets.
+    /// Notified when a peer's tickets are accepted.
     admissions: Arc<Notify>,
 }
 
@@ -79,35 +79,36 @@ pub(crate) struct PeerConnection {
     session: [u8; 32],
     control: mpsc::Sender<Control>,
     clocks: Clocks,
-    /// When something was last heard from the other end.
+    /// When the last control message arrived.
     heard: Arc<Mutex<Instant>>,
     pub(super) echoes: PingTracker,
-    /// In which groups the other end may take part.
+    /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
     pub(super) uses: Uses,
-    /// Keeps the connection open, if this was made for a use of it.
+    /// Keeps the connection open, if this handle came from `in_use`.
     in_use: Option<Arc<Use>>,
 }
 
 impl PeerConnection {
-    /// Whether it is that of this connection, and not of another to the same peer.
+    /// Distinguishes `connection` from other connections to the same peer.
     pub(crate) fn is_on(&self, connection: &Connection) -> bool {
         self.connection.stable_id() == connection.stable_id()
     }
 
-    /// The same, which keeps the connection open.
+    /// Returns a handle that prevents the connection from being closed as idle.
     pub(super) fn in_use(mut self) -> Self {
         self.in_use = Some(Arc::new(self.uses.begin()));
         self
     }
 
-    /// How long the way to the other end and back takes, if neither is busy: the shortest that is known.
+    /// The shortest known round-trip time, which approximates the latency when neither side is
+    /// busy.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         let answered = self.clocks.round_trip(&self.connection.peer());
         answered.into_iter().chain(self.connection.rtt()).min()
     }
 
-    /// When the other end last said something.
+    /// When the last control message arrived.
     pub(crate) fn heard(&self) -> Instant {
         *lock(&self.heard)
     }
@@ -116,21 +117,21 @@ impl PeerConnection {
         *lock(&self.heard) = rt::now();
     }
 
-    /// Sends a control message, or gives the connection up if the peer does not take them.
+    /// Queues a control message. Closes the connection if the queue is full.
     pub(crate) fn tell(&self, message: Control) {
         if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
-            debug!(peer = %self.connection.peer().short(), "a peer takes no control messages");
+            debug!(peer = %self.connection.peer().short(), "control message queue is full");
             let reason = "control messages were not taken";
             self.connection.close(CloseCode::TooSlow, reason);
         }
     }
 
-    /// What the other end has to have sent to prove that it knows `key`.
+    /// The proof that the peer must send to show that it knows `key`.
     pub(crate) fn expected_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
         proof(key, &self.session, !self.connection.dialed(), group, boot)
     }
 
-    /// What one end of a client's stream on the connection proves that it knows `key` by.
+    /// The proof with which one end of a client stream shows that it knows `key`.
     pub(crate) fn proof_as(&self, key: &[u8; 32], end: remote::End, group: GroupId) -> [u8; 32] {
         remote::proof(key, &self.session, end, group)
     }
@@ -141,7 +142,7 @@ impl PeerConnection {
 }
 
 impl PeerTable {
-    /// Starts serving `connections` and dialing whoever shares a group.
+    /// Starts serving `connections` and dialing the peers that share a group.
     pub(crate) fn start(
         pool: Pool,
         connections: mpsc::Receiver<Connection>,
@@ -189,33 +190,32 @@ impl PeerTable {
         &self.inner.beats
     }
 
-    /// What is known of the clocks of other nodes.
     pub(crate) fn clocks(&self) -> &Clocks {
         &self.inner.clocks
     }
 
-    /// Counts the heartbeats of a group that is awake, until what is returned is dropped.
+    /// Counts the heartbeats of an awake group until the returned guard is dropped.
     pub(crate) fn awake(&self, heartbeat: Duration) -> Awake {
         self.inner.beats.awake(heartbeat)
     }
 
-    /// Shows this node to the peers of a group that rests, until told otherwise, and watches them.
+    /// Sends and monitors node heartbeats for a quiesced group. `None` ends the watch.
     pub(crate) fn watch(&self, group: GroupId, watched: Option<WatchGuard>) {
         self.inner.beats.watch(group, watched);
     }
 
-    /// Waits until somebody is admitted for its tickets.
+    /// Waits until a peer's tickets are accepted.
     pub(super) async fn admitted(&self) {
         self.inner.admissions.notified().await;
     }
 
-    /// The control streams that are open.
+    /// Returns the connections that have an open control stream.
     pub(super) fn lines(&self) -> Vec<PeerConnection> {
         let state = self.state();
         state.links.values().map(|link| link.line.clone()).collect()
     }
 
-    /// Those of them whose peer shares no group with this node.
+    /// Returns the connections to peers that share no group with this node.
     pub(super) fn unshared(&self) -> Vec<PeerConnection> {
         let catalog = self.catalog();
         let state = self.state();
@@ -233,7 +233,7 @@ impl PeerTable {
         links.map(|(_, link)| link.line.clone()).collect()
     }
 
-    /// Those of them whose peer is a writer of a group.
+    /// Returns the connections to peers that are writers in any group.
     pub(super) fn writers(&self) -> Vec<PeerConnection> {
         let state = self.state();
         let writes = |link: &&Link| link.presences.writes();
@@ -249,7 +249,7 @@ impl PeerTable {
         link.map(|link| link.line.clone())
     }
 
-    /// The same, once it is open: what this node opens first of all on a connection that it dials.
+    /// Waits for the control stream of a connection. The dialer opens that stream first.
     pub(super) async fn line_of(
         &self,
         connection: &Connection,
@@ -263,28 +263,27 @@ impl PeerTable {
             tokio::select! {
                 biased;
                 closed = connection.closed() => return Err(LinkError::Connection(closed)),
-                // The sender is this one's own.
+                // `self` owns the sender, so this cannot fail.
                 _ = opened.changed() => {}
             }
         }
     }
 
-    /// Tells when the groups of this node change.
+    /// Subscribes to changes of this node's set of groups.
     pub(crate) fn group_changes(&self) -> watch::Receiver<u64> {
         self.inner.groups.subscribe()
     }
 
-    /// The groups of this node.
     pub(crate) fn local_members(&self) -> Vec<Arc<LocalMember>> {
         self.state().local_members.values().cloned().collect()
     }
 
-    /// This node's part in a group.
     pub(crate) fn local_member(&self, group: &GroupId) -> Option<Arc<LocalMember>> {
         self.state().local_members.get(group).cloned()
     }
 
-    /// Takes part in a group: says so to all who are connected, and hears of those who do.
+    /// Registers a local member, announces it to all connected peers, and passes it their known
+    /// presences.
     pub(crate) fn add(&self, local_member: &Arc<LocalMember>) {
         let catalog = self.catalog();
         let group = local_member.group();
@@ -307,8 +306,9 @@ impl PeerTable {
                     .share(&mut presence.announced);
                 local_member.present(&link.line, presence);
             } else if link.presences.forgot() && takes_part(link.line.connection.peer()) {
-                // It says all again that it said, and what is shared by now counts first.
-                debug!("a peer's part in a group was not remembered: connects anew");
+                // After reconnecting, the peer resends all its presences. Shared groups are then
+                // always remembered.
+                debug!("a peer's presence was dropped earlier, reconnecting");
                 let reason = "it takes part in more groups than are remembered";
                 link.line.connection.close(CloseCode::Done, reason);
             }
@@ -318,7 +318,6 @@ impl PeerTable {
         self.inner.groups.send_modify(|changes| *changes += 1);
     }
 
-    /// Takes part no longer.
     pub(crate) fn remove(&self, group: &GroupId) {
         let mut state = self.state();
         state.local_members.remove(group);
@@ -330,7 +329,7 @@ impl PeerTable {
         self.inner.groups.send_modify(|changes| *changes += 1);
     }
 
-    /// Says again how this node takes part in a group: its boot has changed.
+    /// Resends a local member's presence, for example after its incarnation has changed.
     pub(crate) fn present_again(&self, local_member: &LocalMember) {
         for link in self.state().links.values() {
             link.line
@@ -343,18 +342,18 @@ impl PeerTable {
         self.inner.discovery.catalog()
     }
 
-    /// The same, as they come and go.
+    /// Subscribes to catalog changes.
     pub(crate) fn catalogs(&self) -> watch::Receiver<Catalog> {
         self.inner.discovery.snapshots()
     }
 
-    /// Whether every source of peers has looked for some once, or was given the time.
+    /// Whether every discovery source has completed its first lookup or timed out.
     pub(crate) fn has_looked_up(&self) -> bool {
         self.inner.discovery.has_looked()
     }
 
-    /// Says in the catalog which groups this node takes part in, and which charters it holds: soon, and once for
-    /// all that changes at once.
+    /// Schedules a catalog update with this node's groups and charters. Changes in quick succession
+    /// share one update.
     pub(crate) fn announce(&self) {
         self.inner.announces.notify_one();
     }
@@ -381,7 +380,7 @@ impl PeerTable {
         }
     }
 
-    /// Sends a message to all who are connected and take part in a group.
+    /// Sends a message to all connected peers in a group.
     pub(crate) fn tell_all(&self, group: GroupId, message: &Control) {
         let state = self.state();
         let links = state.links.values();
@@ -390,7 +389,7 @@ impl PeerTable {
         }
     }
 
-    /// A control stream is open. Replaces that of an earlier connection to the peer.
+    /// Registers a new control stream, replacing any earlier connection to the peer.
     pub(super) fn open(
         &self,
         connection: Connection,
@@ -415,7 +414,7 @@ impl PeerTable {
             line: line.clone(),
             presences: Presences::default(),
         };
-        // First, so that who is bonded is known by its clock.
+        // Send the clock probe first, so that the peer's clock is known for its sessions.
         line.tell(self.inner.clocks.meet(line.connection.peer()));
         let mut state = self.state();
         for local_member in state.local_members.values() {
@@ -432,7 +431,7 @@ impl PeerTable {
         (line, messages)
     }
 
-    /// A connection with a control stream is gone.
+    /// Removes a closed connection and its peer sessions.
     pub(super) fn closed(&self, connection: &Connection) {
         let mut state = self.state();
         let peer = connection.peer();
@@ -445,7 +444,6 @@ impl PeerTable {
         }
     }
 
-    /// A peer has sent a control message.
     pub(super) fn received(&self, line: &PeerConnection, mut message: Control) {
         let mut state = self.state();
         let State {
