@@ -1,4 +1,4 @@
-//! Bytes that are few most of the time, such as what a command returns.
+//! A byte string for values that are usually short, such as command results.
 
 use std::{
     fmt,
@@ -9,10 +9,11 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// As many bytes take no memory of their own: what fits where [`Bytes`] would say where they are.
+/// Maximum number of bytes stored inline. A `Blob` then has the same size as [`Bytes`].
 const INLINE: usize = 23;
 
-/// Immutable bytes, encoded as [`Bytes`] are. Few of them lie in the value itself; clones of many share them.
+/// Immutable bytes with the same encoding as [`Bytes`]. Short values are stored inline, and long
+/// values are shared between clones.
 #[derive(Clone)]
 pub(crate) struct Blob(Repr);
 
@@ -23,7 +24,7 @@ enum Repr {
 }
 
 impl Blob {
-    /// These bytes, if they are few.
+    /// Returns `None` if `bytes` is too long to store inline.
     fn inline(bytes: &[u8]) -> Option<Self> {
         let mut inline = [0; INLINE];
         inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
@@ -63,7 +64,6 @@ impl Default for Blob {
 
 impl fmt::Debug for Blob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // As text where it is text.
         write!(f, "b\"{}\"", self.escape_ascii())
     }
 }

@@ -1,27 +1,29 @@
-//! Whether a member's clock is right: as far as the clocks of the voters agree with it.
+//! Detects a wrong clock by comparing it with the clocks of the voters.
 //!
-//! Nobody knows the right time, so the voters' median stands for it. A clock that is more than [`LIMIT`] away
-//! from that is wrong: its member writes the median into entries instead. As long as most clocks of the voters are
-//! about right, those that are not are found, and no right one is taken for wrong.
+//! The true time is unknown, so the median of the voters' clocks is the reference. A clock more
+//! than [`LIMIT`] away from the median is wrong, and its member writes the median into entries
+//! instead. If most voters have roughly correct clocks, wrong clocks are detected and correct
+//! clocks are never flagged.
 //!
-//! What is known of a clock is an interval, and doubt always speaks for the member that is judged. A clock that
-//! nobody has told of may show anything. So it takes a majority of all voters, heard of and surely more than
-//! [`LIMIT`] to the same side, to call a clock wrong; of one voter, or two, none ever is. While what is known
-//! is true, somebody among the voters is always right, namely whoever has the median.
+//! Each measurement is an interval, and uncertainty always favours the clock being judged. An
+//! unmeasured clock may show any time. So a clock is wrong only if a majority of all voters
+//! certainly differs from it by more than [`LIMIT`], in the same direction. With one or two voters,
+//! no voter's clock is ever wrong. If the measurements are accurate, at least the voter with the
+//! median clock is judged correct.
 
 use std::{fmt, time::Duration};
 
 /// Milliseconds from the voters' median beyond which a clock is wrong: 10 s.
 pub(crate) const LIMIT: u64 = 10_000;
-/// Milliseconds from the voters' median within which a clock that was wrong is right again: 5 s. In between it stays
-/// what it was, so that nothing goes back and forth.
+/// Milliseconds from the voters' median within which a wrong clock is correct again: 5 s. Between
+/// this and `LIMIT` the verdict does not change, which prevents flapping.
 const CLOSE: u64 = 5_000;
-/// A clock may gain or lose one part in so many: more than any that works does.
+/// Assumed maximum drift: one part in `DRIFT`. Any working clock drifts less.
 const DRIFT: i64 = 1000;
-/// What whole milliseconds hide of two clocks.
+/// Maximum error from rounding two clocks to whole milliseconds.
 const ROUNDED: i64 = 2;
 
-/// What another's clock showed at some moment, in milliseconds since 1970: something in between, or either.
+/// Inclusive bounds on a remote clock's time at some instant, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Reading {
     least: u64,
@@ -29,14 +31,14 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// What the clock shows when the answer that tells it arrives, so long after the question was sent: it told
-    /// the time at some moment in between (F. Cristian, Probabilistic clock synchronization, 1989).
+    /// Bounds the remote clock's time at the arrival of its response. The clock was read at some
+    /// point during the round trip (F. Cristian, Probabilistic clock synchronization, 1989).
     pub(crate) fn new(told: u64, round_trip: Duration) -> Self {
         let most = told.saturating_add(millis(round_trip));
         Self { least: told, most }
     }
 
-    /// How far the clock is ahead of one that shows `mine`, so long after the reading.
+    /// Returns the offset from the local clock, which shows `mine` when this reading is `age` old.
     pub(crate) fn ahead_of(&self, mine: u64, age: Duration) -> Offset {
         let age = millis(age);
         let doubt = signed(age) / DRIFT + ROUNDED;
@@ -48,26 +50,25 @@ impl Reading {
     }
 }
 
-/// How many milliseconds a clock is ahead of the own, or behind if negative: something in between, or either.
+/// Inclusive bounds on how far a clock is ahead of the local clock, in milliseconds. Negative
+/// values mean behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Offset {
-    /// At least so many.
     pub(crate) least: i64,
-    /// At most so many.
     pub(crate) most: i64,
 }
 
 impl Offset {
-    /// That of the own clock.
+    /// The offset of the local clock from itself.
     pub(crate) const OWN: Self = Self { least: 0, most: 0 };
-    /// That of a clock of which nothing is known.
+    /// The offset of an unmeasured clock.
     const UNKNOWN: Self = Self {
         least: i64::MIN,
         most: i64::MAX,
     };
 
-    /// How far this clock is ahead of the median of the voters' clocks at least, or behind if negative; 0 if it
-    /// may be the same.
+    /// Returns the smallest possible offset from the voters' median: positive if ahead, negative if
+    /// behind, 0 if the intervals overlap.
     pub(crate) fn ahead_of_median(self, voters: &[Option<Self>]) -> i64 {
         let median = median(voters);
         if self.least > median.most {
@@ -78,7 +79,8 @@ impl Offset {
     }
 }
 
-/// Between what the median of the voters' clocks lies. Of an even number, it may be either of the middle two.
+/// Bounds the median of the voters' clocks. With an even number of voters, the bounds cover both
+/// middle clocks.
 fn median(voters: &[Option<Offset>]) -> Offset {
     let all = voters.iter().map(|known| known.unwrap_or(Offset::UNKNOWN));
     let (mut least, mut most): (Vec<i64>, Vec<i64>) =
@@ -94,31 +96,30 @@ fn median(voters: &[Option<Offset>]) -> Offset {
     }
 }
 
-/// Whether the voters' median is known, however roughly: whether the clocks of a majority are.
+/// Whether the voters' median is bounded, which requires measurements of a majority.
 pub(crate) fn is_known(voters: &[Option<Offset>]) -> bool {
     voters.iter().flatten().count() > voters.len() / 2
 }
 
-/// What a clock is, by those of the voters.
+/// The result of comparing a clock with the voters' median.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Verdict {
-    /// It may be used.
+    /// The clock may be used.
     #[default]
     Sound,
-    /// It is wrong.
+    /// The clock is too far from the median.
     Wrong {
-        /// Milliseconds that it is ahead at least, or behind if negative.
+        /// The smallest possible offset in milliseconds; negative if the clock is behind.
         ahead: i64,
     },
 }
 
 impl Verdict {
-    /// Whether the clock may be used.
     pub(crate) fn is_sound(self) -> bool {
         self == Self::Sound
     }
 
-    /// What a right clock shows when this one shows `now`, as far as is known.
+    /// Corrects the local time `now` by the known offset.
     pub(crate) fn correct(self, now: u64) -> u64 {
         match self {
             Self::Sound => now,
@@ -141,14 +142,15 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Judges one clock again and again.
+/// Judges one clock repeatedly, with hysteresis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Judge {
     wrong: bool,
 }
 
 impl Judge {
-    /// Judges the clock, which is so many milliseconds ahead of the voters' median.
+    /// Updates the verdict, given that the clock is `ahead` milliseconds ahead of the voters'
+    /// median.
     pub(crate) fn judge(&mut self, ahead: i64) -> Verdict {
         let limit = if self.wrong { CLOSE } else { LIMIT };
         self.wrong = ahead.unsigned_abs() > limit;

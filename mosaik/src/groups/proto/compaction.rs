@@ -1,30 +1,33 @@
-//! When a member makes a snapshot of its state, and what it keeps of the log behind it.
+//! Decides when to take a snapshot and how much of the log to keep afterwards.
 //!
-//! A log without an end fills memory and disk, and takes ever longer to replay. So a snapshot is due once the log behind
-//! the last one has so many entries or so many bytes. Some of the entries that it has are kept, for those who are a
-//! little behind: they are sent these, not the whole state.
+//! An unbounded log fills memory and disk and takes ever longer to replay. So a snapshot is due
+//! once the log after the last snapshot reaches a limit in entries or bytes. Some entries covered
+//! by the snapshot are kept, so that a slightly lagging follower can catch up without a snapshot
+//! transfer.
 
 use super::log_size_index::LogSizeIndex;
 
-/// A length of a log, in entries and in bytes: whichever is reached first counts.
+/// A log length in entries and in bytes. The limit that is reached first applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Length {
-    /// Entries.
     pub(crate) entries: u64,
-    /// Bytes that they take in memory, about.
+    /// Approximate size of the entries in memory.
     pub(crate) bytes: u64,
 }
 
-/// How long logs become.
+/// Limits on the length of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// What follows a snapshot when the next one is made. Default 50,000 entries or 64 MiB: small commands, which come
-    /// many to an entry, seldom reach the second, and a log of entries of the largest size, 1 MiB, never the first.
-    /// After twenty million small commands the log takes at most this and what is kept: some 100 MiB in memory. The file on
-    /// a disk may take up to 400 MiB, since its pages are not full and it grows by doubling.
+    /// Log growth that triggers the next snapshot. Default 50,000 entries or 64 MiB.
+    ///
+    /// Small commands, batched many to an entry, seldom reach the byte limit. Entries of the
+    /// maximum size, 1 MiB, never reach the entry limit. After twenty million small commands the
+    /// log takes at most `every` plus `keep`: about 100 MiB in memory. The file on disk may take up
+    /// to 400 MiB, because its pages are not full and it grows by doubling.
     pub(crate) every: Length,
-    /// What is kept although a snapshot has it. Default 10,000 entries or 32 MiB: twice what may be under way to a
-    /// follower, so that one that keeps up is never sent a snapshot.
+    /// How much log is kept although a snapshot covers it. Default 10,000 entries or 32 MiB. This
+    /// is twice the in-flight limit per follower, so a follower that keeps up never needs a
+    /// snapshot.
     pub(crate) keep: Length,
 }
 
@@ -43,21 +46,21 @@ impl Default for Limits {
     }
 }
 
-/// Decides for one log.
+/// The compaction policy of one log.
 ///
-/// Nothing is asked for twice: a snapshot that is refused or lost only after as much again was applied, and entries
-/// that are not removed only together with further ones. So who keeps asking is not kept busy by what fails.
+/// No request is repeated, so a failure cannot put a polling caller into a busy loop. A refused or
+/// lost snapshot is requested again only after the log has grown by `every` again. A failed purge
+/// is retried only together with further entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Compaction {
     limits: Limits,
-    /// Index behind the last entry that was applied when a snapshot was last asked for.
+    /// One past the last applied index when a snapshot was last requested.
     asked: u64,
-    /// Index of the first entry that was not to be removed, as last said.
+    /// Index of the first entry that the last purge request kept.
     kept: u64,
 }
 
 impl Compaction {
-    /// Nothing was asked for yet.
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -66,8 +69,8 @@ impl Compaction {
         }
     }
 
-    /// Whether a snapshot is to be made now. The last one ends before the entry at `covered`, and what was applied
-    /// before the one at `applied`.
+    /// Returns whether to take a snapshot now. `covered` is one past the last snapshot's last
+    /// index, and `applied` is one past the last applied index.
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
         let from = covered.max(self.asked);
         let every = self.limits.every;
@@ -79,8 +82,8 @@ impl Compaction {
         is_due
     }
 
-    /// Up to which entry, included, the log is to be removed now, where the last snapshot ends before the one at
-    /// `covered`; never beyond that.
+    /// Returns the last index to purge now, inclusive. The result is always below `covered`, which
+    /// is one past the last snapshot's last index.
     pub(crate) fn purge(&mut self, log: &LogSizeIndex, covered: u64) -> Option<u64> {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
@@ -110,7 +113,7 @@ mod tests {
         })
     }
 
-    /// A log of so many entries of this size.
+    /// A log of `entries` entries of `kib` KiB each.
     fn log(entries: u64, kib: u64) -> LogSizeIndex {
         let mut log = LogSizeIndex::new(0);
         for index in 0..entries {
@@ -136,9 +139,9 @@ mod tests {
         check(&large, 0, 10, true);
         check(&large, 30, 39, false);
         check(&large, 30, 40, true);
-        // What is not applied is in no snapshot.
+        // Unapplied entries do not count.
         check(&large, 40, 40, false);
-        // A snapshot was installed that is newer than what is applied.
+        // An installed snapshot is ahead of the applied index.
         check(&large, 40, 20, false);
     }
 
@@ -166,7 +169,7 @@ mod tests {
         check(&large, 3, None);
         check(&large, 4, Some(0));
         check(&large, 20, Some(16));
-        // One entry is more than is kept.
+        // A single entry exceeds the `keep` limit.
         check(&log(5, 400), 3, Some(2));
         let mut purged = log(50, 100);
         purged.purge(30);

@@ -1,59 +1,60 @@
-//! The time that a leader writes into entries, made of its clock.
+//! Derives the timestamps of log entries from the leader's clock.
 //!
-//! Who leads does not depend on clocks. So the time has to be fit for commands whichever clock it comes from, and
-//! whatever becomes of that clock:
+//! Leader election does not depend on clocks. So commands must get a usable time from any member's
+//! clock, even if that clock is stepped:
 //!
-//! - It never stands still. Where clocks were set back, it runs at nine tenths of their pace until they have caught up.
-//! - A [steady](Source::Steady) time ignores clocks that are set: what lives for a minute by it lives for a minute.
+//! - Group time never stops. If clocks are set back, it runs at 90% of their rate until they catch
+//!   up.
+//! - [Steady](Source::Steady) time ignores clock steps, so a lifetime of one minute really lasts
+//!   one minute.
 //!
-//! Nothing here decides how an entry is applied: replicas take the latest time that any entry carries.
+//! This module does not affect how entries are applied: replicas use the latest time that any entry
+//! carries.
 
 use std::time::Duration;
 
 use super::clock::LIMIT;
 
-/// What the time of a group follows.
+/// The clock that group time follows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The wall clock, wherever it is set to.
+    /// The wall clock, including all steps.
     #[default]
     Wall,
-    /// The wall clock without the steps of more than 10 s by which it is set.
+    /// The wall clock, ignoring steps of more than 10 s.
     Steady,
 }
 
-/// A time of the group, in milliseconds since 1970, and the moment at which it was that or later, on the monotonic clock
-/// of this member.
+/// A lower bound on group time at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// The time.
+    /// Milliseconds since 1970.
     pub(crate) time: u64,
-    /// The moment.
+    /// The instant, on this member's monotonic clock.
     pub(crate) at: Duration,
 }
 
 impl Known {
-    /// What the time is at least at another moment.
+    /// Extrapolates the lower bound to `now`.
     fn least_at(self, now: Duration) -> u64 {
         let passed = now.saturating_sub(self.at);
         self.time.saturating_add(millis(passed / 10 * 9))
     }
 }
 
-/// The time of a group, as this member would tell it.
+/// This member's source of timestamps for entries.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GroupTime {
     source: Source,
-    /// What the clock showed last, once that was compared with others.
+    /// The last clock reading that was compared with other members' clocks.
     clock: Option<Known>,
-    /// By how much the clock was set since, in steps that do not count.
+    /// Sum of the ignored clock steps, in milliseconds.
     skipped: i64,
-    /// The latest time that was told.
+    /// The sample behind the latest timestamp issued.
     told: Option<Known>,
 }
 
 impl GroupTime {
-    /// A time that follows `source`.
     pub(crate) fn new(source: Source) -> Self {
         Self {
             source,
@@ -61,8 +62,8 @@ impl GroupTime {
         }
     }
 
-    /// Notes what the clock shows, corrected by those of others. To be called often: between two calls, the clock may
-    /// drift from the monotonic one by less than [`LIMIT`].
+    /// Records a clock reading, already corrected against other members' clocks. Call this often:
+    /// between calls, drift from the monotonic clock must stay below [`LIMIT`].
     pub(crate) fn observe(&mut self, clock: Known) {
         if let Some(before) = self.clock.replace(clock) {
             let passed = millis(clock.at.saturating_sub(before.at));
@@ -73,7 +74,8 @@ impl GroupTime {
         }
     }
 
-    /// The time for an entry, when the clock shows `clock`. An entry that was applied had the time `applied`.
+    /// Returns the timestamp for a new entry. `clock` is the current reading, and `applied` is the
+    /// timestamp of an applied entry.
     pub(crate) fn tell(&mut self, clock: Known, applied: Option<Known>) -> u64 {
         let time = clock.time.saturating_sub_signed(self.skipped);
         let earlier = self.told.into_iter().chain(applied);
@@ -95,7 +97,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How much later one time is than another, or earlier if negative.
+/// Returns `one - other`, saturating.
 fn difference(one: u64, other: u64) -> i64 {
     let distance = i64::try_from(one.abs_diff(other)).unwrap_or(i64::MAX);
     if one < other { -distance } else { distance }
@@ -106,7 +108,7 @@ mod tests {
     use super::*;
 
     const HOUR: u64 = 3_600_000;
-    /// What clocks show when the monotonic ones show nothing.
+    /// Wall-clock time when the monotonic clocks read zero.
     const BEGAN: u64 = 100 * HOUR;
 
     fn known(time: u64, secs: u64) -> Known {
@@ -116,7 +118,8 @@ mod tests {
         }
     }
 
-    /// What is told while a clock shows these times, in seconds since it began; each with the moment.
+    /// Returns the issued timestamps, relative to `BEGAN`. Each input is the elapsed seconds and
+    /// the clock's offset in milliseconds.
     fn told(source: Source, shown: &[(u64, i64)]) -> Vec<u64> {
         let mut group = GroupTime::new(source);
         let mut tell = |(secs, ahead): &(u64, i64)| {
@@ -155,7 +158,7 @@ mod tests {
         let mut group = GroupTime::new(Source::Steady);
         let behind = known(BEGAN - HOUR, 50);
         assert_eq!(group.tell(behind, Some(known(BEGAN, 40))), BEGAN + 9_000);
-        // What was applied later says less.
+        // The same timestamp applied later gives a weaker bound.
         let next = known(BEGAN - HOUR, 60);
         assert_eq!(group.tell(next, Some(known(BEGAN, 58))), BEGAN + 18_000);
         let ahead = known(BEGAN + HOUR, 60);

@@ -1,20 +1,19 @@
-//! What names an entry of a group's log.
+//! The id of an entry in a group's log.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Names an entry: no two different entries of a group have one id.
+/// Uniquely identifies a log entry within a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct LogId {
-    /// The term of the leader that proposed it.
+    /// The term of the leader that proposed the entry.
     pub(crate) term: u64,
-    /// Its place in the log.
     pub(crate) index: u64,
 }
 
 impl LogId {
-    /// The index behind an entry, or the first if there is none.
+    /// Returns the index after `last`, or 0 if there is no entry.
     pub(crate) fn behind(last: Option<Self>) -> u64 {
         last.map_or(0, |last| last.index + 1)
     }

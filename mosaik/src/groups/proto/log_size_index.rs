@@ -1,27 +1,27 @@
-//! How many bytes the entries of a log take, about, without a number for each of them.
+//! Estimates the size of log ranges without storing a size for every entry.
 
 use std::{collections::VecDeque, ops::Range};
 
-/// Entries from one mark to the next, at most.
+/// Maximum number of entries between two marks.
 const STEP_ENTRIES: u64 = 1024;
-/// Bytes from one mark to the next, about: 64 KiB, and as much as one entry more.
+/// Bytes between two marks: 64 KiB, exceeded by at most one entry.
 const STEP_BYTES: u64 = 64 * 1024;
 
-/// The sizes of the entries of a log: exact at marks, which are at most some entries and some bytes apart; between two
-/// marks all entries count as equal.
+/// Cumulative sizes of log entries. Sizes are exact at marks and linearly interpolated between
+/// marks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogSizeIndex {
-    /// Index of the first entry, or of the next if there is none.
+    /// Index of the first entry, or `next` if the log is empty.
     first: u64,
-    /// In order. There is one at the first entry or before it, if there are entries.
+    /// Sorted by index. If the log is not empty, there is a mark at or before the first entry.
     marks: VecDeque<Mark>,
-    /// Index behind the last entry.
+    /// One past the index of the last entry.
     next: u64,
-    /// Of all entries, those before the first mark included.
+    /// Total size of all entries, including the entries before the first mark.
     bytes: u64,
 }
 
-/// Says how many bytes were counted before an entry.
+/// The cumulative size of all entries before `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Mark {
     index: u64,
@@ -29,7 +29,7 @@ struct Mark {
 }
 
 impl LogSizeIndex {
-    /// Those of a log without entries, whose next one has this index.
+    /// Starts with an empty log whose next entry has index `next`.
     pub(crate) fn new(next: u64) -> Self {
         Self {
             first: next,
@@ -39,23 +39,23 @@ impl LogSizeIndex {
         }
     }
 
-    /// Index of the first entry, or of the next if there is none.
+    /// Index of the first entry, or `next` if the log is empty.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Index behind the last entry.
+    /// One past the index of the last entry.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
-    /// Bytes of the entries in `range`, as far as there are any.
+    /// Size of the entries in `range`, clamped to the log.
     pub(crate) fn bytes(&self, range: Range<u64>) -> u64 {
         let start = self.before(range.start.max(self.first));
         self.before(range.end).saturating_sub(start)
     }
 
-    /// Index of the first entry from which on those before `end` take no more than so many bytes.
+    /// Returns the start of the longest range that ends before `end` and takes at most `bytes`.
     pub(crate) fn tail(&self, end: u64, bytes: u64) -> u64 {
         let enough = self.before(end).saturating_sub(bytes);
         let place = self.marks.partition_point(|mark| mark.before < enough);
@@ -63,7 +63,7 @@ impl LogSizeIndex {
         start.max(self.first).min(end)
     }
 
-    /// Counts an entry that follows the last; where there is none, the log begins with it.
+    /// Records an entry after the last one. If the log is empty, it now starts at `index`.
     pub(crate) fn append(&mut self, index: u64, bytes: usize) {
         if self.first == self.next {
             self.first = index;
@@ -91,7 +91,8 @@ impl LogSizeIndex {
         if next == self.first {
             self.marks.clear();
         } else {
-            // What follows is not counted as equal to what was cut: each cut is wrong by one step at most.
+            // Add a mark so that new entries are not averaged with truncated ones. Each truncation
+            // then adds at most one step of error.
             let before = self.bytes;
             self.marks.push_back(Mark {
                 index: next,
@@ -100,7 +101,7 @@ impl LogSizeIndex {
         }
     }
 
-    /// Forgets the entries before `first`, which may lie behind the last.
+    /// Forgets the entries before `first`, which may be past the end of the log.
     pub(crate) fn purge(&mut self, first: u64) {
         self.first = self.first.max(first);
         if self.first >= self.next {
@@ -112,7 +113,7 @@ impl LogSizeIndex {
         }
     }
 
-    /// How many bytes were counted before this entry.
+    /// Estimates the cumulative size of all entries before `index`.
     fn before(&self, index: u64) -> u64 {
         let behind = self.marks.partition_point(|mark| mark.index <= index);
         let Some(mark) = behind.checked_sub(1).and_then(|at| self.marks.get(at)) else {
@@ -179,7 +180,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happens, what is counted is what is there, but for what lies between two marks.
+        /// After any operations, the estimate equals the true size except for interpolation between
+        /// marks.
         #[test]
         fn what_is_counted_is_there(
             steps in prop::collection::vec((0u8..6, 0u64..40, 0usize..100_000), 0..100)

@@ -1,4 +1,4 @@
-//! What decides in groups, free of tasks, clocks and sockets.
+//! The decision logic of groups, free of tasks, clocks and sockets.
 
 pub(crate) mod blob;
 pub(crate) mod clock;

@@ -1,16 +1,19 @@
-//! Noticing that the disk of a member went back: that it holds less than the member has already said it holds.
+//! Detects a disk rollback: a member's disk holds less than the member has acknowledged.
 //!
-//! A machine that is restored from an older image comes back as the member that it was, with a log and a vote of the
-//! past. It would vote a second time in a term, and others would count on entries that it no longer has: acknowledged
-//! writes would be lost. So each member remembers of every other what must be on its disk, and compares it with what
-//! a new process of that member finds there. Who went back takes no further part as that member: the leader takes it
-//! in as another, with nothing.
+//! A machine restored from an older image returns as the same member, with an old log and an old
+//! vote. The member could vote twice in a term, and others would rely on entries that it no longer
+//! has. Acknowledged writes would be lost.
 //!
-//! What must be there: the highest term in which it answered, and the committed entries that it acknowledged. A log
-//! may otherwise be cut, which is no going back.
+//! So each member records what every other member's disk must hold. When a member restarts, the
+//! record is compared with the state that the new process found. A rolled-back member no longer
+//! takes part under its old identity. The leader admits it as a new member without state.
 //!
-//! It is a safety net, not a proof. Only those who remember notice, what they know is gone with their own process, and
-//! of a member's entries only those know that led it or were told by itself.
+//! The disk must hold the highest term in which the member responded, and the committed entries
+//! that it acknowledged. Truncating other entries is not a rollback.
+//!
+//! This is a safety net, not a proof. Only members that have a record can detect a rollback, and
+//! records are lost when their process ends. A member's entries are known only to its leaders and
+//! to members that received its own report.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -19,32 +22,31 @@ use serde::{Deserialize, Serialize};
 use super::founding::charter::CharterId;
 use crate::id::MemberId;
 
-/// Members that are remembered.
+/// Maximum number of members in the record.
 const MAX_MEMBERS: usize = 1024;
 
-/// What a process found on the disk of a member when it started.
+/// The state that a member's process found on disk at startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskState {
-    /// A random number that tells the process from others.
+    /// A random id of the process.
     pub(crate) process: u64,
-    /// The charter whose log it is, if there is one.
+    /// The charter of the log, if there is a log.
     pub(crate) charter_id: Option<CharterId>,
-    /// What is in the log.
     pub(crate) extent: Extent,
-    /// Entries that it knew to be committed.
+    /// Number of entries known to be committed.
     pub(crate) committed: u64,
 }
 
-/// How far a log goes.
+/// The term and length of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Extent {
-    /// The last term in which the member voted, or followed.
+    /// The last term in which the member voted or followed a leader.
     pub(crate) term: u64,
-    /// The number of its entries, those in a snapshot included.
+    /// Number of entries, including the entries in a snapshot.
     pub(crate) entries: u64,
 }
 
-/// What must be on the disks of other members.
+/// The minimum state that each other member's disk must hold.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DurabilityRecord {
     known: BTreeMap<MemberId, Promise>,
@@ -52,26 +54,24 @@ pub(crate) struct DurabilityRecord {
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    /// The process whose disk was found sound.
+    /// The last process whose disk state passed the check.
     process: u64,
     charter_id: Option<CharterId>,
     least: Extent,
 }
 
-/// A member's disk went back.
+/// A member's disk was rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(
     "its disk holds {found}, where it has acknowledged {acknowledged}: it was restored from an older image"
 )]
 pub(crate) struct Rollback {
-    /// What must be there.
     pub(crate) acknowledged: Extent,
-    /// What is.
     pub(crate) found: Extent,
 }
 
 impl DiskState {
-    /// What the same process has after it erased what it found.
+    /// The state of the same process after it has erased its log.
     pub(crate) fn forgotten(self) -> Self {
         Self {
             process: self.process,
@@ -83,25 +83,26 @@ impl DiskState {
 }
 
 impl DurabilityRecord {
-    /// A member follows in `term`, and holds the first so many entries, which are committed. Counts once it has said
-    /// what its process [found](Self::found).
+    /// Records that a member follows in `least.term` and holds `least.entries` committed entries.
+    /// Ignored until the member has reported the disk state that it [found](Self::found).
     pub(crate) fn acknowledged(&mut self, member: MemberId, charter_id: CharterId, least: Extent) {
         if let Some(promise) = self.known.get_mut(&member) {
             promise.raise(Some(charter_id), least);
         }
     }
 
-    /// A member says what its process found. What the same process says again does not count: it is of its start.
+    /// Checks a member's reported disk state. Repeated reports from one process are ignored,
+    /// because they describe its startup.
     ///
     /// # Errors
-    /// When there must be more.
+    /// Fails if the disk holds less than the member has acknowledged.
     pub(crate) fn found(&mut self, member: MemberId, found: DiskState) -> Result<(), Rollback> {
         if let Some(known) = self.known.get(&member) {
             if known.process == found.process {
                 return Ok(());
             }
-            // A log of another charter has taken the place of this one; no log has not, once entries of it were
-            // committed.
+            // A log of another charter legitimately replaces the recorded log. A missing log is a
+            // rollback only if entries were committed.
             let comparable = match found.charter_id {
                 Some(_) => found.charter_id == known.charter_id,
                 None => known.least.entries > 0,
@@ -132,7 +133,8 @@ impl DurabilityRecord {
         Ok(())
     }
 
-    /// Forgets what was promised: this member is another, or of another charter.
+    /// Clears all recorded acknowledgements. Called when the local member changes its incarnation
+    /// or charter.
     pub(crate) fn forgive(&mut self) {
         for promise in self.known.values_mut() {
             promise.charter_id = None;
@@ -215,7 +217,7 @@ mod tests {
                 let result = promises.found(member(1, 1), found(2, term, entries));
                 assert_eq!(result, went_back);
             }
-            // Its disk in place again, it is welcome.
+            // With the right disk back in place, the member passes.
             assert_eq!(promises.found(member(1, 1), found(3, 2, 20)), Ok(()));
         }
     }
@@ -256,7 +258,7 @@ mod tests {
         let nothing = |process| found(process, 1, 1).forgotten();
         let mut promises = DurabilityRecord::default();
         assert_eq!(promises.found(member(1, 1), nothing(1)), Ok(()));
-        // A charter was left before it was established.
+        // The member abandoned a charter before it was established.
         promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 0));
         assert_eq!(promises.found(member(1, 1), nothing(2)), Ok(()));
         promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));

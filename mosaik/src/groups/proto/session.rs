@@ -1,13 +1,16 @@
-//! Sessions: how a command that is sent again is applied once.
+//! Client sessions, which ensure that a retried command is applied only once.
 //!
-//! A client opens a session by a command of its own; where that stands in the log is the session's id, so that
-//! no two sessions ever share one. Every command of the session carries a sequence number, and the lowest
-//! number whose answer the client still waits for. The [`Sessions`] are a part of the replicated state: each
-//! replica keeps the answers from that lowest number on, and answers a command that it has applied before with
-//! what it answered then. A command of a session that is not known is never applied.
+//! A client opens a session with a dedicated command. That command's log position is the session
+//! id, so ids are unique. Every command of the session carries a sequence number, and the lowest
+//! sequence number whose response the client still awaits.
 //!
-//! Sessions expire by the *uptime* of their group, the time for which it had leaders, as entries of the log
-//! carry it. No wall clock decides, and a group that stands still forgets nobody.
+//! The [`Sessions`] are part of the replicated state. Each replica caches the responses from that
+//! lowest number on, and answers a duplicate command from the cache. A command of an unknown
+//! session is never applied.
+//!
+//! Sessions expire by the group's *uptime*: the time during which it had a leader, as recorded in
+//! log entries. Expiry does not depend on wall clocks, and no session expires while the group is
+//! down.
 //!
 //! After K. Ongaro, *Consensus: Bridging Theory and Practice* (2014), section 6.3.
 
@@ -18,79 +21,79 @@ use serde::{Deserialize, Serialize};
 use super::blob::Blob;
 use crate::id::PeerId;
 
-/// Sessions that a group has at most; beyond, opening one is refused.
+/// Maximum number of open sessions in a group. Opening more is refused.
 pub(crate) const MAX_SESSIONS: usize = 65_536;
-/// Commands of a session that may be unanswered at once.
+/// Maximum number of unanswered commands in a session.
 pub(crate) const WINDOW: u64 = 4096;
-/// Bytes of kept answers beyond which a session's client has to wait: 4 MiB.
+/// Size of a session's cached responses at which its client has to wait: 4 MiB.
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
-/// Uptime after which a session that is not used expires, in milliseconds: an hour.
+/// Uptime after which an idle session expires, in milliseconds: one hour.
 pub(crate) const EXPIRY: u64 = 60 * 60 * 1000;
 
-/// Where in the log a session was opened: made of the entry's index and the place in the entry.
+/// The log position at which a session was opened: the entry's index combined with the position in
+/// the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct SessionId(pub(crate) u64);
 
-/// Which command of which session, and what the client has the answers of.
+/// Identifies a command within a session, and acknowledges earlier responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Request {
-    /// The session.
     pub(crate) session: SessionId,
-    /// The command's number in it, counted from 0.
+    /// The command's sequence number in the session, starting at 0.
     pub(crate) sequence: u64,
-    /// The lowest number whose answer the client still waits for; at most `sequence`.
+    /// The lowest sequence number whose response the client still awaits; at most `sequence`.
     pub(crate) unanswered: u64,
 }
 
-/// What is to be done with a command.
+/// The result of checking a command against its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Apply it, then [`Sessions::record`] the answer.
+    /// Apply the command, then pass the response to [`Sessions::record`].
     Apply,
-    /// It was applied before, with this answer.
+    /// The command was already applied, with this response.
     Repeat(Blob),
-    /// It was applied before, and the client has the answer: a copy that came late.
+    /// A late duplicate: the command was already applied, and the client has the response.
     Answered,
-    /// The session is not known: it has expired, or never was. Whether the command was applied before nobody
-    /// knows any more; it is not applied now.
+    /// The session has expired or never existed. The command is not applied now, and whether it was
+    /// applied earlier is unknown.
     Expired,
-    /// The client is further ahead of its answers than it may be. Not applied.
+    /// The sequence number is beyond the session's window. The command is not applied.
     Ahead,
 }
 
-/// Why no session was opened.
+/// The group has reached its session limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the group has {MAX_SESSIONS} sessions; close handles that are not needed")]
 pub(crate) struct TooMany;
 
-/// The sessions of a group, as its replicas keep them.
+/// The replicated session table of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
-    /// For how long the group had leaders, in milliseconds.
+    /// Total time during which the group had a leader, in milliseconds.
     uptime: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Session {
     peer: PeerId,
-    /// The uptime at its last use.
+    /// The group's uptime when the session was last used.
     used: u64,
-    /// Below this the client has all answers.
+    /// The client has all responses below this sequence number.
     unanswered: u64,
     answers: BTreeMap<u64, Blob>,
     bytes: usize,
-    /// What the client gets in place of some of them. No snapshot holds it: a client that asks again for an answer from
-    /// before a snapshot gets it as the released version encodes it.
+    /// Responses that the client gets instead of the matching `answers`. Snapshots omit them, so a
+    /// retry of a command from before a snapshot gets the released version's encoding.
     #[serde(skip)]
     corrected: BTreeMap<u64, Blob>,
 }
 
 impl Sessions {
-    /// Opens the session that is named by where it is opened, for a client of `peer`.
+    /// Opens a session for a client on `peer`. The log position becomes the session id.
     ///
     /// # Errors
-    /// When there are too many.
+    /// Fails if `MAX_SESSIONS` sessions are already open.
     pub(crate) fn open(&mut self, place: u64, peer: PeerId) -> Result<SessionId, TooMany> {
         if self.open.len() >= MAX_SESSIONS {
             return Err(TooMany);
@@ -108,12 +111,12 @@ impl Sessions {
         Ok(id)
     }
 
-    /// Closes a session, if it is open: its client is gone.
+    /// Closes the session of a client that is gone. Does nothing if the session is not open.
     pub(crate) fn close(&mut self, session: SessionId) {
         self.open.remove(&session);
     }
 
-    /// Decides about a command.
+    /// Decides whether to apply a command.
     pub(crate) fn begin(&mut self, request: Request) -> Verdict {
         let Some(session) = self.open.get_mut(&request.session) else {
             return Verdict::Expired;
@@ -132,8 +135,8 @@ impl Sessions {
         Verdict::Apply
     }
 
-    /// Keeps the answer to a command that was applied, the same on replicas of all versions, and what the client gets in
-    /// its place, if that differs.
+    /// Caches the response to an applied command. `answer` is identical on replicas of all
+    /// versions. `corrected` is the response for the client, if that differs.
     pub(crate) fn record(&mut self, request: Request, answer: Blob, corrected: Option<Blob>) {
         if let Some(session) = self.open.get_mut(&request.session) {
             let corrected = corrected.map(|corrected| (request.sequence, corrected));
@@ -145,19 +148,19 @@ impl Sessions {
         }
     }
 
-    /// What the client of a command that was applied before gets in place of the answer that is kept.
+    /// The response, if any, that a duplicate command gets instead of the cached `answer`.
     pub(crate) fn corrected(&self, request: Request) -> Option<Blob> {
         let session = self.open.get(&request.session)?;
         session.corrected.get(&request.sequence).cloned()
     }
 
-    /// Whether the answers that are kept for a session leave no room: its client has to wait.
+    /// Whether the session's response cache is full, so that its client has to wait.
     pub(crate) fn is_full(&self, session: SessionId) -> bool {
         let session = self.open.get(&session);
         session.is_some_and(|session| session.bytes >= WINDOW_BYTES)
     }
 
-    /// Whose client it is.
+    /// The peer of the session's client.
     pub(crate) fn peer(&self, session: SessionId) -> Option<PeerId> {
         self.open.get(&session).map(|session| session.peer)
     }
@@ -172,12 +175,12 @@ impl Sessions {
         expired.map(|(id, _)| id).collect()
     }
 
-    /// For how long the group had leaders, in milliseconds.
+    /// Total time during which the group had a leader, in milliseconds.
     pub(crate) fn uptime(&self) -> u64 {
         self.uptime
     }
 
-    /// Whether it is what steps can have led to, as far as later steps rely on it: for one that was decoded.
+    /// Checks the invariants that later operations rely on. Use this after decoding.
     pub(crate) fn is_sound(&self) -> bool {
         let sound = |session: &Session| {
             let bytes: usize = session.answers.values().map(|answer| answer.len()).sum();
@@ -194,7 +197,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// Forgets what the client has.
+    /// Drops the cached responses that the client has acknowledged.
     fn answered_below(&mut self, unanswered: u64) {
         if unanswered <= self.unanswered {
             return;
@@ -238,7 +241,7 @@ mod tests {
         assert_eq!(sessions.begin(first), Verdict::Apply);
         sessions.record(first, answer(1), None);
         assert_eq!(sessions.begin(first), Verdict::Repeat(answer(1)));
-        // A later one overtakes it on the way; both are applied once.
+        // Two commands arrive out of order, and each is applied once.
         let (second, third) = (request(id, 1, 0), request(id, 2, 0));
         assert_eq!(sessions.begin(third), Verdict::Apply);
         sessions.record(third, answer(3), None);
@@ -260,7 +263,7 @@ mod tests {
         assert_eq!(sessions.peer(id), Some(PEER));
         sessions.close(id);
         assert_eq!(sessions.begin(request(id, 0, 0)), Verdict::Expired);
-        // Recording for it does nothing.
+        // Recording for a closed session does nothing.
         sessions.record(request(id, 0, 0), answer(0), None);
         assert_eq!(sessions.len(), 0);
     }
@@ -278,7 +281,7 @@ mod tests {
         assert_eq!(sessions.elapse(EXPIRY - 2), []);
         assert_eq!(sessions.elapse(1), [used]);
         assert_eq!(sessions.uptime(), 2 * EXPIRY - 1);
-        // A clock that would overflow stays where it is.
+        // The uptime saturates instead of overflowing.
         sessions.open(3, PEER).unwrap();
         assert_eq!(sessions.elapse(u64::MAX).len(), 1);
     }
@@ -290,7 +293,7 @@ mod tests {
         assert_eq!(sessions.begin(request(id, WINDOW - 1, 0)), Verdict::Apply);
         assert_eq!(sessions.begin(request(id, WINDOW, 0)), Verdict::Ahead);
         assert_eq!(sessions.begin(request(id, WINDOW, 1)), Verdict::Apply);
-        // A client that says it has more answers than it asked for has what it asked for.
+        // A client cannot acknowledge responses beyond its own sequence number.
         assert_eq!(
             sessions.begin(request(id, u64::MAX, u64::MAX)),
             Verdict::Apply
@@ -322,7 +325,7 @@ mod tests {
         assert!(!change(|session| session.answers.clear()));
     }
 
-    /// One client that sends commands, some of them several times, which arrive in any order.
+    /// A client whose commands may be duplicated and reordered.
     #[derive(Debug, Default)]
     struct Client {
         next: u64,
@@ -347,13 +350,13 @@ mod tests {
                         let unanswered = *client.waiting.iter().min().unwrap();
                         network.push(request(id, sequence, unanswered));
                     }
-                    // One that is waited for is sent again.
+                    // A pending command is retried.
                     1 if !client.waiting.is_empty() => {
                         let sequence = *which.get(&client.waiting);
                         let unanswered = *client.waiting.iter().min().unwrap();
                         network.push(request(id, sequence, unanswered));
                     }
-                    // Something arrives, and may arrive again; the answer may be lost.
+                    // A command arrives, and may arrive again. The response may be lost.
                     2 | 3 if !network.is_empty() => {
                         let arrived = *which.get(&network);
                         match sessions.begin(arrived) {
@@ -364,7 +367,7 @@ mod tests {
                             Verdict::Repeat(before) => {
                                 prop_assert_eq!(before, answer(arrived.sequence));
                             }
-                            // Only what the client has the answer of.
+                            // The client must already have the response.
                             Verdict::Answered => {
                                 prop_assert!(!client.waiting.contains(&arrived.sequence));
                             }
@@ -383,7 +386,7 @@ mod tests {
                 }
             }
             prop_assert!(sessions.is_sound());
-            // It is the same state after a snapshot.
+            // The state survives a snapshot unchanged.
             let bytes = crate::wire::encode(&sessions).unwrap();
             prop_assert_eq!(crate::wire::decode::<Sessions>(&bytes).unwrap(), sessions);
         }

@@ -1,39 +1,43 @@
-//! How fast a group notices that its leader is gone.
+//! Heartbeat and election timing, which determines how fast a group detects a lost leader.
 //!
-//! Unless it is declared, it is measured when the group is founded, and stands in the charter. Members may turn out to be
-//! nearer than they were then, or than they seemed on busy machines. So every member goes on measuring. A leader beats more
-//! often at once, and a follower waits for less after a while ([`Remeasure`]). Nobody has to agree on that: a follower does
-//! so only if its leader beats that often.
+//! Unless the timing is declared, it is measured at founding and stored in the charter. Round trips
+//! may later be shorter, for example if the machines were busy at founding. So every member keeps
+//! measuring. A leader shortens its heartbeat interval immediately, and a follower shortens its
+//! election timeout after a delay ([`Remeasure`]). This needs no agreement, because a follower does
+//! so only if its leader already sends heartbeats that often.
 //!
-//! What suits one site would never elect anybody across an ocean, where a vote takes longer to come
-//! back than a member waits for it; what suits an ocean would leave one site without a leader for seconds.
+//! No fixed timing suits all groups. Across an ocean, single-site timeouts would expire before any
+//! vote arrives. Within one site, intercontinental timeouts would leave the group without a leader
+//! for seconds.
 
 use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-/// Shortest heartbeat interval: below, a busy machine loses its leaders for nothing.
+/// Shortest heartbeat interval. With shorter intervals, busy machines would cause spurious
+/// elections.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(10);
 /// Longest election timeout.
 const MAX_ELECTION: Duration = Duration::from_secs(600);
-/// Round trips up to this are those of one site, or of a busy machine: the defaults serve them well.
+/// Round trips up to this length are typical of one site or a busy machine, and get the default
+/// timing.
 const NEAR: Duration = Duration::from_millis(40);
-/// Longest round trip that is believed: beyond, a group would notice nothing within a minute.
+/// Cap on measured round trips. Above it, a group would need over a minute to detect a failure.
 const FARTHEST: Duration = Duration::from_secs(2);
 
-/// How long the members of a group have to be nearer than they seemed before one of them goes by it.
+/// How long round trips must stay shorter before a member adopts a faster timing.
 const CALM: Duration = Duration::from_secs(2);
-/// By how much longer each further follower waits, so that they do not start their Rafts anew together.
+/// Extra delay for each further follower, so that followers do not restart Raft at the same time.
 const TURN: Duration = Duration::from_millis(500);
 
-/// How fast a group notices that its leader is gone. The same on all its members.
+/// The heartbeat and election timing of a group. The same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Timing {
-    /// How often a leader shows that it is there. Default 60 ms.
+    /// Interval between the leader's heartbeats. Default 60 ms.
     pub(crate) heartbeat: Duration,
     /// Shortest election timeout. Default 150 ms.
     pub(crate) election_min: Duration,
-    /// Longest election timeout, and how long a leader's word holds. Default 250 ms.
+    /// Longest election timeout, and the length of the leader's lease. Default 250 ms.
     pub(crate) election_max: Duration,
 }
 
@@ -48,10 +52,11 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// What suits founders of which one has measured these round trips to the others. Two of those may be as far
-    /// from each other as both are from it together.
+    /// Derives the timing from one founder's round trips to the other founders.
     ///
-    /// The defaults up to 40 ms; beyond, a heartbeat of 3 round trips and an election timeout of 9 to 15.
+    /// The round trip between two other founders may be the sum of their measurements, so the two
+    /// longest are added. Up to 40 ms, the defaults apply. Above that, the heartbeat is 3 round
+    /// trips and the election timeout is 9 to 15.
     pub(crate) fn measured(round_trips: impl IntoIterator<Item = Duration>) -> Self {
         let (mut farthest, mut second) = (Duration::ZERO, Duration::ZERO);
         for round_trip in round_trips {
@@ -65,7 +70,7 @@ impl Timing {
         if distance <= NEAR {
             return Self::default();
         }
-        // No fractions of milliseconds, which openraft does not know.
+        // openraft supports only whole milliseconds.
         let distance =
             Duration::from_millis(u64::try_from(distance.as_millis()).unwrap_or(u64::MAX));
         Self {
@@ -75,12 +80,12 @@ impl Timing {
         }
     }
 
-    /// Whether it is at least twice as fast as another.
+    /// Whether this timing is at least twice as fast as `other`.
     pub(crate) fn is_faster_than(&self, other: &Self) -> bool {
         self.election_max.saturating_mul(2) <= other.election_max
     }
 
-    /// Whether a group can work with it; if not, what has to change.
+    /// Validates the timing. The error names the option to change.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.heartbeat < MIN_HEARTBEAT {
             return Err(format!("`heartbeat` must be at least {MIN_HEARTBEAT:?}"));
@@ -100,16 +105,18 @@ impl Timing {
     }
 }
 
-/// Finds out whether a follower can go by a faster timing than the one that was measured when it was founded.
+/// Decides when a follower can adopt a faster timing than the one measured at founding.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Remeasure {
-    /// Since when a faster one would have done, and the slowest of those that were measured since.
+    /// The time since which measurements have allowed a faster timing, and the slowest timing
+    /// measured in that period.
     faster: Option<(Duration, Timing)>,
 }
 
 impl Remeasure {
-    /// Takes in what is measured at a moment, if anything is; returns the timing to go by instead of `current`, if that is
-    /// at least twice as slow as all that was measured for some seconds. `turn` counts the members that go first.
+    /// Records a measurement, or its absence. If all measurements for a few seconds were at least
+    /// twice as fast as `current`, returns the timing to adopt. `turn` is the number of members
+    /// that switch before this member.
     pub(crate) fn measured(
         &mut self,
         now: Duration,
@@ -180,7 +187,7 @@ mod tests {
         assert_eq!(Timing::measured([ms(100), ms(100)]), far(200));
         let odd = Duration::from_micros(90_900);
         assert_eq!(Timing::measured([odd]), far(90));
-        // A round trip that cannot be one.
+        // An implausible round trip is capped.
         assert_eq!(Timing::measured([Duration::MAX / 4]), far(2000));
         for distance in [41, 200, 2000] {
             assert_eq!(far(distance).check(), Ok(()));
@@ -192,7 +199,7 @@ mod tests {
         let near = Some(Timing::default());
         let far = |distance| Timing::measured([ms(distance)]);
         let (slow, middle) = (far(100), Some(far(45)));
-        // Looks, each a second after the one before, in the first turn and the third.
+        // Measurements are one second apart. Checks the first and the third follower.
         let check = |looks: &[Option<Timing>], first: Option<Timing>, third: Option<Timing>| {
             for (turn, expected) in [(0, first), (2, third)] {
                 let mut remeasure = Remeasure::default();
@@ -207,10 +214,10 @@ mod tests {
         check(&[near; 3], near, None);
         check(&[near; 4], near, near);
         check(&[near, middle, near], middle, None);
-        // Busy again, or somebody cannot be measured.
+        // The machine is busy again, or a member cannot be measured.
         check(&[near, near, Some(slow), near, near], None, None);
         check(&[near, near, None, near, near, near], near, None);
-        // Not worth it.
+        // Less than twice as fast.
         check(&[Some(far(60)); 9], None, None);
     }
 

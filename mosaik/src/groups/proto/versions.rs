@@ -1,14 +1,18 @@
-//! Members of different versions: what each knows, and which commands a leader may propose.
+//! Mixed-version groups: which commands each member supports, and which commands a leader may
+//! propose.
 //!
-//! A member [announces](Announced) the commands and queries that its program has, each as the number by which it
-//! travels and a digest of its types. A number stands for one signature for ever: two members whose signatures of
-//! one number differ never meet. A command is proposed only if every voter has announced it, so that none meets an
-//! unknown one in its log; a voter that is away counts by what it was [heard](MemberVersions) to know last. What stands in the
-//! way is in the [`Gaps`].
+//! A member [announces](Announced) its program's commands and queries, each as a wire number and a
+//! digest of its types. A number keeps its signature forever: members with different signatures for
+//! one number refuse each other.
 //!
-//! Which voter this member has never heard is taken to know the commands that were used before and nothing else. That
-//! follows: nobody is made a voter who was not heard to know them all, whatever it knew when it became a learner, and
-//! none was used that a voter did not know. So a leader that cannot reach a voter does without it, as ever.
+//! A command is proposed only if every voter has announced it, so no voter finds an unknown command
+//! in its log. For an unreachable voter, its [last announcement](MemberVersions) counts. [`Gaps`]
+//! lists the blocked commands.
+//!
+//! If this member has no announcement from a voter, it assumes that the voter supports exactly the
+//! commands used so far. This is safe for two reasons. A learner is promoted only if it has
+//! announced all used commands, whatever it supported when it was added. And no command is used
+//! unless all voters support it. So a leader can proceed without an unreachable voter, as usual.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,26 +24,25 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::id::MemberId;
 
-/// Commands that a program may have, and queries: 256 of each, which is what a presence holds.
+/// Maximum number of commands in a program, and of queries. A presence message holds 256 of each.
 pub(crate) const MAX_METHODS: usize = 256;
 
-/// Members whose commands are remembered before it is known who is one. After that, those of all members are.
+/// Maximum number of announcements kept while the membership is unknown. Afterwards, the
+/// announcements of all members are kept.
 const MAX_HEARD: usize = 1024;
 
-/// A digest of what a command or query takes and returns.
+/// A digest of the argument and return types of a command or query.
 pub(crate) type Signature = [u8; 16];
 
-/// What a program knows, as members tell each other.
+/// The commands and queries of a program, as announced to other members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Announced {
-    /// Its commands.
     pub(crate) commands: Methods,
-    /// Its queries.
     pub(crate) queries: Methods,
 }
 
 impl Announced {
-    /// The number of a command or query that both know and that has other types there.
+    /// Returns the number of a command or query that has different signatures in the two programs.
     pub(crate) fn contradicts(&self, other: &Self) -> Option<u64> {
         let commands = self.commands.contradicts(&other.commands);
         commands.or_else(|| self.queries.contradicts(&other.queries))
@@ -49,14 +52,14 @@ impl Announced {
 /// Commands or queries by number, at most [`MAX_METHODS`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Methods {
-    /// Ascending. Shared with those who remember them.
+    /// In ascending order. Shared with `MemberVersions`.
     numbers: Arc<[u64]>,
-    /// Of each.
+    /// Parallel to `numbers`.
     signatures: Box<[Signature]>,
 }
 
 impl Methods {
-    /// Those of a program; `None` if they are too many.
+    /// Returns `None` if there are more than `MAX_METHODS` methods.
     pub(crate) fn new(methods: &BTreeMap<u64, Signature>) -> Option<Self> {
         (methods.len() <= MAX_METHODS).then(|| Self {
             numbers: methods.keys().copied().collect(),
@@ -64,7 +67,7 @@ impl Methods {
         })
     }
 
-    /// Their numbers, ascending.
+    /// The method numbers, in ascending order.
     pub(crate) fn numbers(&self) -> &Arc<[u64]> {
         &self.numbers
     }
@@ -90,7 +93,7 @@ impl Serialize for Methods {
     }
 }
 
-/// Decodes no more than there may be, each once and in order.
+/// Rejects lists that are too long, unsorted or contain duplicates.
 impl<'de> Deserialize<'de> for Methods {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Ascending;
@@ -123,14 +126,15 @@ impl<'de> Deserialize<'de> for Methods {
     }
 }
 
-/// The commands that members were heard to know last.
+/// The commands that each member last announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberVersions {
     members: BTreeMap<MemberId, Arc<[u64]>>,
 }
 
 impl MemberVersions {
-    /// Those who are here have said what they know; of them, and of those who were heard before, only members count.
+    /// Records the announcements of connected members. Announcements from outside `members`, new or
+    /// old, are dropped.
     pub(crate) fn hear_members<'a>(
         &mut self,
         said: impl IntoIterator<Item = (MemberId, &'a Announced)>,
@@ -144,8 +148,8 @@ impl MemberVersions {
         }
     }
 
-    /// The same, before it is known who is a member: up to [`MAX_HEARD`], and who is here takes the place of one who
-    /// is not.
+    /// Records up to [`MAX_ANNOUNCEMENTS`] announcements while the membership is unknown. At the
+    /// limit, connected members replace disconnected ones.
     pub(crate) fn hear_anybody<'a>(
         &mut self,
         said: impl IntoIterator<Item = (MemberId, &'a Announced)>,
@@ -170,17 +174,18 @@ impl MemberVersions {
         self.members.insert(member, numbers);
     }
 
-    /// The numbers of the commands that a member knows, ascending, if it was heard.
+    /// The command numbers that a member last announced, in ascending order.
     pub(crate) fn commands(&self, member: &MemberId) -> Option<&Arc<[u64]>> {
         self.members.get(member)
     }
 
-    /// Who was heard.
+    /// The members with a recorded announcement.
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberId> {
         self.members.keys()
     }
 
-    /// As it is kept: small, since it is written with each change of a log. Most members know the same.
+    /// Converts to the stored form, which must be small because it is written with each change of a
+    /// log. Most members support the same commands, so they are grouped.
     pub(crate) fn kept(&self) -> Kept {
         let mut kept: BTreeMap<&[u64], Vec<MemberId>> = BTreeMap::new();
         for (member, numbers) in &self.members {
@@ -194,7 +199,8 @@ impl MemberVersions {
     }
 }
 
-/// The commands that members were heard to know, as a log keeps it: who knows the same.
+/// The form of `MemberVersions` that is stored with the log: members grouped by their command
+/// lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kept(Vec<(Vec<u64>, Vec<MemberId>)>);
 
@@ -213,14 +219,15 @@ impl From<Kept> for MemberVersions {
     }
 }
 
-/// The commands of a member's own program that not every voter knows, and one of those who do not know it.
+/// The local program's commands that some voter lacks, each with one such voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gaps {
     lacking: BTreeMap<u64, MemberId>,
 }
 
 impl Gaps {
-    /// What stands between the commands `own` and these voters, where `used` says which commands were used before.
+    /// Finds the commands in `own` that some voter lacks. `used` returns whether a command was used
+    /// before.
     pub(crate) fn find<'a>(
         own: &[u64],
         voters: impl IntoIterator<Item = &'a MemberId>,
@@ -246,17 +253,17 @@ impl Gaps {
         Self { lacking }
     }
 
-    /// Whether all voters know all commands.
+    /// Whether all voters support all commands.
     pub(crate) fn is_empty(&self) -> bool {
         self.lacking.is_empty()
     }
 
-    /// A voter that does not know this command.
+    /// Returns a voter that does not support `command`.
     pub(crate) fn who_lacks(&self, command: u64) -> Option<MemberId> {
         self.lacking.get(&command).copied()
     }
 
-    /// The commands, and a voter that does not know each.
+    /// Iterates over the blocked commands, each with a voter that lacks it.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, MemberId)> {
         self.lacking
             .iter()
@@ -302,7 +309,7 @@ mod tests {
     fn only_what_every_voter_knows_may_be_proposed() {
         let check = |own: &[u64], voters: &[u8], of: &[(u8, &[u64])], expected: &[(u64, u8)]| {
             let voters: BTreeSet<MemberId> = voters.iter().copied().map(member).collect();
-            // What was used before is of no account for those who were heard.
+            // Earlier use is irrelevant for voters with an announcement.
             let used = |number| number == 9;
             let gaps = Gaps::find(own, &voters, &heard(of), used);
             let expected: Vec<_> = expected.iter().map(|(c, n)| (*c, member(*n))).collect();
@@ -313,18 +320,18 @@ mod tests {
                 assert_eq!(gaps.who_lacks(*command), lacks.map(|(_, member)| *member));
             }
         };
-        // Alone, or with nothing to propose.
+        // No other voters, or no commands.
         check(&[1, 2], &[], &[], &[]);
         check(&[], &[2, 3], &[], &[]);
-        // All alike, and others that know more.
+        // Voters with the same commands, or with more.
         check(&[1, 2], &[2, 3], &[(2, &[1, 2]), (3, &[1, 2])], &[]);
         check(&[1], &[2, 3], &[(2, &[1, 2]), (3, &[0, 1])], &[]);
-        // One that lacks something, and two that lack different things: the first is named.
+        // One or two voters lack commands. The first voter that lacks a command is reported.
         check(&[1, 2], &[2, 3], &[(2, &[1, 2]), (3, &[1])], &[(2, 3)]);
         check(&[1, 2], &[2, 3], &[(2, &[2]), (3, &[1])], &[(1, 2), (2, 3)]);
         check(&[1, 2], &[2, 3], &[(2, &[1]), (3, &[1])], &[(2, 2)]);
         check(&[1, 9], &[2], &[(2, &[1])], &[(9, 2)]);
-        // Whom nobody heard knows what was used before; who is no voter does not count.
+        // A voter without an announcement supports the used commands. Non-voters do not count.
         check(&[1, 9], &[2, 3], &[(2, &[1, 9])], &[(1, 3)]);
         check(&[1], &[2], &[(2, &[1]), (3, &[])], &[]);
     }
@@ -336,7 +343,7 @@ mod tests {
         let bytes = wire::encode(&kept.kept()).unwrap();
         let read: Kept = wire::decode(&bytes).unwrap();
         assert_eq!(MemberVersions::from(read), kept);
-        // Who is here says it again; who is not keeps what it said, if it is a member.
+        // Connected members announce again. Disconnected members keep their last announcement.
         let news = knows(&[4]);
         let members = BTreeSet::from([member(2), member(3), member(4)]);
         let here = [(member(3), &news), (member(4), &news), (member(5), &news)];
@@ -361,13 +368,13 @@ mod tests {
         heard.hear_anybody(crowd(0, MAX_HEARD + 100, &old));
         assert_eq!(heard.members.len(), MAX_HEARD);
         assert_eq!(says(&heard, MAX_HEARD), None);
-        // Those who were heard are heard again, and others once there is room.
+        // Recorded members are updated, and new ones are added once there is room.
         heard.hear_anybody(crowd(50, MAX_HEARD + 100, &new));
         assert_eq!(heard.members.len(), MAX_HEARD);
         assert_eq!(says(&heard, 0), None);
         assert_eq!(says(&heard, 50), Some(2));
         assert_eq!(says(&heard, MAX_HEARD + 49), Some(2));
-        // As many members are all heard, however late they come.
+        // Members of the membership are always recorded, however late they arrive.
         let all = crowd(0, MAX_HEARD + 100, &old);
         let last: BTreeSet<_> = (MAX_HEARD + 90..MAX_HEARD + 100).map(numbered).collect();
         heard.hear_members(all, &last);
@@ -391,7 +398,7 @@ mod tests {
         };
         check(&[(1, 1), (2, 1)], &[(2, 7), (3, 7)], None);
         check(&[], &[], None);
-        // More, fewer, and a command that is called like a query.
+        // Extra methods, missing methods, and a command with the same number as a query.
         check(&[(1, 1), (3, 9), (9, 9)], &[(1, 9)], None);
         check(&[(1, 1), (2, 2)], &[], Some(2));
         check(&[(1, 1)], &[(3, 8)], Some(3));

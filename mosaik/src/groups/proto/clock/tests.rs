@@ -1,4 +1,4 @@
-//! Tests of the judgement: tables of cases, and properties of clocks of any kind.
+//! Table and property tests of wrong-clock detection.
 
 use proptest::prelude::*;
 
@@ -15,7 +15,7 @@ fn between(least: i64, most: i64) -> Option<Offset> {
     Some(Offset { least, most })
 }
 
-/// How far the own clock is ahead of the median, its own and these.
+/// The local clock's offset from the median of itself and `others`.
 fn ahead(others: &[Option<Offset>]) -> i64 {
     let mut voters = vec![Some(Offset::OWN)];
     voters.extend(others);
@@ -28,23 +28,23 @@ fn a_majority_of_all_voters_has_to_be_against_a_clock() {
     let later = exactly(60_000);
     let same = exactly(100);
     let cases: &[(&[Option<Offset>], i64)] = &[
-        // Alone, or of two, nobody can tell.
+        // With one or two voters, no clock can be judged wrong.
         (&[], 0),
         (&[hour], 0),
         (&[None], 0),
-        // Of three.
+        // Three voters.
         (&[hour, hour], 3_600_000),
         (&[hour, exactly(-3_599_000)], 3_599_000),
         (&[hour, None], 0),
         (&[hour, same], 0),
         (&[hour, later], 0),
         (&[later, exactly(70_000)], -60_000),
-        // Of four: two are no majority.
+        // Four voters: two are not a majority.
         (&[hour, hour, same], 0),
         (&[hour, hour, None], 0),
         (&[hour, hour, hour], 3_600_000),
         (&[hour, hour, exactly(-20_000)], 20_000),
-        // Of five.
+        // Five voters.
         (&[hour, hour, same, None], 0),
         (&[hour, hour, hour, None], 3_600_000),
         (&[hour, hour, later, later], 0),
@@ -61,7 +61,7 @@ fn doubt_speaks_for_the_member() {
     assert_eq!(case(-20_000, 5), 0);
     assert_eq!(case(15_000, 20_000), -15_000);
     assert_eq!(case(-5, 20_000), 0);
-    // The nearest that they may be.
+    // The smallest possible distance counts.
     let two = [between(-30_000, -12_000), between(-40_000, -11_000)];
     assert_eq!(ahead(&two), 11_000);
 }
@@ -122,10 +122,10 @@ fn a_reading_is_as_wide_as_the_round_trip_and_widens() {
     assert_eq!(at(50_000, 0), expected(-2, 42));
     assert_eq!(at(40_000, 0), expected(9_998, 10_042));
     assert_eq!(at(90_000, 0), expected(-40_002, -39_958));
-    // A minute on, with a clock that goes right, and with one that was set meanwhile.
+    // One minute later: first with a steady local clock, then with a clock that was stepped.
     assert_eq!(at(110_000, 60), expected(-62, 102));
     assert_eq!(at(3_710_000, 60), expected(-3_600_062, -3_599_898));
-    // What a peer says is believed to any extent.
+    // Extreme values from a peer are accepted and saturate.
     let absurd = Reading::new(u64::MAX, Duration::MAX);
     let offset = absurd.ahead_of(0, Duration::MAX);
     assert_eq!(offset.most, i64::MAX);
@@ -144,7 +144,8 @@ fn it_is_said_in_words() {
     assert_eq!(Verdict::Sound.to_string(), sound);
 }
 
-/// What one member knows of the clocks of all: of each an interval that holds the truth, or nothing.
+/// The offsets as member `me` measures them: for each clock, an interval that contains the true
+/// offset, or `None`.
 fn seen(clocks: &[i64], me: usize, doubts: &[Option<(i64, i64)>]) -> Vec<Option<Offset>> {
     let one = |(other, &clock): (usize, &i64)| {
         if other == me {
@@ -161,13 +162,13 @@ fn judged(clocks: &[i64], me: usize, doubts: &[Option<(i64, i64)>]) -> i64 {
     Offset::OWN.ahead_of_median(&seen(clocks, me, doubts))
 }
 
-/// Doubts of up to so many milliseconds to either side, and clocks that are not known at all.
+/// Uncertainties of up to `most` milliseconds on either side, or `None` for unmeasured clocks.
 fn doubts(most: i64) -> impl Strategy<Value = Vec<Option<(i64, i64)>>> {
     let doubt = (0..=most, 0..=most);
     prop::collection::vec(prop::option::weighted(0.8, doubt), 9)
 }
 
-/// Clocks about right, and some of any kind.
+/// Roughly correct clocks and arbitrary clocks.
 fn clocks(right: i64) -> impl Strategy<Value = (Vec<i64>, Vec<i64>)> {
     let about_right = prop::collection::vec(-right..=right, 1..=6);
     let wrong = prop::collection::vec(-100_000_000..=100_000_000_i64, 0..=5);
@@ -209,7 +210,7 @@ proptest! {
         doubts in doubts(60_000),
     ) {
         let all = [some, others].concat();
-        // Even if all were wrong before.
+        // Holds even if all clocks were judged wrong before.
         let sound = |me: usize| judged(&all, me, &doubts).unsigned_abs() <= CLOSE;
         prop_assert!((0..all.len()).any(sound));
     }

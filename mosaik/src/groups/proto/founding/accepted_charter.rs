@@ -1,4 +1,4 @@
-//! What a member knows of the charter that it is bound to, and when that releases it.
+//! A member's state for the charter that it accepted, and the rules that release the member.
 
 use std::collections::BTreeSet;
 
@@ -8,44 +8,42 @@ use super::{
 };
 use crate::id::MemberId;
 
-/// A charter that this member has accepted. Every set is a part of its founders.
+/// A charter that this member has accepted. Every set here is a subset of the charter's founders.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AcceptedCharter {
-    /// The charter.
     pub(super) charter: Charter,
-    /// Who has accepted it; of no interest once pledged.
+    /// Founders that have accepted the charter. Unused once this member has pledged.
     pub(super) accepted: BTreeSet<MemberId>,
-    /// Who has pledged.
+    /// Founders that have pledged never to hold an entry of the charter.
     pub(super) pledges: BTreeSet<MemberId>,
-    /// Who is proven dead, its memory with it.
+    /// Founders that are proven dead, and whose in-memory logs are therefore lost.
     pub(super) gone: BTreeSet<MemberId>,
     /// Whether this member has pledged.
     pub(super) pledged: bool,
-    /// Whether this member is to run it.
+    /// Whether all founders have accepted, so that this member runs the charter.
     pub(super) sealed: bool,
-    /// Whether starting it was asked for.
+    /// Whether `Output::StartRaft` was emitted.
     pub(super) started: bool,
-    /// Whether this member's log holds a leader's entry of it.
+    /// Whether this member's log holds an entry from a leader of the charter.
     pub(super) entry: bool,
-    /// Whether a timer to recover from it is set.
+    /// Whether `Timer::Recover` is set.
     pub(super) recovering: bool,
-    /// The charter that it recovers, on the member that does so.
+    /// The parent charter, if this member founded this charter to recover it.
     pub(super) recovers: Option<CharterId>,
 }
 
-/// What the knowledge of the others amounts to.
+/// Whether the other founders' pledges and deaths release this member from its charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
-    /// It may yet be established.
+    /// The charter may still be established.
     No,
-    /// It can never be established, or a majority of it is gone: forget it.
+    /// Forget the charter: it can never be established, or a majority of its founders is gone.
     Free,
-    /// This member is the last that can hold an entry of it: recover.
+    /// Recover the charter: this member is the last founder that can hold an entry.
     Recover,
 }
 
 impl AcceptedCharter {
-    /// A fresh acceptance by `me`.
     pub(super) fn new(charter: Charter, me: MemberId) -> Self {
         let binding = Binding {
             charter,
@@ -55,7 +53,7 @@ impl AcceptedCharter {
         Self::restored(binding, me)
     }
 
-    /// What is left of it after a restart of `me`.
+    /// Rebuilds the state from the persisted binding after `me` restarts.
     pub(super) fn restored(binding: Binding, me: MemberId) -> Self {
         let (pledges, accepted) = match (binding.pledged, binding.sealed) {
             (true, _) => (BTreeSet::from([me]), BTreeSet::new()),
@@ -76,7 +74,7 @@ impl AcceptedCharter {
         }
     }
 
-    /// What of it survives a restart.
+    /// The part of the state that survives a restart.
     pub(super) fn binding(&self) -> Binding {
         Binding {
             charter: self.charter.clone(),
@@ -85,12 +83,12 @@ impl AcceptedCharter {
         }
     }
 
-    /// Whether it was neither sealed nor pledged against.
     pub(super) fn is_open(&self) -> bool {
         !self.pledged && !self.sealed
     }
 
-    /// Takes in that these founders have accepted; seals when all have. Who has pledged does not care.
+    /// Records acceptances, and seals once all founders have accepted. Does nothing after this
+    /// member has pledged.
     pub(super) fn accept(&mut self, from: &BTreeSet<MemberId>) {
         if self.is_open() {
             self.accepted.extend(from);
@@ -98,7 +96,7 @@ impl AcceptedCharter {
         }
     }
 
-    /// Pledges unless it was sealed.
+    /// Pledges, unless the charter is already sealed.
     pub(super) fn pledge(&mut self, me: MemberId) {
         if !self.sealed {
             self.pledged = true;
@@ -107,12 +105,14 @@ impl AcceptedCharter {
         }
     }
 
-    /// Whether `me` is released.
+    /// Decides whether `me` is released from the charter.
     ///
-    /// A blocking set of pledges proves that no majority can ever hold an entry, so whoever holds one
-    /// cannot see it and nothing that is heard moves it. The other rule is for volatile members: if all
-    /// others have pledged or are dead, then either no majority held an entry, or all of that majority
-    /// but perhaps this member are dead.
+    /// A blocking set of pledges proves that no majority can ever hold an entry. A member that
+    /// holds an entry can never see such a set, so this rule never releases it.
+    ///
+    /// The second rule is for volatile members, and applies when all other founders have pledged or
+    /// are dead. Then either no majority held an entry, or all of that majority are dead, except
+    /// perhaps this member.
     pub(super) fn release(&self, me: MemberId) -> Release {
         let founders = &self.charter.founders;
         if !self.entry && self.pledges.len() >= self.charter.blocking() {

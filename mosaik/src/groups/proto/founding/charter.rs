@@ -9,23 +9,23 @@ use crate::{
     id::{GroupId, MemberId, PeerId},
 };
 
-/// Most founders of a charter.
 pub(crate) const MAX_FOUNDERS: usize = 16;
-/// Where the epoch of a charter says whether its members keep the log in memory, and what it says then.
+/// Position and value of the byte in a charter id that marks an in-memory log.
 const IN_MEMORY: (usize, u8) = (4, 0xff);
 
-/// An incarnation of a group: the id of its charter. It begins with the time of founding, so that older ones are smaller,
-/// and says whether the log is in memory; those of the first release are random.
+/// Identifies a charter, and thus one Raft history of a group.
+///
+/// The id starts with the founding time, so older charters have smaller ids. One byte marks whether
+/// the log is in memory. Ids from the first release are entirely random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct CharterId([u8; 16]);
 
 impl CharterId {
-    /// The epoch whose id is `bytes`.
     pub(crate) const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The epoch of a charter that is founded now, in seconds since 1970, with the log on disk.
+    /// Creates the id of a charter with an on-disk log. `now` is in seconds since 1970.
     pub(crate) fn founded_at(now: u32, random: [u8; 12]) -> Self {
         let mut bytes = [0; 16];
         bytes[..4].copy_from_slice(&now.to_be_bytes());
@@ -35,20 +35,20 @@ impl CharterId {
         Self(bytes)
     }
 
-    /// The same with the log in memory.
+    /// Marks the charter's log as in-memory.
     pub(crate) fn in_memory(mut self) -> Self {
         let (at, mark) = IN_MEMORY;
         self.0[at] = mark;
         self
     }
 
-    /// Whether the charter is gone for good once all its members have stopped: clients are told no more of it than this.
+    /// Whether the charter is lost for good once all its members stop. This is part of the id
+    /// because clients learn nothing else about the charter.
     pub(crate) fn is_in_memory(&self) -> bool {
         let (at, mark) = IN_MEMORY;
         self.0[at] == mark
     }
 
-    /// The id.
     pub(crate) const fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
@@ -72,42 +72,39 @@ impl fmt::Debug for CharterId {
 )]
 pub(crate) struct Digest(pub(crate) [u8; 32]);
 
-/// What the members of a charter agree on besides who they are; compared in the handshake.
+/// Settings that all members of a charter must share. The handshake compares them.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub(crate) struct Terms {
     /// Whether the founders keep the log on disk.
     pub(crate) durable: bool,
-    /// Heartbeat and election timing, as far as it is declared.
+    /// Digest of the declared heartbeat and election timing.
     pub(crate) timing: Digest,
     /// The check value of the group's key.
     pub(crate) key_check: Digest,
-    /// The machine's fingerprint.
+    /// The state machine's fingerprint.
     pub(crate) fingerprint: Digest,
-    /// The group's options.
     pub(crate) options: Digest,
 }
 
 /// The record that founds a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Charter {
-    /// The incarnation that it founds.
     pub(crate) charter_id: CharterId,
-    /// The group.
     pub(crate) group: GroupId,
-    /// The first voters, of distinct peers.
+    /// The initial voters, each on a different peer.
     pub(crate) founders: BTreeSet<MemberId>,
     /// The charter that this one recovers.
     pub(crate) parent: Option<CharterId>,
     /// Number of ancestors.
     pub(crate) generation: u64,
-    /// Greater than that of any charter that a founder had accepted or pledged against when it was
-    /// proposed: what is not greater is stale, so a pledge needs no memory of its charter.
+    /// Greater than every round that a founder had accepted or pledged against at proposal time.
+    /// Members treat a round not above their own as stale, so they can keep a pledge without
+    /// remembering its charter.
     pub(crate) round: u64,
-    /// How fast the group notices that its leader is gone: declared, or measured by who proposed it.
+    /// Heartbeat and election timing, either declared or measured by the proposer.
     pub(crate) timing: Timing,
-    /// What else is agreed.
     pub(crate) terms: Terms,
 }
 
@@ -126,19 +123,20 @@ impl Charter {
         }
     }
 
-    /// Whether it was founded to recover `other`.
+    /// Whether this charter was founded to recover `other`.
     pub(crate) fn succeeds(&self, other: CharterId) -> bool {
         self.parent == Some(other)
     }
 
-    /// Whether it can found `group` with `founders` founders, each of another peer, that can work together.
+    /// Whether the charter is for `group`, has exactly `founders` founders on distinct peers, and
+    /// has valid timing.
     pub(crate) fn is_sound(&self, group: GroupId, founders: usize) -> bool {
         let peers: BTreeSet<PeerId> = self.founders.iter().map(|member| member.peer).collect();
         let counts = [self.founders.len(), peers.len()];
         self.group == group && counts == [founders; 2] && self.timing.check().is_ok()
     }
 
-    /// Members such that every majority of the founders contains one of them.
+    /// Size of a blocking set: the fewest founders that intersect every majority.
     pub(crate) fn blocking(&self) -> usize {
         self.founders.len().div_ceil(2)
     }

@@ -1,4 +1,4 @@
-//! The protocol: facts in, decisions out.
+//! The state machine of the founding protocol.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,24 +16,24 @@ use crate::{
     id::{MemberId, PeerId},
 };
 
-/// Most bonded writers that are kept track of; more are not talked to.
+/// Maximum number of connected writers that are tracked. Further writers get no messages.
 pub(crate) const MAX_PEERS: usize = 1024;
-/// Most answers that are waited for; more are not.
+/// Maximum number of responses awaited before proposing. Further ones are not awaited.
 pub(crate) const MAX_AWAITED: usize = 1024;
-/// Most members that are remembered as announcing an established charter.
+/// Maximum number of members remembered as announcers of an established charter.
 pub(crate) const MAX_ANNOUNCERS: usize = 64;
-/// How far above a member's round that of a charter may lie: one that is absurd is ignored, so that it
-/// does not use up the rounds there are.
+/// How far a charter's round may exceed the member's round. A charter beyond that is ignored, so
+/// that it cannot exhaust the round numbers.
 pub(crate) const MAX_ROUND_STEP: u64 = 1 << 32;
 
 /// The founding of one group, as one member sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Founding {
     pub(super) config: Config,
-    /// Bonded writers.
+    /// Connected writers.
     pub(super) peers: BTreeMap<PeerId, Peer>,
     pub(super) awaited: BTreeSet<Awaited>,
-    /// What was accepted or pledged against is not above it.
+    /// The highest round that this member has accepted or pledged against.
     pub(super) round: u64,
     pub(super) bound: Option<AcceptedCharter>,
     pub(super) heard: Option<AnnouncedCharter>,
@@ -42,41 +42,43 @@ pub(crate) struct Founding {
     /// The charter that won over the established one.
     pub(super) superseded: Option<Charter>,
     pub(super) gathering: Gathering,
-    /// Pledges to answer with when they are on disk, the latest a peer.
+    /// Refusals to send once they are persisted; only the latest per peer.
     pub(super) owed: BTreeMap<MemberId, Charter>,
-    /// What is to be stopped when it is on disk that it was left.
+    /// The abandoned charter whose Raft stops once the record is persisted.
     stopping: Option<CharterId>,
-    /// Whether all are to be told how this member stands.
+    /// Whether this member's state must be sent to all peers.
     changed: bool,
     resending: bool,
     saved: Record,
     unpersisted: u32,
 }
 
-/// Which timers of an eligible member run, and what they have yielded.
+/// The state of an eligible member's proposal timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Gathering {
-    /// Whether the timer to settle runs.
+    /// Whether `Timer::Settle` is set.
     settling: bool,
-    /// Whether there were too few since that timer was set.
+    /// Whether too few members were eligible at any point since `Timer::Settle` was set.
     broken: bool,
-    /// Whether enough have been bonded long enough.
+    /// Whether enough eligible members have stayed connected for the settle time.
     pub(super) settled: bool,
-    /// Whether the timer for a late proposal runs.
+    /// Whether `Timer::Late` is set.
     late: bool,
 }
 
-/// What is chosen outside for a charter that is proposed now.
+/// Values that the driver supplies for a new charter.
 struct Fresh {
     /// A random id.
     charter_id: CharterId,
-    /// As declared, or as measured.
+    /// The declared or measured timing.
     timing: Timing,
 }
 
 impl Founding {
-    /// A member that starts with nothing; it proposes nothing while any of `awaited` has not answered,
-    /// up to the founding timeout. Rendezvous belong there when one founder is enough.
+    /// Starts a member without persisted state.
+    ///
+    /// The member proposes nothing until all of `awaited` have answered or the founding timeout
+    /// expires. If one founder is enough, `awaited` should include the rendezvous.
     pub(crate) fn new(
         config: Config,
         awaited: impl IntoIterator<Item = Awaited>,
@@ -85,8 +87,8 @@ impl Founding {
         Self::restore(config, awaited, Record::default(), out)
     }
 
-    /// A durable member that starts with what it has persisted. A log of a charter that the record names
-    /// neither as bound nor as established was left: erase it.
+    /// Starts a durable member from its persisted record. If the record names a charter as neither
+    /// bound nor established, that charter was abandoned and the caller must erase its log.
     pub(crate) fn restore(
         mut config: Config,
         awaited: impl IntoIterator<Item = Awaited>,
@@ -134,7 +136,6 @@ impl Founding {
         founding
     }
 
-    /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::PeerConnected(member) => self.on_peer_connected(member, out),
@@ -168,8 +169,8 @@ impl Founding {
         self.finish(out);
     }
 
-    /// Whether a Raft request of the charter may be passed to Raft: this member has sealed it, or is a
-    /// newcomer that has heard it established.
+    /// Whether a Raft request for this charter may be passed to Raft. This member must have sealed
+    /// the charter, or have joined it as a newcomer after an announcement.
     pub(crate) fn may_answer_raft(&self, charter_id: CharterId) -> bool {
         let runs = |b: &AcceptedCharter| b.charter.charter_id == charter_id && b.started;
         let joins = |h: &AnnouncedCharter| {
@@ -186,7 +187,7 @@ impl Founding {
         self.superseded.is_some()
     }
 
-    /// What a restart would restore once everything is persisted.
+    /// The state that a restart restores, once all pending writes are persisted.
     pub(crate) fn record(&self) -> Record {
         Record {
             round: self.round,
@@ -196,12 +197,12 @@ impl Founding {
         }
     }
 
-    /// Whether it knows no charter and is bound to none.
+    /// Whether this member knows no established charter and is bound to no charter.
     pub(super) fn is_free(&self) -> bool {
         self.bound.is_none() && self.heard.is_none() && self.established.is_none()
     }
 
-    /// Eligible members and their rounds, this one included if it is.
+    /// The eligible members and their rounds, including this member if it is free.
     pub(super) fn eligible(&self) -> BTreeMap<MemberId, u64> {
         let others = self.peers.iter().filter_map(|(peer, state)| {
             let boot = state.boot;
@@ -323,7 +324,7 @@ impl Founding {
         }
     }
 
-    /// Whether it is a charter of the group among whose founders are `from` and this member.
+    /// Whether `charter` is valid for this group and lists both `from` and this member as founders.
     fn concerns(&self, from: MemberId, charter: &Charter) -> bool {
         charter.is_sound(self.config.group, self.config.founders)
             && charter.terms.durable == self.config.terms.durable
@@ -348,7 +349,8 @@ impl Founding {
         self.bound = Some(AcceptedCharter::new(charter, self.config.me));
     }
 
-    /// `bound` says whether the sender is still bound to the charter and wants to know of pledges.
+    /// `bound` is true if the sender is still bound to the charter and so needs a pledge in
+    /// response.
     fn on_pledged(&mut self, from: MemberId, charter: Charter, bound: bool, out: &mut Vec<Output>) {
         let me = self.config.me;
         match &mut self.bound {
@@ -391,8 +393,8 @@ impl Founding {
                     heard.announcers.insert(from);
                 }
             }
-            // Whether another is joined instead the driver says, who knows all that are announced. Those who announce this
-            // one may only be cut off for a moment.
+            // The driver knows all announced charters, so it decides whether to switch. The
+            // announcers of the current charter may be only briefly unreachable.
             Some(heard)
                 if (heard.joining || !heard.announcers.is_empty()) && !heard.yields_to(&claim) => {}
             _ => self.hear(from, claim, out),
@@ -400,7 +402,7 @@ impl Founding {
         self.release(out);
     }
 
-    /// Joins another charter than before, if it joins any.
+    /// Switches to the charter that the driver prefers, if this member is joining a different one.
     fn on_preferred(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
         let joined = self
             .heard
@@ -412,7 +414,7 @@ impl Founding {
         }
     }
 
-    /// Is about to join this charter, and no other.
+    /// Selects the charter to join, and abandons any previous choice.
     fn hear(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
         let fresh_boot = claim.charter.founders.contains(&self.config.me);
         self.leave_heard(out);
@@ -453,7 +455,8 @@ impl Founding {
         }
     }
 
-    /// Whether [`Input::Appended`] tells anything new of a charter, as it does once: a log is appended to all the time.
+    /// Whether [`Input::Appended`] would change the state. Only the first append does, so the
+    /// driver can skip all later ones.
     pub(crate) fn awaits_entry(&self, charter_id: CharterId) -> bool {
         self.running(charter_id).is_some_and(|bound| !bound.entry)
     }
@@ -563,7 +566,8 @@ impl Founding {
         self.eligible().keys().next() == Some(&self.config.me)
     }
 
-    /// Proposes if it is this member's turn: the lowest's, or anyone's if that one is late.
+    /// Proposes a charter if this member has the lowest eligible id, or if the lowest member is
+    /// `late`.
     fn propose(&mut self, fresh: Fresh, late: bool, out: &mut Vec<Output>) {
         if !self.awaited.is_empty() || !self.has_enough() {
             return;
@@ -594,7 +598,8 @@ impl Founding {
         }
     }
 
-    /// Founds a descendant alone, as the last that can hold an entry of the charter it is bound to.
+    /// Founds a descendant alone, because this member is the last that can hold an entry of its
+    /// accepted charter.
     fn recover(&mut self, charter_id: CharterId, out: &mut Vec<Output>) {
         let me = self.config.me;
         let Some(bound) = self.bound.take_if(|bound| bound.recovering) else {
@@ -604,7 +609,7 @@ impl Founding {
         self.found_alone(bound.charter.descendant(charter_id, me, round), out);
     }
 
-    /// Goes over to a descendant of the charter that it runs, of which it is the only founder.
+    /// Switches from the running charter to a descendant whose only founder is this member.
     fn on_refounded(&mut self, charter: Charter, out: &mut Vec<Output>) {
         let me = self.config.me;
         let parent = charter.parent;
@@ -625,7 +630,7 @@ impl Founding {
         self.changed = true;
     }
 
-    /// Binds itself to a descendant that it founds alone, and seals it.
+    /// Accepts and seals a descendant whose only founder is this member.
     fn found_alone(&mut self, charter: Charter, out: &mut Vec<Output>) {
         let recovers = charter.parent;
         self.bind(charter, out);
@@ -666,7 +671,8 @@ impl Founding {
         }
     }
 
-    /// Sets what timers the new state needs, persists it, and says what it may say.
+    /// Sets the timers that the new state needs and persists the state. If no write is pending,
+    /// emits the deferred outputs.
     fn finish(&mut self, out: &mut Vec<Output>) {
         self.gather(out);
         if self.bound.is_some() && !std::mem::replace(&mut self.resending, true) {
@@ -689,7 +695,7 @@ impl Founding {
         }
     }
 
-    /// Watches over how long enough members are eligible.
+    /// Tracks how long enough members have been eligible, and sets the proposal timers.
     fn gather(&mut self, out: &mut Vec<Output>) {
         let enough = self.has_enough();
         let turn = self.awaited.is_empty() && self.is_lowest();
@@ -711,7 +717,7 @@ impl Founding {
         }
     }
 
-    /// Does what had to wait for the disk.
+    /// Emits the outputs that had to wait until the record was persisted.
     fn act(&mut self, out: &mut Vec<Output>) {
         if let Some(charter_id) = self.stopping.take() {
             out.push(Output::StopRaft(charter_id));
@@ -753,7 +759,7 @@ impl Founding {
         }
     }
 
-    /// Tells a bonded member how this one stands.
+    /// Sends this member's founding state to a connected member.
     fn speak(&self, to: MemberId, out: &mut Vec<Output>) {
         let message = match &self.bound {
             _ if self.established.is_some() => {

@@ -1,4 +1,4 @@
-//! What goes in and out of the founding protocol.
+//! Inputs, outputs and messages of the founding protocol.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,241 +13,228 @@ use crate::{
     id::{GroupId, MemberId, PeerId},
 };
 
-/// How a member founds.
+/// One member's configuration of the founding protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Config {
-    /// The group.
     pub(crate) group: GroupId,
-    /// This member.
     pub(crate) me: MemberId,
-    /// Founders of a charter: 1 to [`MAX_FOUNDERS`](super::charter::MAX_FOUNDERS).
+    /// Number of founders of a charter: 1 to [`MAX_FOUNDERS`](super::charter::MAX_FOUNDERS).
     pub(crate) founders: usize,
-    /// What a charter that this member proposes says; `durable` also says whether it persists.
+    /// The terms of charters that this member proposes. `durable` also decides whether this member
+    /// persists its record.
     pub(crate) terms: Terms,
-    /// How long enough eligible members are bonded before one proposes; default 500 ms.
+    /// How long enough eligible members must stay connected before a proposal; default 500 ms.
     pub(crate) settle: Duration,
     /// How long to wait for answers before proposing, and for acceptances before pledging; default 10 s.
     pub(crate) founding_timeout: Duration,
-    /// How often a bound member repeats itself; default 1 s.
+    /// Interval at which a bound member resends its state; default 1 s.
     pub(crate) resend: Duration,
 }
 
-/// Whose answer is waited for before anything is proposed.
+/// A source that must answer before this member proposes a charter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Awaited {
     /// A peer that is configured or remembered from an earlier run.
     Peer(PeerId),
-    /// The first look for peers.
+    /// The initial peer lookup.
     Rendezvous(&'static str),
 }
 
-/// What members say to each other while a group is founded.
+/// A message between members during founding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// The sender is eligible: it knows no charter and is bound to none.
     Free {
-        /// The greatest round that it has accepted or pledged against.
+        /// The highest round that the sender has accepted or pledged against.
         round: u64,
     },
     /// The sender, a founder, has accepted the charter. The proposer's acceptance is the proposal.
     Accepted(Charter),
-    /// The sender, a founder that is bound to the charter, will never hold an entry of it as this boot.
+    /// The sender, a founder bound to the charter, will never hold an entry of the charter in this
+    /// incarnation.
     Pledged(Charter),
-    /// The same of a founder that is not, or no longer, bound to it: the answer to either of the former,
-    /// itself never answered.
+    /// A pledge from a founder that is not, or no longer, bound to the charter. Sent in response to
+    /// `Accepted` or `Pledged`, and never answered.
     Refused(Charter),
     /// The sender is listed in the committed membership of the charter and holds its state.
     Established(Claim),
 }
 
-/// A time to do something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Timer {
-    /// Enough eligible members have been bonded for a while.
+    /// Enough eligible members have been connected for the settle time.
     Settle,
-    /// The lowest member has not proposed for long.
+    /// The member with the lowest id has not proposed in time.
     Late,
-    /// Answers have been waited for long enough.
+    /// The wait for the `Awaited` sources has timed out.
     Patience,
-    /// Acceptances of the charter of this round have been waited for long enough.
+    /// The wait for acceptances of this round's charter has timed out.
     Acceptances {
-        /// The round.
         round: u64,
     },
-    /// Time to repeat what is said.
+    /// A bound member should resend its state.
     Resend,
-    /// Nobody has announced the charter that was heard of for a while.
+    /// The charter being joined has had no announcer for the founding timeout.
     Forget,
-    /// Time to recover, at once; a timer because that takes a random id.
+    /// Starts recovery immediately. This is a timer because `Input::TimerFired` supplies the random
+    /// id that recovery needs.
     Recover,
 }
 
-/// What a durable member keeps on disk.
+/// The founding state that a durable member persists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The greatest round that it has accepted or pledged against.
+    /// The highest round that the member has accepted or pledged against.
     pub(crate) round: u64,
-    /// The charter that it is bound to.
+    /// The charter that the member is bound to.
     pub(crate) bound: Option<Binding>,
-    /// The established charter that it is a listed member of.
+    /// The established charter whose membership lists the member.
     pub(crate) established: Option<Charter>,
     /// The charter that won over the established one.
     pub(crate) superseded: Option<Charter>,
 }
 
 impl Record {
-    /// Whether it is that of a member which has accepted a charter, or holds the log of one.
+    /// Whether the member has accepted a charter or holds a charter's log.
     pub(crate) fn is_bound(&self) -> bool {
         self.bound.is_some() || self.established.is_some()
     }
 }
 
-/// How a member is bound to a charter.
+/// The persisted state of an accepted charter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Binding {
-    /// The charter that it has accepted.
     pub(crate) charter: Charter,
-    /// Whether it will never run it.
+    /// Whether the member has pledged never to run the charter.
     pub(crate) pledged: bool,
-    /// Whether it runs it.
+    /// Whether the member runs the charter.
     pub(crate) sealed: bool,
 }
 
-/// What the protocol is told.
+/// An event that the driver reports to the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Input {
-    /// There is an authenticated connection to a member that joined as a writer. Of two live boots of
-    /// one peer only one is ever bonded: a newer one proves the older dead.
+    /// An authenticated connection to a writer is open. At most one incarnation of a peer is
+    /// connected at a time: a newer incarnation proves the older one dead.
     PeerConnected(MemberId),
-    /// That connection is gone; the member may live.
+    /// The connection is closed. The member may still be alive.
     PeerDisconnected(MemberId),
-    /// The boot is proven dead: a newer one of its peer is admitted, or it has signed its departure.
+    /// The incarnation is proven dead: a newer incarnation of its peer was admitted, or it signed
+    /// its departure.
     Gone(MemberId),
-    /// Whoever was awaited has answered, or is known never to.
+    /// An awaited source has answered, or is known never to answer.
     Answered(Awaited),
     /// A member has sent a message.
     Received {
-        /// The member, authenticated.
+        /// The authenticated sender.
         from: MemberId,
-        /// The message; [`Message::Established`] is first-hand.
+        /// A [`Message::Established`] is always first-hand, never relayed.
         message: Message,
     },
-    /// A member no longer announces the charter that it announced.
+    /// A member has stopped announcing its charter.
     Withdrawn(MemberId),
-    /// A Raft request of a charter has come from a member. Give this before asking
+    /// A member sent a Raft request for a charter. Report this before calling
     /// [`may_answer_raft`](super::Founding::may_answer_raft).
     RaftCalled {
-        /// The member.
         from: MemberId,
-        /// The charter's epoch.
         charter_id: CharterId,
     },
-    /// The log of the charter is about to hold an entry of a leader. Give this before that entry is acknowledged to
-    /// anybody, if [`awaits_entry`](super::Founding::awaits_entry); the entry that `initialize` writes does not count.
+    /// A leader's entry is about to be appended to the charter's log. If
+    /// [`awaits_entry`](super::Founding::awaits_entry) is true, report this before acknowledging
+    /// the entry. The entry that `initialize` writes does not count.
     Appended(CharterId),
-    /// The first entry of a leader is committed and this member is listed in the committed membership;
-    /// or the log holds a later membership, which proves as much.
+    /// A leader's first entry is committed, and the committed membership lists this member. A later
+    /// membership in the log proves the same.
     Committed(CharterId),
-    /// The log of the established charter has committed that it ends, and that another charter lives on.
+    /// The established charter has committed an entry that ends it in favour of `winner`.
     VerdictCommitted {
-        /// The charter that lives on.
         winner: Charter,
-        /// Whether a command was ever acknowledged under the losing one.
+        /// Whether a command was ever acknowledged under the losing charter.
         commands: bool,
     },
-    /// The quorum of the charter that this member runs is lost, and its log was made the beginning of this
-    /// descendant, which this member alone founds.
+    /// The running charter has lost its quorum. Its log is now the start of this descendant, which
+    /// this member founds alone.
     Refounded(Charter),
-    /// The oldest record that was to be persisted, and was not confirmed yet, is on disk.
+    /// The oldest unconfirmed `Output::Persist` has reached the disk.
     Persisted,
-    /// The charter that was superseded goes on after all.
+    /// The superseded charter resumes service.
     Resumed,
-    /// Of the charters that are announced, this one is to be joined instead of the one that is joined now.
+    /// The driver prefers this announced charter to the charter being joined.
     Prefers {
-        /// A member that announces it.
+        /// A member that announces the preferred charter.
         from: MemberId,
-        /// The charter.
         claim: Claim,
     },
-    /// A timer that was set has fired.
     TimerFired {
-        /// The timer.
         timer: Timer,
-        /// A fresh random id, for a charter that is proposed now.
+        /// A fresh random id, used if the timer leads to a new charter.
         charter_id: CharterId,
-        /// What such a charter says about how fast the loss of a leader is noticed.
+        /// Heartbeat and election timing, used if the timer leads to a proposal.
         timing: Timing,
     },
 }
 
-/// What the protocol wants done, in this order.
+/// An action for the driver. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Output {
-    /// Come back after this long.
+    /// Report `Input::TimerFired` after this delay.
     SetTimer(Duration, Timer),
     /// Put the record on disk, in order, and confirm each with [`Input::Persisted`].
     Persist(Box<Record>),
-    /// Send a message.
     Send {
-        /// To whom.
         to: MemberId,
-        /// The message.
         message: Message,
     },
-    /// Send [`Message::Established`] with the claim of the established charter as it is now.
+    /// Send [`Message::Established`] with the current claim of the established charter.
     Announce {
-        /// To whom.
         to: MemberId,
     },
     /// Start Raft for the charter and, if its log is empty, initialize it with the founders.
     StartRaft {
-        /// The charter.
         charter: Charter,
-        /// The charter that it recovers: its Raft is stopped and its whole log applied first.
+        /// The charter being recovered. First stop its Raft and apply its whole log.
         recovers: Option<CharterId>,
     },
     /// Stop Raft for the charter and erase its log.
     StopRaft(CharterId),
     /// Join an established charter as a newcomer.
     Join {
-        /// The charter.
         charter: Charter,
-        /// Whether this boot may not: it has pledged, so the peer joins as a fresh one.
+        /// Whether the peer must join as a new incarnation, because this incarnation has pledged.
         fresh_boot: bool,
     },
-    /// Stop joining a charter: nobody announces it any more, or another one lives on.
+    /// Stop joining a charter, because it has no announcers left or another charter has won.
     Leave(CharterId),
-    /// Take no more commands: the other charter lives on.
+    /// Stop accepting commands, because another charter has won.
     Supersede {
-        /// The charter that lives on.
         winner: Charter,
     },
 }
 
-/// What a peer that is bonded was last heard to be.
+/// The last known state of a connected peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Peer {
-    /// Its boot.
+    /// The peer's incarnation.
     pub(super) boot: u64,
-    /// Its round, if it is eligible.
+    /// The peer's round, if the peer is eligible.
     pub(super) free: Option<u64>,
 }
 
-/// An established charter that was heard of.
+/// An established charter that other members have announced.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AnnouncedCharter {
-    /// What was last said of it.
+    /// The latest claim received.
     pub(super) claim: Claim,
-    /// Who announces it.
     pub(super) announcers: BTreeSet<MemberId>,
-    /// Whether joining it was asked for.
+    /// Whether `Output::Join` was emitted.
     pub(super) joining: bool,
-    /// Whether this boot may not run it.
+    /// Whether the peer must join as a new incarnation.
     pub(super) fresh_boot: bool,
 }
 
 impl AnnouncedCharter {
-    /// Whether a descendant takes its place, as it has no quorum.
+    /// Whether `other` replaces this charter: `other` is its descendant, and this charter has no
+    /// quorum.
     pub(super) fn yields_to(&self, other: &Claim) -> bool {
         self.claim.served.is_zero() && other.charter.succeeds(self.claim.charter.charter_id)
     }

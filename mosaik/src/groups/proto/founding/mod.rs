@@ -1,46 +1,55 @@
-//! Founding: at most one charter.
+//! The founding protocol, which establishes at most one charter for a group.
 //!
-//! Consensus has to be told who its first voters are, and two disjoint answers make two healthy
-//! clusters. So before there is consensus the members agree on one [`Charter`](charter::Charter):
+//! Raft needs a set of initial voters, and two disjoint sets would form two healthy clusters. So
+//! before Raft starts, the members agree on one [`Charter`](charter::Charter):
 //!
-//! - **Look first.** Who hears of an established charter joins it. Only a listed member that holds its
-//!   state says so, and nobody repeats it.
-//! - **Propose.** When as many eligible members as there are to be founders have been bonded for a
-//!   while, and everybody who was to be asked has answered, the lowest accepts a charter of the lowest,
-//!   and says so: the proposer's acceptance is the proposal.
-//! - **Accept** one at a time, and tell all founders.
-//! - **Pledge** never to hold an entry of the charter: when acceptances are missing for long, or on
-//!   hearing another's pledge, or at once if bound elsewhere; never once sealed.
+//! - **Search first.** A member that learns of an established charter joins it. Only listed members
+//!   that hold the charter's state announce it, and announcements are never relayed.
+//! - **Propose.** Enough eligible members must stay connected for a while, and all awaited sources
+//!   must answer. The member with the lowest id then accepts a charter whose founders are the
+//!   lowest ids. The proposer's acceptance is the proposal.
+//! - **Accept** one charter at a time, and notify all its founders. The member is now *bound*.
+//! - **Pledge** never to hold an entry of the charter. A founder pledges when acceptances time out,
+//!   when it receives another pledge, or immediately if it is bound elsewhere. A founder never
+//!   pledges after sealing.
 //! - **Seal** when all founders have accepted, and run Raft.
-//! - **Release** by pledges of so many that no majority is left, or when nobody else is left. Who is the
-//!   last to hold an entry does not forget it: it recovers, by founding a descendant alone.
+//! - **Release** the member when the pledges leave no majority (a *blocking set*), or when no other
+//!   founder is left. If the last founder holds an entry, it keeps its log and recovers by founding
+//!   a descendant alone.
 //!
-//! The first entry that is committed *establishes* the charter: a majority holds it, so no blocking set
-//! has pledged, and a release by pledges is impossible. All founders have accepted, each one charter at
-//! a time: two established charters share no boot, unless a majority of one of them, boots that kept
-//! their log in memory, is gone. The models in `tests` check that for up to
-//! three founders, exhaustively within the bounds that each of them states.
+//! The first committed entry *establishes* the charter. A majority holds that entry, so no blocking
+//! set has pledged and a release by pledges is impossible. All founders have accepted, and each
+//! accepts one charter at a time. So two established charters share no incarnation, unless a
+//! majority of one charter kept its log in memory and is gone. The models in `tests` check this for
+//! up to three founders, exhaustively within their stated bounds.
 //!
-//! Facts about boots are permanent, so messages may be lost, doubled and late. What makes that hold is
-//! the *round*: it only grows, and a charter whose round is not above a member's is never accepted by
-//! it, so that a pledge is kept without remembering its charter.
+//! Facts about an incarnation are permanent, so messages may be lost, duplicated or delayed. The
+//! *round* guarantees this. A member's round only grows, and the member accepts only charters with
+//! a higher round. So the member keeps a pledge without remembering its charter.
 //!
 //! # Why the rules are as they are
-//! Without each there is a run that breaks or blocks the group.
-//! - *Any entry of a leader, not only a command, keeps the last survivor from forgetting.* Else, with two
-//!   founders: both hold the leader's first entry, the leader commits and announces it, restarts with an
-//!   empty log, and the other forgets and founds a second charter with the new boot.
-//! - *Who has pledged joins with a fresh boot.* Else, with three: `a` and `c` establish, `b` had pledged and
-//!   joins as the voter `b`; `a` and `b` acknowledge commands; `a` restarts; `c`, whose log has only the first
-//!   entry, sees one pledge and one dead boot, takes itself for the last and founds without the commands.
-//! - *Who is free still answers a pledge.* Else, with three: `b` and `c` pledge, `b` hears `c`'s, is free at
-//!   once and speaks of nothing else; its own pledge was lost, and `c` is bound for ever.
-//! - *Who joins elsewhere pledges, and stays bound until it is a listed member.* Else, if those that announced
-//!   the other charter die, it accepts a third while its first acceptance may still establish the first.
-//! - *Anybody proposes if the lowest is late.* Else a lowest member that few are connected to blocks all.
+//! Without any one of these rules, some run breaks or blocks the group.
+//! - *Any entry from a leader, not only a command, stops the last survivor from forgetting.*
+//!   Counterexample with two founders: both hold the leader's first entry, which the leader commits
+//!   and announces. The leader restarts with an empty log. The follower forgets the charter and
+//!   founds a second one with the new incarnation.
+//! - *A founder that has pledged joins as a new incarnation.* Counterexample with three founders:
+//!   `a` and `c` establish the charter, and `b`, which had pledged, joins as the voter `b`. Then
+//!   `a` and `b` acknowledge commands, and `a` restarts. `c` holds only the first entry, and sees
+//!   one pledge and one dead incarnation. So `c` believes it is the last founder, and founds
+//!   without the commands.
+//! - *A free member still answers a pledge.* Counterexample with three founders: `b` and `c`
+//!   pledge, but `b`'s pledge is lost. `b` receives `c`'s pledge, becomes free and sends only
+//!   `Free` from then on. `c` stays bound forever.
+//! - *A founder that joins another charter pledges, and stays bound until it is a listed member.*
+//!   Otherwise, if the other charter's announcers die, the founder could accept a third charter.
+//!   Its first acceptance could then still establish the first charter.
+//! - *Any member proposes if the lowest member is late.* Otherwise a poorly connected lowest member
+//!   blocks the group.
 //!
-//! What remains: a founder that has sealed waits for one that is silent for ever and another that has
-//! pledged, since the silent one may have sealed too; its return, next boot or departure ends that.
+//! One wait remains. If one founder has pledged and another stays silent, a sealed founder keeps
+//! waiting, because the silent founder may have sealed too. The wait ends when the silent founder
+//! returns, restarts as a new incarnation, or departs.
 
 mod accepted_charter;
 pub(crate) mod charter;

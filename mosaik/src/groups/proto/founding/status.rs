@@ -1,4 +1,4 @@
-//! What founding waits for, in words.
+//! Human-readable status of the founding protocol.
 
 use std::fmt;
 
@@ -10,75 +10,66 @@ use super::{
 };
 use crate::id::{MemberId, PeerId};
 
-/// What founding waits for.
+/// The current phase of founding, and what it waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
-    /// Too few eligible members are bonded.
+    /// Too few eligible members are connected.
     Gathering {
         /// Eligible members, this one included.
         eligible: Vec<MemberId>,
-        /// How many founders it takes.
+        /// Number of founders required.
         founders: usize,
-        /// Bonded writers that are not eligible; they are bound to a charter, or have not said anything.
+        /// Connected writers that are not eligible, because they are bound to a charter or have
+        /// sent nothing yet.
         others: Vec<PeerId>,
     },
-    /// Enough members are eligible; whether they stay so is being watched.
+    /// Enough members are eligible, but the settle time has not passed.
     Settling,
-    /// Enough members are eligible, but somebody who was to be asked first has not answered.
+    /// Enough members are eligible, but some awaited sources have not answered.
     LookingFirst {
-        /// Who.
         unanswered: Vec<Awaited>,
     },
-    /// It is another's turn to propose a charter.
+    /// Another member is expected to propose a charter.
     WaitingForProposal {
-        /// Whose.
         by: MemberId,
     },
-    /// A charter is accepted; it waits for the others to accept it too.
+    /// This member has accepted a charter and waits for the other founders to accept.
     Bound {
-        /// The charter.
         charter: CharterId,
-        /// Who was not heard to accept it.
+        /// Founders whose acceptance has not been received.
         missing: Vec<MemberId>,
     },
-    /// A charter was pledged against; it waits for enough others to do so.
+    /// This member has pledged against a charter and waits for a blocking set of pledges.
     Pledged {
-        /// The charter.
         charter: CharterId,
-        /// Who has pledged.
+        /// Founders that have pledged.
         pledges: Vec<MemberId>,
-        /// How many have to.
+        /// Number of pledges required.
         need: usize,
         /// The founders that may yet pledge.
         missing: Vec<MemberId>,
     },
-    /// All have accepted the charter; it waits for a leader and its first committed entry.
+    /// All founders have accepted. This member waits for a leader and the first committed entry.
     Sealed {
-        /// The charter.
         charter: CharterId,
-        /// Those that are not bonded.
+        /// Founders that are not connected.
         unreachable: Vec<MemberId>,
     },
     /// This member is the last that can hold an entry of the charter, and founds a descendant.
     Recovering {
-        /// The charter.
         charter: CharterId,
     },
-    /// An established charter was heard of and is being joined.
+    /// This member is joining an announced, established charter.
     Joining {
-        /// The charter.
         charter: CharterId,
-        /// Who announces it.
         announcers: Vec<MemberId>,
     },
     /// The charter is established, and this member is in it.
     Established {
-        /// The charter.
         charter: CharterId,
     },
-    /// Another charter won over the one this member is in: no commands, the state can be read.
+    /// Another charter won over this member's charter. The state is read-only.
     Superseded {
-        /// The charter.
         charter: CharterId,
         /// The winner.
         by: CharterId,
@@ -86,7 +77,6 @@ pub(crate) enum Status {
 }
 
 impl Founding {
-    /// What it waits for.
     pub(crate) fn status(&self) -> Status {
         if let Some(charter) = &self.established {
             let charter = charter.charter_id;
@@ -153,8 +143,8 @@ fn joining(heard: &AnnouncedCharter) -> Status {
 
 fn unsealed(bound: &AcceptedCharter) -> Status {
     let charter = bound.charter.charter_id;
-    let without = |heard: &std::collections::BTreeSet<MemberId>| {
-        let missing = bound.charter.founders.difference(heard);
+    let without = |responded: &std::collections::BTreeSet<MemberId>| {
+        let missing = bound.charter.founders.difference(responded);
         missing.copied().collect::<Vec<_>>()
     };
     if bound.pledged {

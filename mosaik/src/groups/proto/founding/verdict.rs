@@ -1,11 +1,13 @@
-//! Several established charters of one group: which of them ends, and which one a newcomer joins.
+//! Split-brain rules: which of a group's established charters ends, and which charter a newcomer
+//! joins.
 //!
-//! Charters are never merged, and a charter whose members have acknowledged a command ends only on an operator's order.
-//! An empty charter ends for one that holds commands, else for an older one. Both facts only ever change one way, so an
-//! old claim misleads nobody: of two charters never both end, and of three no circle does.
+//! Charters are never merged. A charter that has acknowledged a command ends only on an admin
+//! request. An empty charter ends in favour of a charter with commands, or else of an older
+//! charter. Both facts are monotonic, so stale claims are harmless. Two charters never both end,
+//! and three never end in a cycle.
 //!
-//! Groups in development mode have no operator. There the older of two charters with commands goes on, if both have their
-//! log in memory: a forgotten disk ends no group.
+//! Groups in development mode have no operator. If two such charters have commands and both logs
+//! are in memory, the older charter continues. A forgotten disk therefore never ends a group.
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
@@ -14,36 +16,35 @@ use serde::{Deserialize, Serialize};
 use super::charter::{Charter, CharterId};
 use crate::id::MemberId;
 
-/// How long a node keeps to the charter under which it was online, and a client to that of the member that served it,
-/// while it cannot be reached or has no leader.
+/// How long a node stays with a charter that is unreachable or has no leader, after being online
+/// under it. A client stays equally long with the charter of the member that served it.
 pub(crate) const KEEPS_CHARTER: Duration = Duration::from_secs(60);
 
-/// What a member says of the established charter that it holds.
+/// A member's announcement of the established charter that it holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Claim {
-    /// The charter.
     pub(crate) charter: Charter,
-    /// Whether a command was ever committed under it.
+    /// Whether a command was ever committed under the charter.
     pub(crate) commands: bool,
-    /// How long the member has been connected to a quorum of it without a break; zero if it is not.
+    /// How long the member has been continuously connected to a quorum; zero if it is not connected
+    /// to one.
     pub(crate) served: Duration,
 }
 
-/// Another established charter, as the connected members that announce it describe it together.
+/// Another established charter, described by the merged claims of its connected announcers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rival {
-    /// The charter.
     pub(crate) charter: Charter,
-    /// Whether a command was ever committed under it.
+    /// Whether a command was ever committed under the charter.
     pub(crate) commands: bool,
-    /// How long it has had a quorum without a break; zero if it has none.
+    /// How long the charter has continuously had a quorum; zero if it has none.
     pub(crate) served: Duration,
-    /// The members that announce it.
+    /// The members that announce the charter.
     pub(crate) members: BTreeSet<MemberId>,
 }
 
 impl Rival {
-    /// A charter that nobody announces.
+    /// A charter without announcers.
     pub(crate) fn silent(charter: Charter) -> Self {
         Self {
             charter,
@@ -53,12 +54,12 @@ impl Rival {
         }
     }
 
-    /// Whether it has a quorum.
+    /// Whether the charter has a quorum.
     pub(crate) fn serves(&self) -> bool {
         !self.served.is_zero()
     }
 
-    /// A member that announces it, and what all of them claim.
+    /// Returns one announcer and the merged claim.
     pub(crate) fn claim(&self) -> Option<(MemberId, Claim)> {
         let claim = Claim {
             charter: self.charter.clone(),
@@ -68,12 +69,11 @@ impl Rival {
         Some((*self.members.first()?, claim))
     }
 
-    /// How clients and newcomers rank it.
     fn rank(&self) -> impl Ord + use<> {
         rank(self.members.len(), self.charter.charter_id)
     }
 
-    /// Adds what a member claims that has held it for `served` by now.
+    /// Merges one member's claim. `served` is the time with a quorum as of now.
     fn add(&mut self, member: MemberId, commands: bool, served: Duration) {
         self.commands |= commands;
         self.served = self.served.max(served);
@@ -81,7 +81,8 @@ impl Rival {
     }
 }
 
-/// The charters that members claim, each once. With every claim comes for how long its charter has served by now.
+/// Merges claims into one `Rival` per charter. Each claim comes with its charter's `served` time as
+/// of now.
 pub(crate) fn rivals<'a>(
     claims: impl IntoIterator<Item = (MemberId, &'a Claim, Duration)>,
 ) -> Vec<Rival> {
@@ -100,8 +101,8 @@ pub(crate) fn rivals<'a>(
     rivals
 }
 
-/// Whether a charter is to end for `other`. `commands` says whether it holds any; `unattended`, whether the group is in
-/// development mode.
+/// Whether our charter should end in favour of `other`. `commands` is true if our charter holds
+/// commands. `unattended` is true in development mode.
 pub(crate) fn ends_for(ours: CharterId, commands: bool, other: &Rival, unattended: bool) -> bool {
     let older = other.charter.charter_id < ours;
     other.serves()
@@ -113,28 +114,32 @@ pub(crate) fn ends_for(ours: CharterId, commands: bool, other: &Rival, unattende
         }
 }
 
-/// Whether an operator may have a charter end for `other`. An empty one is about to end by itself, and then both would.
+/// Whether an operator may end a charter in favour of `other`. If `other` is empty, it is about to
+/// end by itself, and then both charters would end.
 pub(crate) fn may_end_for(other: &Rival) -> bool {
     other.serves() && other.commands
 }
 
-/// Whether a charter without a quorum is not founded anew next to `other`, unless an operator says so. An empty one would
-/// end for what is founded, and what is in memory may be gone before an operator comes.
+/// Whether `other` makes a charter without a quorum wait for an operator before it is refounded.
+///
+/// An in-memory charter does not wait for an empty rival. The rival would end in favour of the
+/// descendant, and the state could be lost before an operator arrives.
 pub(crate) fn waits_next_to(other: &Rival, durable: bool) -> bool {
     other.serves() && (other.commands || durable)
 }
 
-/// Whether the entry that ends a charter has any effect. One that was proposed for an `empty` charter has none if a
-/// command was committed before it.
+/// Whether an entry that ends a charter takes effect. If it was proposed for an `empty` charter,
+/// any command committed before the entry voids it.
 pub(crate) fn takes_effect(empty: bool, commands: bool) -> bool {
     !(empty && commands)
 }
 
-/// How clients and newcomers rank a charter that so many nodes hold: the greatest comes first.
+/// The key by which clients and newcomers choose a charter; the greatest key wins.
 ///
-/// It is the charter that most nodes hold. Of two on disk it is the younger one, since the disk of an earlier installation
-/// holds an older one. Of two in memory it is the older one, which goes on in development mode. None of this changes when
-/// a group is restarted.
+/// The charter with the most holders wins. In a tie between on-disk charters the younger wins,
+/// because a disk from an earlier installation holds an older charter. In a tie between in-memory
+/// charters the older wins, because it continues in development mode. Restarting a group does not
+/// change the ranking.
 pub(crate) fn rank(
     holders: usize,
     charter: CharterId,
@@ -143,8 +148,8 @@ pub(crate) fn rank(
     (holders, in_memory, charter)
 }
 
-/// The charter that a node joins which begins anew: the one that it `kept` to, or a descendant of that; else the best one
-/// that has a quorum.
+/// Chooses the charter for a node that starts over. The node prefers its previous charter `kept` or
+/// a descendant, and then the best charter with a quorum.
 pub(crate) fn joins_first(announced: &[Rival], kept: Option<CharterId>) -> Option<&Rival> {
     let order = |rival: &&Rival| {
         let charter = &rival.charter;
@@ -155,10 +160,11 @@ pub(crate) fn joins_first(announced: &[Rival], kept: Option<CharterId>) -> Optio
     announced.iter().max_by_key(order)
 }
 
-/// The charter that a node outside all memberships is to join instead of `joined`, if any.
+/// Returns the charter, if any, that a node outside all memberships should join instead of
+/// `joined`.
 ///
-/// A node that was `online` under a charter keeps to it, so that its users see one history; it goes on only to a
-/// descendant. Any other node joins the best charter that has a quorum.
+/// A node that was `online` under a charter switches only to a descendant, so that its users see
+/// one history. Any other node joins the best charter that has a quorum.
 pub(crate) fn joins_instead<'a>(
     joined: &Rival,
     online: bool,

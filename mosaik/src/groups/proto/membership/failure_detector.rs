@@ -1,13 +1,13 @@
-//! The silence clock: how long a leader has not heard from each member.
+//! The leader's failure detector, which measures how long each member has been silent.
 //!
-//! Only time in which the leader was confirmed by a majority counts, and only in its own term. A leader
-//! that hears nobody is more likely cut off itself, so its silence proves nothing about the others; a
-//! process that was stopped for a minute must not come back and evict everybody. One clock is made at
-//! an election and dropped when leadership ends.
+//! Time counts only while a majority confirms the leader, and only within its term. A leader that
+//! gets no responses is probably isolated itself, so the silence proves nothing about other
+//! members. For example, a process that was paused for a minute must not evict all members when it
+//! resumes. The detector is created at election and dropped when leadership ends.
 //!
 //! The time between two confirmations counts when the second arrives, and only if they are close
-//! ([`FailureDetector::new`]): what lies after the last confirmation never counts. Where the moments reported
-//! leave room, silence is taken for shorter than it was, by at most one such gap, never for longer.
+//! ([`FailureDetector::new`]). Time after the last confirmation never counts. Silence may be
+//! underestimated by at most one such gap, and is never overestimated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,21 +16,21 @@ use std::{
 
 use crate::id::MemberId;
 
-/// What the clock is told. Moments are milliseconds of one clock that never goes back.
+/// An event for the failure detector. Times are milliseconds on one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Input {
-    /// The membership is now this: newcomers start unheard at this moment, who is gone is forgotten.
+    /// The membership changed. Silence of new members counts from now, and removed members are
+    /// forgotten.
     Members(BTreeSet<MemberId>),
-    /// A member acknowledged something that was sent to it at a moment.
+    /// A member acknowledged a message.
     Heard {
-        /// The member.
         member: MemberId,
-        /// When what it acknowledged was sent.
+        /// When the acknowledged message was sent.
         at: u64,
     },
-    /// A majority acknowledged what was sent at a moment or later: the leader still led then.
+    /// A majority acknowledged messages sent at `at` or later, so this member was still leader at
+    /// that time.
     Confirmed {
-        /// The moment.
         at: u64,
     },
 }
@@ -38,7 +38,7 @@ pub(crate) enum Input {
 /// How long each member has been silent towards this leader in this term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FailureDetector {
-    /// Most milliseconds between two confirmations that count as time confirmed throughout.
+    /// Longest interval between two confirmations that still counts, in milliseconds.
     gap: u64,
     confirmed_at: u64,
     /// Milliseconds counted so far.
@@ -46,17 +46,17 @@ pub(crate) struct FailureDetector {
     members: BTreeMap<MemberId, Mark>,
 }
 
-/// When a member was last heard from.
+/// The time of a member's latest acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Mark {
     at: u64,
-    /// The same in counted time; it may lie ahead of what is counted yet.
+    /// `at` converted to counted time. May be ahead of the time counted so far.
     counted: u64,
 }
 
 impl FailureDetector {
-    /// The clock of a leader elected at `at` over `members`. `gap` is how far apart two confirmations
-    /// may be for the time between to count: the lease of the leader is right.
+    /// Creates the detector for a leader elected at `at`. `gap` is the longest interval between
+    /// confirmations that still counts; use the leader's lease.
     pub(crate) fn new(at: u64, gap: Duration, members: BTreeSet<MemberId>) -> Self {
         let mut silence = Self {
             gap: u64::try_from(gap.as_millis()).unwrap_or(u64::MAX),
@@ -68,7 +68,6 @@ impl FailureDetector {
         silence
     }
 
-    /// Takes in a fact.
     pub(crate) fn handle(&mut self, input: Input) {
         match input {
             Input::Members(members) => {
@@ -82,7 +81,7 @@ impl FailureDetector {
             Input::Heard { member, at } => {
                 let ahead = at.saturating_sub(self.confirmed_at).min(self.gap);
                 let counted = self.counted.saturating_add(ahead);
-                // The same acknowledgement may be reported many times: only a later one is news.
+                // The same acknowledgement may be reported many times, so only a later one counts.
                 if let Some(mark) = self.members.get_mut(&member)
                     && mark.at < at
                 {
@@ -106,7 +105,7 @@ impl FailureDetector {
         Duration::from_millis(silent)
     }
 
-    /// Whether the leader is confirmed at this moment, give or take the gap.
+    /// Whether a majority confirmed the leader at most `gap` before `now`.
     pub(crate) fn confirmed(&self, now: u64) -> bool {
         now.saturating_sub(self.confirmed_at) <= self.gap
     }

@@ -1,20 +1,21 @@
-//! Who votes in a group, decided by the leader alone and one change at a time.
+//! Membership changes, which the leader decides alone and one at a time.
 //!
-//! - [`plan`] looks at a [`View`] and says which single [`Change`] to make next, or none; [`explain`]
-//!   says why nothing (more) is done. Both are pure.
-//! - [`FailureDetector`] measures how long a member has not been heard from, counting only time in which this
-//!   leader was confirmed by a majority: a leader that is cut off ages nobody.
-//! - [`quorum()`] says what a quorum lacks, and [`refound`] what may be done once it is lost for good.
+//! - [`plan`] takes a [`View`] and returns the next [`Change`], if any. [`explain`] returns the
+//!   reasons why no further change is made. Both are pure functions.
+//! - [`FailureDetector`] measures how long each member has been silent. Time counts only while a
+//!   majority confirms the leader, so an isolated leader suspects no member.
+//! - [`quorum()`] reports which voters a quorum lacks. [`refound`] decides how to recover once the
+//!   quorum is lost for good.
 //!
-//! The driver of the leader builds a view whenever something in it changed, and every second; while a
-//! change of its own is outstanding it does not plan. It carries a change out as one conditional
-//! request (the membership still at [`Change::based_on`], itself still the leader of the term), and
-//! forgets one that is refused: the next view yields what is right by then.
+//! The leader's driver builds a view every second and whenever an input changes. The driver does
+//! not plan while one of its changes is in flight. Each change is one conditional request: the
+//! membership must still be at [`Change::based_on`], and the member must still lead the term. A
+//! refused change is dropped, and the next view yields an up-to-date plan.
 //!
-//! Removing a member that is merely slow costs little (it comes back as a learner), but a voter count
-//! that no longer has a live majority costs the group. So every change here keeps this: the number of
-//! further failures that the voters can bear never shrinks by our own doing, except where an operator
-//! lowers `voters`, and from one voter to two, where the second copy is what is bought.
+//! Removing a merely slow member is cheap, because it returns as a learner. Losing the live
+//! majority of voters loses the group. So no planned change reduces the number of further failures
+//! that the voters tolerate. There are two exceptions: an operator lowers `voters`, or one voter
+//! grows to two to gain a second copy.
 
 mod failure_detector;
 mod plan;

@@ -1,9 +1,16 @@
-//! The decision: which single change of the membership comes next, if any.
+//! The planner, which chooses the next membership change.
 //!
-//! In this order: finish a joint membership that an earlier leader left; hand over if the leader is to
-//! go; change voters (replace, then grow or shrink), all in one joint change; drop learners that are
-//! gone; seat new ones; hand over to a voter that is better suited to lead. Every step has its own
-//! precondition and none undoes another, so that with nothing new it comes to rest.
+//! The steps, in order of priority:
+//!
+//! 1. Finish a joint membership left by an earlier leader.
+//! 2. Transfer leadership if the leader is leaving.
+//! 3. Change the voters in one joint change: replace, then grow or shrink.
+//! 4. Drop learners that are gone.
+//! 5. Add new learners.
+//! 6. Transfer leadership to a voter with a higher preference.
+//!
+//! Every step has its own precondition and no step undoes another. So without new events the
+//! membership converges.
 
 use std::{
     cmp::Reverse,
@@ -18,30 +25,29 @@ use super::{
 };
 use crate::id::{MemberId, PeerId};
 
-/// One change, to be made only while the membership is still the one it is based on and its planner
-/// still leads in the same term.
+/// A planned change. Valid only while the membership is unchanged and the planner still leads in
+/// the same term.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Change {
-    /// The entry of the membership that it is based on.
+    /// The log id of the membership that the plan assumes.
     pub(crate) based_on: LogId,
-    /// What to do.
     pub(crate) step: Step,
 }
 
 impl Change {
-    /// Whether it removes voters on the evidence of silence alone: the leader then notes the moment, as
-    /// [`View::last_eviction`].
+    /// Whether the change removes voters only because they are silent. If so, the leader records
+    /// the time in [`View::last_eviction`].
     pub(crate) fn evicts(&self) -> bool {
         matches!(&self.step, Step::Voters { evicted, .. } if !evicted.is_empty())
     }
 }
 
-/// What to do next.
+/// The action of a planned change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Step {
     /// Leave the joint membership that an earlier leader committed and did not finish.
     FinishJoint,
-    /// Hand leadership to this voter. Changes no membership.
+    /// Transfer leadership to this voter. The membership does not change.
     HandOver(MemberId),
     /// Change the voters, in one joint change. Removed voters leave the membership altogether.
     Voters {
@@ -49,12 +55,10 @@ pub(crate) enum Step {
         promote: BTreeSet<MemberId>,
         /// Voters that leave.
         remove: BTreeSet<MemberId>,
-        /// Those of them that are merely silent, not known to be gone.
+        /// The subset of `remove` that is only silent, not known to be gone.
         evicted: BTreeSet<MemberId>,
     },
-    /// Forget learners.
     DropLearners(BTreeSet<MemberId>),
-    /// Take in learners.
     AddLearners(BTreeSet<MemberId>),
 }
 
@@ -63,12 +67,12 @@ pub(crate) fn plan(view: &View) -> Option<Change> {
     decide(view).0
 }
 
-/// Why the roster is not changed, or not further.
+/// The reasons why no change, or no further change, is planned.
 pub(crate) fn explain(view: &View) -> Vec<Reason> {
     decide(view).1
 }
 
-/// The change to make, and the reasons met on the way to it.
+/// Returns the next change and the reasons collected while planning it.
 fn decide(view: &View) -> (Option<Change>, Vec<Reason>) {
     let mut reasons = Vec::new();
     let step = step(view, &mut reasons);
@@ -112,7 +116,7 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         .or_else(|| yield_leadership(view, reasons))
 }
 
-/// Whether the leader is to be removed, or about to shut down.
+/// Whether the leader is about to be removed or to shut down.
 fn is_to_go(view: &View) -> bool {
     view.facts.get(&view.leader).is_some_and(|facts| {
         let goes = facts.departed || view.fate(&view.leader) != Fate::Live;
@@ -120,7 +124,7 @@ fn is_to_go(view: &View) -> bool {
     })
 }
 
-/// A leader that is to go hands over first.
+/// Transfers leadership away from a leader that is leaving.
 fn abdicate(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let successor = successor(view);
     if successor.is_none() {
@@ -137,7 +141,7 @@ fn successor(view: &View) -> Option<MemberId> {
         .min_by_key(|m| (Reverse(view.preference(m)), *m))
 }
 
-/// Hands over to a voter that declared to be better suited than the leader.
+/// Transfers leadership to a voter that declared a higher preference than the leader.
 fn yield_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let to = successor(view)?;
     if view.preference(&to) <= view.preference(&view.leader) {
@@ -153,13 +157,14 @@ fn yield_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     Some(Step::HandOver(to))
 }
 
-/// Voters that may go, by how much is known of their end.
+/// Voters that may be removed, grouped by the evidence that they are gone.
 struct RemovableVoters {
-    /// Their log is lost, whatever becomes of them.
+    /// Voters replaced by a newer incarnation. Their logs are lost.
     superseded: Vec<MemberId>,
-    /// They left, or departed with their log.
+    /// Voters that left the group, or shut down and lost their logs.
     left: Vec<MemberId>,
-    /// Merely silent, longest first; empty while the pace forbids it.
+    /// Voters that are only silent, longest silence first. Empty while the eviction rate limit
+    /// applies.
     silent: Vec<MemberId>,
 }
 
@@ -204,7 +209,7 @@ impl RemovableVoters {
     }
 }
 
-/// A change of the voters as it takes shape.
+/// A change of voters under construction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Draft {
     promote: BTreeSet<MemberId>,
@@ -241,7 +246,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     if draft.promote.is_empty() && draft.remove.is_empty() {
         return None;
     }
-    // Who is promoted is live, and replaces one that is gone or leaves.
+    // A replacement keeps the quorum: a live learner replaces a voter that is gone or leaving.
     debug_assert!(without_quorum(view, &draft).is_none(), "{draft:?}");
     Some(Step::Voters {
         promote: draft.promote,
@@ -250,7 +255,7 @@ fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     })
 }
 
-/// What the voters would lack for a quorum if the draft were made.
+/// Returns the shortfall if the draft would leave the voters without a live quorum.
 fn without_quorum(view: &View, draft: &Draft) -> Option<Quorum> {
     let mut after = view.membership.clone();
     after.voters = &(&after.voters | &draft.promote) - &draft.remove;
@@ -294,8 +299,10 @@ fn ready(view: &View, doomed: &RemovableVoters, reasons: &mut Vec<Reason>) -> Ve
     ready
 }
 
-/// Replaces as many as can be, of the merely silent at most one. First by newer boots of the same peer:
-/// those may take no other's place, or one peer had two votes.
+/// Replaces as many removable voters as possible, but at most one silent voter.
+///
+/// Newer incarnations first replace their own peer's voter. If they replaced a different voter, one
+/// peer would have two votes.
 fn replace(doomed: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut Draft) {
     let mut replace = |from: &mut Vec<MemberId>, most: usize, same_peer: bool| {
         let mut replaced = 0;
@@ -323,7 +330,8 @@ fn replace(doomed: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut 
     }
 }
 
-/// Promotes learners beyond replacing the dead: to an odd number up to the target, or to two.
+/// Promotes further learners after the replacements. The voter count grows to two, or to an odd
+/// number up to the target.
 fn grow(view: &View, ready: &[MemberId], draft: &mut Draft, reasons: &mut Vec<Reason>) {
     let now = draft.size(view);
     let target = view.options.target();
@@ -338,7 +346,8 @@ fn grow(view: &View, ready: &[MemberId], draft: &mut Draft, reasons: &mut Vec<Re
     }
 }
 
-/// The most voters out of so many that each bear some failure: odd, except for two.
+/// The largest useful voter count within `available` and `target`: an odd number, or two. An even
+/// count tolerates no more failures than one voter fewer.
 pub(super) fn useful(available: usize, target: usize) -> usize {
     match available.min(target) {
         n @ ..=2 => n,
@@ -347,7 +356,7 @@ pub(super) fn useful(available: usize, target: usize) -> usize {
     }
 }
 
-/// Removes voters that nobody can replace, as far as the count may go.
+/// Removes voters that have no replacement, down to the minimum voter count.
 fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mut Vec<Reason>) {
     let voters = view.membership.voters.len();
     let floor = view.floor();
@@ -384,9 +393,11 @@ fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mu
     }
 }
 
-/// The silent voters that one shrinking change may remove: one; or two, which take their turns together
-/// as only both leave an odd number, once both have been silent for two turns. A voter that shut down
-/// with its data said that it will be back, and is only ever replaced.
+/// The silent voters that one shrinking change may remove.
+///
+/// Normally this is one voter. Keeping the count odd may require two, which is allowed once both
+/// have been silent for twice `evict_after`. A voter that shut down with its data is expected back,
+/// so it is only ever replaced.
 fn evictable(view: &View, doomed: &RemovableVoters, draft: &Draft) -> Vec<MemberId> {
     if !draft.evicted.is_empty() {
         return Vec::new();
@@ -401,8 +412,8 @@ fn evictable(view: &View, doomed: &RemovableVoters, draft: &Draft) -> Vec<Member
     first
 }
 
-/// Gives up voters beyond what the options now ask for: the gone, then the quiet, then those who would
-/// rather not lead; never the leader.
+/// Removes voters in excess of the target, never the leader. Voters that are gone go first, then
+/// quiet voters, then voters with a low leader preference.
 fn lower(view: &View, excess: usize, draft: &mut Draft) {
     let stay = |m: &&MemberId| **m != view.leader && !draft.remove.contains(m);
     let voters = view.membership.voters.iter().filter(stay);
@@ -418,8 +429,8 @@ fn lower(view: &View, excess: usize, draft: &mut Draft) {
     draft.evicted = evicted.copied().collect();
 }
 
-/// Learners that are gone, and those that lack a command that was used: they stop at it, and take the seat of another
-/// that could vote.
+/// Drops learners that are gone or that lack a used command. An outdated learner stops at that
+/// command, and occupies the slot of a member that could vote.
 fn drop_learners(view: &View) -> Option<Step> {
     let learners = view.membership.learners.iter().copied();
     let outdated = |m: &MemberId| view.program(m) == Program::Outdated;
@@ -428,13 +439,13 @@ fn drop_learners(view: &View) -> Option<Step> {
     (!gone.is_empty()).then_some(Step::DropLearners(gone))
 }
 
-/// Seats writers as learners: those who are to vote, and two spares. Who cannot ever vote gets a seat
-/// only where the spares leave one, and who lacks a command that was used gets none.
+/// Adds writers as learners: enough to fill the voter slots, plus two spares. A writer that can
+/// never vote gets only an unused spare slot. A writer that lacks a used command is not added.
 fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let membership = &view.membership;
-    let doomed = |m: &&MemberId| view.fate(m) < Fate::Silent;
-    let staying = membership.voters.iter().filter(doomed).count();
-    let membership_changes = view.options.target().saturating_sub(staying) + SPARES;
+    let stays = |m: &&MemberId| view.fate(m) < Fate::Silent;
+    let staying = membership.voters.iter().filter(stays).count();
+    let slots = view.options.target().saturating_sub(staying) + SPARES;
     let members = membership.members();
     let gone = |m: &&MemberId| view.fate(m) <= Fate::Silent;
     let taken = boots(members.iter().filter(gone));
@@ -460,15 +471,15 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
         let learners = membership.learners.iter();
         let counts = |m: &&MemberId| !electable || view.electable(m);
         let seated = learners.chain(&add).filter(counts).count();
-        let membership_changes = if electable {
-            membership_changes
+        let slots = if electable {
+            slots
         } else {
             SPARES
         };
         let of_kind = candidates.iter();
         let of_kind = of_kind.filter(|m| view.electable(m) == electable);
         let seated = of_kind
-            .take(membership_changes.saturating_sub(seated))
+            .take(slots.saturating_sub(seated))
             .copied();
         add.extend(seated.collect::<Vec<_>>());
     }
@@ -479,7 +490,7 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     (!add.is_empty()).then_some(Step::AddLearners(add))
 }
 
-/// The boot of each peer among some members.
+/// Maps each member's peer to its incarnation.
 fn boots<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> BTreeMap<PeerId, u64> {
     let boots = members.into_iter().map(|m| (m.peer, m.boot));
     boots.collect()

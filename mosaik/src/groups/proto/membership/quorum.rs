@@ -1,4 +1,4 @@
-//! What a quorum has, needs and lacks, and when it can never be had again.
+//! Quorum arithmetic, and the proof that a quorum is lost for good.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,19 +8,19 @@ use std::{
 use super::view::Membership;
 use crate::id::MemberId;
 
-/// How far a membership is from a quorum. While joint, of the set of voters that lacks most.
+/// How far a membership is from a quorum. For a joint membership, describes the voter set with the
+/// larger shortfall.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Quorum {
-    /// Voters that are live.
+    /// Number of live voters.
     pub(crate) have: usize,
-    /// Voters that must be.
+    /// Number of live voters required.
     pub(crate) need: usize,
-    /// Those that are not.
+    /// Voters that are not live.
     pub(crate) missing: BTreeSet<MemberId>,
 }
 
 impl Quorum {
-    /// Whether there are enough.
     pub(crate) fn reached(&self) -> bool {
         self.have >= self.need
     }
@@ -38,7 +38,6 @@ impl fmt::Display for Quorum {
     }
 }
 
-/// Voters that make a majority of so many.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -58,20 +57,22 @@ pub(crate) fn quorum(membership: &Membership, live: &BTreeSet<MemberId>) -> Quor
     }
 }
 
-/// Why a member is known to be dead, its volatile log with it.
+/// Evidence that a member is dead and its volatile log lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Death {
-    /// A newer signed boot of its peer was admitted.
+    /// A newer signed incarnation of the member's peer was admitted.
     Superseded,
-    /// It signed its departure.
+    /// The member signed its departure.
     Departed,
 }
 
-/// Whether so many voters of a volatile charter are proven dead that no quorum of this membership can
-/// ever exist again. While joint, one set that cannot have a majority is enough if the other has one
-/// among the reachable: else what was decided by the other alone may be with those who are missing.
+/// Whether enough voters of a volatile charter are proven dead that this membership can never have
+/// a quorum again.
 ///
-/// Says nothing about a later membership: see [`refound`](super::refound).
+/// In a joint membership, one dead voter set suffices only if a majority of the other set is
+/// reachable. Otherwise the missing members may hold decisions that the other set made alone.
+///
+/// This proves nothing about later memberships: see [`refound`](super::refound).
 pub(crate) fn provably_dead(
     volatile: bool,
     membership: &Membership,

@@ -1,4 +1,4 @@
-//! Why the roster is as it is: one reason for every decision that was not taken.
+//! The reasons why the planner does not make a membership change.
 
 use std::{fmt, time::Duration};
 
@@ -9,49 +9,46 @@ use crate::id::MemberId;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum Reason {
-    /// No majority confirmed this leader lately: what it sees may be its own isolation.
+    /// No majority has confirmed this leader recently, so the leader itself may be isolated.
     #[error("no majority has confirmed the leader lately")]
     NotConfirmed,
     /// The last change is not committed yet; the next waits for it.
     #[error("the change at {0} is not committed yet")]
     InFlight(LogId),
-    /// The voters that are live are no quorum, so nothing can be committed.
+    /// The live voters are not a quorum, so nothing can be committed.
     #[error("nothing can be committed: {0}")]
     NoQuorum(Quorum),
     /// A learner lacks too much of the log to vote.
     #[error("{member} is not caught up: {entries} entries behind")]
     Behind {
-        /// The learner.
         member: MemberId,
-        /// Entries it is behind the commit index.
+        /// Number of entries by which the learner lags the commit index.
         entries: u64,
     },
     /// Nothing has been replicated to a learner yet.
     #[error("{0} is not caught up: nothing replicated yet")]
     NothingReplicated(MemberId),
-    /// A learner has not been heard from lately.
+    /// A learner has not responded recently.
     #[error("{member} has not been heard from for {}", Whole(*silent_for))]
     Unheard {
-        /// The learner.
         member: MemberId,
-        /// For how long.
         silent_for: Duration,
     },
     /// A writer without a data directory stays a learner in a durable group.
     #[error("{0} stays a learner: it has no data directory")]
     NoDataDir(MemberId),
-    /// A learner lacks a command that was used: as a voter it would stop at it.
+    /// A learner does not support a used command. As a voter, it would stop at that command.
     #[error("{0} loses its seat: it does not know a command that was used; update it")]
     OutdatedProgram(MemberId),
-    /// A learner has not said which commands it knows.
+    /// A learner has not announced which commands it supports.
     #[error("{0} has not said yet which commands it knows")]
     UnknownProgram(MemberId),
-    /// Another boot of the same peer is still in the membership and not known to be dead.
+    /// Another incarnation of the same peer is still in the membership and not known to be dead.
     #[error("{member} waits: boot {boot} of the same peer is a member and not known to be dead")]
     OtherBoot {
         /// The member that waits.
         member: MemberId,
-        /// The boot of the other.
+        /// The other incarnation.
         boot: u64,
     },
     /// A voter is silent, but not yet for long enough.
@@ -61,79 +58,74 @@ pub(crate) enum Reason {
         Up(*evict_in)
     )]
     Quiet {
-        /// The voter.
         member: MemberId,
-        /// For how long.
         silent_for: Duration,
-        /// When it may be replaced.
+        /// Time until the voter may be replaced.
         evict_in: Duration,
     },
-    /// A durable voter has shut down: only a learner that is ready may take its vote, and not yet.
+    /// A durable voter has shut down. Only a ready learner may replace it, and not before
+    /// `evict_after`.
     #[error("{0} has shut down with its data and keeps its vote")]
     ShutDown(MemberId),
-    /// A voter is silent, but another was removed too recently on no better evidence.
+    /// A voter is silent, but another voter was evicted for silence too recently.
     #[error("one voter was removed {} ago, the next in {}", Whole(*ago), Up(*next_in))]
     Paced {
-        /// How long ago.
+        /// Time since the last eviction.
         ago: Duration,
-        /// When the next may go.
+        /// Time until the next eviction is allowed.
         next_in: Duration,
     },
-    /// A voter is gone, no learner is ready to replace it, and the voters may not be fewer.
+    /// A voter is gone, no learner is ready to replace it, and the voter count may not shrink.
     #[error(
         "{member} is gone, but no learner is ready to replace it, and {voters} voters may shrink only \
          to an odd number of at least {fewest}"
     )]
     NoReplacement {
-        /// The voter.
         member: MemberId,
-        /// The voters now.
+        /// Current number of voters.
         voters: usize,
-        /// Fewest to which they may shrink for this.
+        /// Minimum number of voters after a removal without replacement.
         fewest: usize,
     },
-    /// A voter is to leave, but there would be fewer voters than three, or than live writers.
+    /// A voter is leaving, but its removal would take the voter count below `View::floor`.
     #[error("{member} is to leave, but {floor} voters are needed and no learner is ready yet")]
     BelowFloor {
-        /// The voter.
         member: MemberId,
-        /// Fewest voters.
+        /// Minimum number of voters.
         floor: usize,
     },
-    /// A learner is ready, but an even number of voters bears no more failures than one fewer.
+    /// A learner is ready, but an even number of voters tolerates no more failures than one voter
+    /// fewer.
     #[error(
         "{member} stays a learner: {voters} voters and one more bear no more failures, so it waits for \
          another"
     )]
     WaitsForPair {
-        /// The learner.
         member: MemberId,
-        /// The voters now.
+        /// Current number of voters.
         voters: usize,
     },
-    /// The change would leave voters of whom no majority is live.
+    /// The change would leave the voters without a live majority.
     #[error("the voters would be left without a quorum: {0}")]
     WouldLoseQuorum(Quorum),
-    /// The leader is to go, but no other voter is live and holds the log.
+    /// The leader is leaving, but no other voter is live and caught up.
     #[error("the leader is to go, but no other voter is live and caught up")]
     NoSuccessor,
-    /// Another voter should lead, but handing over was tried a moment ago.
+    /// Another voter should lead, but a leadership transfer was attempted recently.
     #[error("{to} should lead; handing over is tried again in {}", Up(*next_in))]
     HandOverPaused {
-        /// The voter.
         to: MemberId,
-        /// When it is tried again.
+        /// Time until the next attempt.
         next_in: Duration,
     },
-    /// Writers that follow from outside, as all the seats are taken.
+    /// All voter and learner slots are taken, so some writers follow from outside the membership.
     #[error("writers that follow from outside, all seats being taken: {writers}")]
     NoSeat {
-        /// How many.
         writers: usize,
     },
 }
 
-/// Prints a time in whole seconds, rounded down: for what has passed.
+/// Prints elapsed time in whole seconds, rounded down.
 pub(super) struct Whole(pub(super) Duration);
 
 impl fmt::Display for Whole {
@@ -142,7 +134,7 @@ impl fmt::Display for Whole {
     }
 }
 
-/// Prints a time in whole seconds, rounded up: for what is to come.
+/// Prints remaining time in whole seconds, rounded up.
 pub(super) struct Up(pub(super) Duration);
 
 impl fmt::Display for Up {

@@ -1,21 +1,23 @@
-//! What may be done when a quorum is gone for good: found a descendant of the charter, and from whom.
+//! Recovery from a permanently lost quorum: whether to found a descendant charter, and on which
+//! member.
 //!
-//! The descendant starts from the whole log of the replica with the greatest last log id. Three things
-//! may cause it:
+//! The descendant starts from the whole log of the replica with the greatest last log id. Recovery
+//! has three possible causes:
 //!
-//! - **Proof** (volatile charters): no majority of the membership can ever exist again, *and* no later
-//!   membership can exist of which the survivors never heard. That so many voters are dead shows only
-//!   the first: before they died, they may have moved on without the survivors and made voters of
-//!   others, who may be alive behind a partition and acknowledging commands. So those who *attest* that
-//!   this membership is the last in their log must be so many that the others never made a majority:
-//!   survivors, who are bound to the recovery from then on, and members whose signed departure names
-//!   their last membership.
-//! - **Time**, where it is declared: `recover_after`, and development mode.
-//! - **An operator.** This and time cannot fence an old majority that nobody reaches; whoever acts on
-//!   the outcome says so ([`Descendant::unfenced`]).
+//! - **Proof** (volatile charters). No majority of the membership can ever exist again, *and* no
+//!   later membership unknown to the survivors can exist. Dead voters prove only the first part.
+//!   Before they died, they may have promoted other voters, which may still acknowledge commands
+//!   behind a partition. So enough voters must *attest* that this membership is the last in their
+//!   logs that the remaining voters are no majority. Survivors attest, and are bound to the
+//!   recovery from then on. Departed members attest if their signed departure names their last
+//!   membership.
+//! - **A timeout**, if `recover_after` is declared or the group is in development mode.
+//! - **An admin request.** Neither this nor a timeout can fence an unreachable old majority. The
+//!   caller reports that risk ([`Descendant::unfenced`]).
 //!
-//! Every survivor may compute this; only the one named founds. Those who see different survivors may
-//! name different ones: then founding, and the precedence between charters, decide.
+//! Every survivor may compute the decision, but only the chosen founder acts on it. Members that
+//! see different survivors may choose different founders. The founding protocol and the precedence
+//! between charters then resolve the conflict.
 
 use std::{
     cmp::Reverse,
@@ -32,71 +34,72 @@ use super::{
 };
 use crate::id::MemberId;
 
-/// How long after its quorum is gone a volatile group in development mode (one founder) re-forms.
+/// How long a volatile group in development mode (one founder) waits after losing its quorum before
+/// it re-forms.
 const DEVELOPMENT: Duration = Duration::from_secs(10);
 
-/// What a reachable member that holds the charter's state reports, bound to run the charter no further.
+/// The report of a survivor: a reachable member that holds the charter's state and has promised to
+/// stop running the charter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Replica {
-    /// The last entry in its log.
+    /// The last entry in the survivor's log.
     pub(crate) last: LogId,
-    /// The entry of the last membership in its log.
+    /// The last membership entry in the survivor's log.
     pub(crate) membership: LogId,
-    /// Whether its log outlives its process.
+    /// Whether the log survives a restart.
     pub(crate) durable: bool,
-    /// Whether it may vote: not an observer.
+    /// Whether the survivor may vote; false for an observer.
     pub(crate) writer: bool,
 }
 
-/// A charter whose quorum is lost, as one who reaches some of its members sees it.
+/// One member's view of a charter that has lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
     /// The last membership in the log of any survivor.
     pub(crate) membership: Membership,
     /// The members that are reachable and hold the state.
     pub(crate) survivors: BTreeMap<MemberId, Replica>,
-    /// The members known to be dead, their logs with them.
+    /// The members known to be dead, whose logs are lost.
     pub(crate) evidence: BTreeMap<MemberId, Death>,
-    /// Of the departed, the last membership in the log of those who signed it with their departure.
+    /// The last membership in each departed member's log, if its signed departure names one.
     pub(crate) last_memberships: BTreeMap<MemberId, LogId>,
-    /// Reachable writers without the state that may be founders too: newer boots, learners to be.
+    /// Reachable writers without the state that may also be founders: newer incarnations and future
+    /// learners.
     pub(crate) newcomers: BTreeSet<MemberId>,
-    /// How long the quorum has been gone, without a break.
+    /// How long the quorum has been continuously lost.
     pub(crate) lost_for: Duration,
-    /// How long it has to be gone, where that is declared.
+    /// The declared time without a quorum after which the group re-forms.
     pub(crate) recover_after: Option<Duration>,
-    /// Whether an operator asks for it.
+    /// Whether an operator requested the recovery.
     pub(crate) operator: bool,
-    /// The options of the charter.
     pub(crate) options: Options,
 }
 
-/// What allows a descendant to be founded.
+/// The justification for founding a descendant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Cause {
     /// No majority can exist, now or ever.
     Proof,
-    /// It was gone for as long as declared.
+    /// The quorum has been lost for the declared `recover_after`.
     Declared,
-    /// Development mode.
+    /// The timeout of development mode has expired.
     Development,
-    /// An operator asked for it.
+    /// An operator requested the recovery.
     Operator,
 }
 
 /// A descendant charter to be founded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Descendant {
-    /// Who founds it, from its own log, all of which it applies.
+    /// The member that founds the descendant, after applying all of its own log.
     pub(crate) founder: MemberId,
-    /// With whom, itself included.
+    /// All founders, including `founder`.
     pub(crate) founders: BTreeSet<MemberId>,
-    /// The last entry of that log.
+    /// The last entry in the log of `founder`.
     pub(crate) last: LogId,
-    /// What allows it.
     pub(crate) cause: Cause,
-    /// Voters that are neither reachable nor known to be dead: should they be a majority of the old
-    /// charter, or have moved on to other voters, nothing keeps them from acknowledging commands.
+    /// Voters that are neither reachable nor known to be dead. If they are a majority of the old
+    /// charter, or have promoted other voters, they can still acknowledge commands.
     pub(crate) unfenced: BTreeSet<MemberId>,
 }
 
@@ -104,7 +107,7 @@ pub(crate) struct Descendant {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub(crate) enum Waiting {
-    /// Nobody who is reachable holds the state.
+    /// No reachable member holds the state.
     #[error("no member that holds the state is reachable")]
     NoReplica,
     /// A quorum is reachable: there is nothing to recover from.
@@ -114,10 +117,9 @@ pub(crate) enum Waiting {
         .0.need
     )]
     QuorumReachable(Quorum),
-    /// A survivor knows of a later membership, which is the one to judge.
+    /// A survivor knows a later membership, on which the decision must be based.
     #[error("{member} knows of a later membership, at {log_id}")]
     LaterMembership {
-        /// The survivor.
         member: MemberId,
         /// The entry of the later membership.
         log_id: LogId,
@@ -131,7 +133,7 @@ pub(crate) enum Waiting {
         /// The voters that are not reachable.
         missing: BTreeSet<MemberId>,
     },
-    /// Too few voters are proven dead: those missing may still come back.
+    /// Too few voters are proven dead, and the missing voters may still return.
     #[error(
         "too few voters are proven dead; these may come back: {}",
         List(missing)
@@ -140,21 +142,22 @@ pub(crate) enum Waiting {
         /// The voters that are neither reachable nor known to be dead.
         missing: BTreeSet<MemberId>,
     },
-    /// So many voters died that they may have moved on to others before, unknown to the survivors.
+    /// The dead voters were numerous enough to have changed the membership without the survivors'
+    /// knowledge.
     #[error(
         "the dead may have moved on to other voters before they died: {need} members must attest that \
          they did not, {attested} do"
     )]
     MayHaveMovedOn {
-        /// Members that attest that they did not.
+        /// Number of members that attest that there is no later membership.
         attested: usize,
-        /// How many must.
+        /// Number of attestations required.
         need: usize,
     },
     /// A change of the membership was not committed, and the survivors can elect a leader without it.
     #[error("{member} has a later log without the change at {change}, and may yet be elected")]
     Undecided {
-        /// Who has the later log.
+        /// The survivor with the later log.
         member: MemberId,
         /// The entry of the change.
         change: LogId,
@@ -162,9 +165,8 @@ pub(crate) enum Waiting {
     /// The group re-forms by itself, later.
     #[error("the group re-forms by itself in {}, {}", Up(*next_in), cause.why())]
     After {
-        /// When.
+        /// Time until the group re-forms.
         next_in: Duration,
-        /// What allows it then.
         cause: Cause,
     },
 }
@@ -178,20 +180,20 @@ impl Loss {
             .collect()
     }
 
-    /// After which time the group re-forms by itself, if it does so without proof, and what allows it. A declaration
-    /// takes the place of the default, be it sooner or later.
+    /// The timeout, if any, after which the group re-forms without proof, and its cause. A declared
+    /// timeout overrides the default, whether it is shorter or longer.
     fn in_time(&self) -> Option<(Duration, Cause)> {
         let declared = self.recover_after.map(|after| (after, Cause::Declared));
         let development = !self.options.durable && self.options.founders == 1;
         declared.or(development.then_some((DEVELOPMENT, Cause::Development)))
     }
 
-    /// Whether the group re-forms by itself in time.
+    /// Whether the group re-forms by itself after a timeout.
     pub(crate) fn ends_in_time(&self) -> bool {
         self.in_time().is_some()
     }
 
-    /// Whether it has been lost for that time.
+    /// Whether the recovery timeout has expired.
     pub(crate) fn is_timed_out(&self) -> bool {
         self.in_time()
             .is_some_and(|(after, _)| self.lost_for >= after)
@@ -199,7 +201,7 @@ impl Loss {
 }
 
 impl Cause {
-    /// What makes a group re-form by itself in time.
+    /// Describes where the recovery timeout comes from.
     fn why(self) -> &'static str {
         match self {
             Self::Development => "in development mode",
@@ -208,7 +210,7 @@ impl Cause {
     }
 }
 
-/// The descendant to found now, or why none is.
+/// Returns the descendant to found now, or the reason to wait.
 pub(crate) fn refound(loss: &Loss) -> Result<Descendant, Waiting> {
     let (founder, replica) = best(&loss.survivors).ok_or(Waiting::NoReplica)?;
     let known = loss.membership.log_id;
@@ -239,7 +241,7 @@ fn best(survivors: &BTreeMap<MemberId, Replica>) -> Option<(MemberId, Replica)> 
     replicas.min_by_key(|(member, replica)| (Reverse(replica.last), *member))
 }
 
-/// What allows a descendant now.
+/// Returns the justification for founding a descendant now, or the reason to wait.
 fn cause(loss: &Loss) -> Result<Cause, Waiting> {
     if loss.operator {
         return Ok(Cause::Operator);
@@ -258,7 +260,7 @@ fn cause(loss: &Loss) -> Result<Cause, Waiting> {
     }
 }
 
-/// Whether no majority of this membership, and none of a later one, can exist besides the survivors.
+/// Checks that no majority of this or any later membership can exist apart from the survivors.
 fn proven(loss: &Loss) -> Result<(), Waiting> {
     let missing = loss.unfenced();
     let known = loss.membership.log_id;
@@ -290,9 +292,9 @@ fn proven(loss: &Loss) -> Result<(), Waiting> {
             .or(survivor)
             .is_some_and(|last| last <= known)
     };
-    // To commit a later membership takes a majority of this one. While joint, the survivors may not
-    // know whether the first set still decides alone, or the second already does: neither may have had
-    // a majority of others.
+    // Committing a later membership requires a majority of this membership. In a joint membership,
+    // the survivors may not know whether the old or the new set decides alone. So in each set, the
+    // voters that do not attest must be fewer than a majority.
     for config in loss.membership.configs() {
         let attested = config.iter().filter(attests).count();
         let need = config.len() + 1 - majority(config.len());
@@ -303,8 +305,8 @@ fn proven(loss: &Loss) -> Result<(), Waiting> {
     Ok(())
 }
 
-/// The founder and the others it founds with: survivors first, voters before learners, then newcomers;
-/// one boot a peer, and an odd number of them, or two.
+/// Chooses the founders: `founder`, surviving voters, surviving learners, then newcomers. Each peer
+/// has at most one incarnation, and the count is odd or two.
 fn founders(loss: &Loss, founder: MemberId) -> BTreeSet<MemberId> {
     let fit = |replica: &Replica| replica.writer && (replica.durable || !loss.options.durable);
     let mut others = loss.survivors.iter();

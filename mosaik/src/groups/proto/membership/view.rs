@@ -1,4 +1,4 @@
-//! What the planner looks at: the membership, what is known of each member, and the options.
+//! The planner's input: the membership, facts about each member, and the options.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,32 +10,34 @@ use serde::{Deserialize, Serialize};
 pub(crate) use crate::groups::proto::log_id::LogId;
 use crate::id::MemberId;
 
-/// Most voters that a group may ask for: beyond, each commit waits for more copies than faults warrant.
+/// Maximum number of voters. With more, each commit would wait for more copies than fault tolerance
+/// warrants.
 pub(crate) const MAX_VOTERS: usize = 9;
-/// Learners kept in the membership besides those on their way to becoming voters.
+/// Number of learners kept in addition to the learners that are about to become voters.
 pub(crate) const SPARES: usize = 2;
-/// Fewest voters that silence may shrink a group to, and the number below which live writers all vote.
+/// Silence never shrinks a group below this number of voters. In a smaller group, all live writers
+/// vote.
 pub(crate) const FEWEST: usize = 3;
-/// Entries that a learner may be behind the commit index and still become a voter: one append batch, so
-/// that what it lacks is on its way already, whatever the load and the length of the link.
+/// Limit on how many entries a learner may lag the commit index and still become a voter. This is
+/// one append batch, so the missing entries are already in flight, whatever the load and latency.
 pub(crate) const CAUGHT_UP: u64 = 1024;
-/// How long after an attempt to hand leadership to a better suited voter the next one is made.
+/// Delay between attempts to transfer leadership to a voter with a higher preference.
 pub(crate) const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
-/// How long a voter that a leader on its way out hands over to may take to be elected, before that is tried again.
+/// How long a leaving leader waits for its successor's election before it retries the transfer.
 pub(crate) const HAND_OVER_TIME: Duration = Duration::from_millis(200);
 
 /// The effective membership of a Raft group: the last one in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Membership {
-    /// The entry that it is in: every change is conditional on it.
+    /// The entry that holds this membership. Every change is conditional on this id.
     pub(crate) log_id: LogId,
     /// Whether that entry is committed.
     pub(crate) committed: bool,
-    /// The voters being left, while joint: both sets must then agree.
+    /// The old voters of a joint membership. Both sets must then agree.
     pub(crate) leaving: Option<BTreeSet<MemberId>>,
-    /// The voters, or those being moved to while joint.
+    /// The voters; in a joint membership, the new voters.
     pub(crate) voters: BTreeSet<MemberId>,
-    /// Those that get the log and do not vote.
+    /// Members that receive the log but do not vote.
     pub(crate) learners: BTreeSet<MemberId>,
 }
 
@@ -50,12 +52,12 @@ impl Membership {
         self.configs().any(|config| config.contains(member))
     }
 
-    /// Whether one votes alone, and needs nobody to confirm what it does.
+    /// Whether there is a single voter, which needs no confirmation from other members.
     pub(crate) fn one_votes(&self) -> bool {
         self.leaving.is_none() && self.voters.len() == 1
     }
 
-    /// Everybody in it: voters and learners.
+    /// All voters and learners.
     pub(crate) fn members(&self) -> BTreeSet<MemberId> {
         let voters = self.configs().flatten();
         voters.chain(&self.learners).copied().collect()
@@ -71,63 +73,62 @@ pub(crate) enum Role {
     Observer,
 }
 
-/// What a member declared about leading.
+/// A member's declared preference for being leader.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub(crate) enum Preference {
-    /// Leads only if nobody else can.
+    /// Leads only if no other voter can.
     Avoid,
-    /// Does not mind.
+    /// No preference.
     #[default]
     Neutral,
     /// Leads whenever it can.
     Prefer,
 }
 
-/// What is known of the program that a member runs.
+/// Whether a member's program supports the commands used so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Program {
-    /// It knows all commands that were used.
+    /// The program supports all used commands.
     Current,
-    /// It has not said what it knows.
+    /// The member has not announced its commands.
     Unheard,
-    /// It lacks one: it cannot apply the log, and stops there.
+    /// The program lacks a used command, and stops applying the log at that command.
     Outdated,
 }
 
-/// What the leader knows of one member.
+/// The leader's knowledge about one member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Facts {
-    /// How it joined.
     pub(crate) role: Role,
-    /// Whether it has a data directory.
+    /// Whether the member has a data directory.
     pub(crate) durable: bool,
-    /// The last log index known to be on it; none while nothing has been acknowledged.
+    /// The last log index known to be replicated to the member; `None` before the first
+    /// acknowledgement.
     pub(crate) matched: Option<u64>,
-    /// How long nothing was heard from it: by the [silence clock](super::FailureDetector) for a member of the
-    /// membership, by its bond for one outside. Zero for the leader.
+    /// How long the member has been silent; zero for the leader. Measured by the [failure
+    /// detector](super::FailureDetector) inside the membership, and by the peer session outside it.
     pub(crate) silent_for: Duration,
-    /// Whether a newer boot of its peer was admitted and its own connection is dead.
+    /// Whether a newer incarnation of the peer was admitted and this member's connection is dead.
     pub(crate) superseded: bool,
-    /// Whether its signed departure was seen; for the leader, whether it is about to shut down.
+    /// Whether the member's signed departure was received. For the leader, whether it is about to
+    /// shut down.
     pub(crate) departed: bool,
-    /// Whether it asked to leave the group for good.
+    /// Whether the member asked to leave the group for good.
     pub(crate) leaving: bool,
-    /// What it declared about leading.
     pub(crate) preference: Preference,
-    /// The program that it runs.
     pub(crate) program: Program,
 }
 
-/// The options of a group that bear on its roster.
+/// The group options that affect membership.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Options {
-    /// Voters to aim at: odd, up to [`MAX_VOTERS`]. Default 5.
+    /// Target number of voters: odd, up to [`MAX_VOTERS`]. Default 5.
     pub(crate) voters: usize,
-    /// Founders of the charter: silence never shrinks the voters below them. Default 1.
+    /// Number of founders. Silence never shrinks the voter count below this. Default 1.
     pub(crate) founders: usize,
-    /// Whether the charter keeps its log on disk. Default no.
+    /// Whether the charter keeps its log on disk. Default `false`.
     pub(crate) durable: bool,
     /// Silence after which a voter may be replaced and a learner is dropped. Default 30 s.
     pub(crate) evict_after: Duration,
@@ -148,7 +149,6 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Checks that the options make sense together.
     pub(crate) fn check(&self) -> Result<(), OptionsError> {
         if self.voters > MAX_VOTERS || self.voters.is_multiple_of(2) {
             return Err(OptionsError::Voters(self.voters));
@@ -162,12 +162,12 @@ impl Options {
         Ok(())
     }
 
-    /// Voters to aim at: never fewer than the founders, and odd.
+    /// The effective target number of voters: odd, and at least the number of founders.
     pub(crate) fn target(&self) -> usize {
         self.voters.max(self.founders) | 1
     }
 
-    /// Fewest voters that silence or a lost log may shrink the group to without a replacement.
+    /// Minimum voter count when silent or superseded voters are removed without replacement.
     pub(crate) fn fewest(&self) -> usize {
         self.founders.max(FEWEST)
     }
@@ -188,47 +188,46 @@ pub(crate) enum OptionsError {
     EvictAfter(Duration),
 }
 
-/// What became of a member, as far as the leader can tell.
+/// The leader's assessment of a member, ordered from live to certainly gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Fate {
-    /// Heard from lately.
+    /// Responded recently.
     Live,
-    /// Not heard from lately, or shut down with its data: no reason yet to do without it.
+    /// Has not responded recently, or shut down with its data. Not yet removable.
     Quiet,
     /// Silent for `evict_after`.
     Silent,
-    /// Left for good, only observes by now, or departed without a log to come back with.
+    /// Left for good, became an observer, or departed without a durable log.
     Left,
-    /// A newer boot of its peer took its place: its log is lost.
+    /// Replaced by a newer incarnation of the same peer. The member's log is lost.
     Superseded,
 }
 
-/// What the leader knows at one moment. Only the leader of a term makes one.
+/// The leader's knowledge at one instant. Only the leader of a term builds a view.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct View {
-    /// Milliseconds of a clock that never goes back while this leader leads.
+    /// Milliseconds on a clock that is monotonic throughout this leadership.
     pub(crate) now: u64,
-    /// The leader itself.
     pub(crate) leader: MemberId,
-    /// Whether a majority confirmed the leader lately: see [`Silence::confirmed`](super::FailureDetector).
+    /// Whether a majority confirmed the leader recently: see
+    /// [`FailureDetector::confirmed`](super::FailureDetector).
     pub(crate) confirmed: bool,
     /// The commit index.
     pub(crate) commit: u64,
     /// The effective membership.
     pub(crate) membership: Membership,
-    /// What is known of each member of the membership, and of each bonded member outside it.
+    /// Facts about each member of the membership, and each connected member outside it.
     pub(crate) facts: BTreeMap<MemberId, Facts>,
-    /// When this leader last proposed a change that [evicts](super::Change::evicts); none since its
-    /// election.
+    /// When this leader last proposed a change that [evicts](super::Change::evicts); `None` if it
+    /// has not since its election.
     pub(crate) last_eviction: Option<u64>,
-    /// When this leader last tried to hand over; none since its election.
+    /// When this leader last attempted a leadership transfer; `None` if it has not since its
+    /// election.
     pub(crate) last_hand_over: Option<u64>,
-    /// The options.
     pub(crate) options: Options,
 }
 
 impl View {
-    /// What became of a member.
     pub(crate) fn fate(&self, member: &MemberId) -> Fate {
         let Some(facts) = self.facts.get(member) else {
             return Fate::Quiet;
@@ -265,13 +264,13 @@ impl View {
         })
     }
 
-    /// What is known of the program that a member runs.
     pub(crate) fn program(&self, member: &MemberId) -> Program {
         let facts = self.facts.get(member);
         facts.map_or(Program::Unheard, |facts| facts.program)
     }
 
-    /// Entries that a member is behind the commit index; none while nothing is known to be on it.
+    /// Number of entries by which a member lags the commit index; `None` before its first
+    /// acknowledgement.
     pub(crate) fn lag(&self, member: &MemberId) -> Option<u64> {
         let matched = self.facts.get(member)?.matched?;
         Some(self.commit.saturating_sub(matched))
@@ -282,14 +281,13 @@ impl View {
         *member == self.leader || self.lag(member).is_some_and(|lag| lag < CAUGHT_UP)
     }
 
-    /// What a member declared about leading.
     pub(crate) fn preference(&self, member: &MemberId) -> Preference {
         let facts = self.facts.get(member);
         facts.map(|facts| facts.preference).unwrap_or_default()
     }
 
-    /// Fewest voters at any time: three, or all live writers that can vote if they are fewer, or what
-    /// the options ask for if that is.
+    /// The minimum voter count at any time: the smallest of three, the target, and the number of
+    /// live writers that can vote.
     pub(crate) fn floor(&self) -> usize {
         let most = FEWEST.min(self.options.target());
         let able = |m: &MemberId| self.membership.votes(m) || self.program(m) != Program::Outdated;
@@ -297,7 +295,6 @@ impl View {
         self.facts.keys().filter(live).take(most).count()
     }
 
-    /// How long ago a moment was.
     pub(crate) fn since(&self, moment: u64) -> Duration {
         Duration::from_millis(self.now.saturating_sub(moment))
     }

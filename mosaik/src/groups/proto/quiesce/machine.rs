@@ -1,4 +1,4 @@
-//! What ends a rest and what begins one, as one member decides it.
+//! One member's state machine for quiescing and waking.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,47 +7,45 @@ use serde::{Deserialize, Serialize};
 use super::super::log_id::LogId;
 use crate::id::MemberId;
 
-/// The longest rest: then the leader looks after everybody again, whether or not something has happened.
+/// Maximum time that a group stays quiesced. The leader then wakes all members, even if nothing has
+/// happened.
 pub(super) const LONGEST: Duration = Duration::from_secs(120);
 
-/// What is the same for all who rest: whoever finds it changed rests no longer.
+/// The Raft state that all quiesced members share. A member wakes if its own state changes from
+/// this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Pact {
-    /// The term.
     pub(crate) term: u64,
-    /// The last entry; it is committed.
+    /// The last log entry, which is committed.
     pub(crate) last: LogId,
 }
 
-/// What members say to each other about resting.
+/// A message of the quiescence protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// The leader: rest with me.
+    /// The leader asks a member to quiesce.
     Rest(Pact),
-    /// Another member: I do.
+    /// The member confirms that it has quiesced.
     Resting(Pact),
-    /// Rest no longer.
+    /// Wakes the receiver, or declines a request to quiesce.
     Stir,
 }
 
-/// How a member stands.
+/// The local member's current Raft state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Facts {
-    /// The member.
     pub(crate) me: MemberId,
-    /// Who leads in the term.
     pub(crate) leader: Option<MemberId>,
-    /// The term.
     pub(crate) term: u64,
     /// The last entry of the log.
     pub(crate) last: Option<LogId>,
-    /// Everything up to it is committed.
+    /// The last committed entry.
     pub(crate) committed: Option<LogId>,
-    /// The other members.
     pub(crate) others: BTreeSet<MemberId>,
-    /// For a leader: whether all others are connected and hold the log, and the roster is as it shall be.
+    /// On the leader: whether all other members are connected and caught up, and no membership
+    /// change is due.
     pub(crate) settled: bool,
-    /// Counts what was asked of the member that leaves no entry.
+    /// Number of requests to this member that append no log entry.
     pub(crate) asked: u64,
 }
 
@@ -65,51 +63,50 @@ impl Facts {
     }
 }
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Event {
-    /// Nothing in particular; time may have passed, or the facts may have changed.
+    /// Time may have passed, or the facts may have changed.
     Look,
-    /// A member has said something.
+    /// A message arrived from a member.
     Said(MemberId, Message),
-    /// The group has something to do, or somebody has come or gone.
+    /// The group has work to do, or a member has connected or disconnected.
     Stirred,
-    /// A node of a member that rests with this one shows itself no longer.
+    /// The node heartbeats of a watched member have stopped.
     Silent,
 }
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Output {
-    /// Tell a member.
     Tell(MemberId, Message),
-    /// Stop the clock of Raft, and the heartbeats.
+    /// Pause Raft's timers and heartbeats.
     Still,
-    /// Beat again, if this member leads. The clock stands still yet.
+    /// Resume heartbeats if this member leads. Raft's timers stay paused.
     Wake,
-    /// Let the clock of Raft run again.
+    /// Resume Raft's timers.
     Run,
 }
 
-/// Durations that decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Timing {
-    /// How long nothing has to happen before a group rests.
+    /// How long a group must be idle before it quiesces.
     pub(crate) after: Duration,
-    /// How long members may take to agree to rest, and a leader to beat again.
+    /// How long members may take to agree to quiesce, and how long a woken leader may take to send
+    /// a heartbeat.
     pub(crate) patience: Duration,
 }
 
-/// Whom a member has to show itself to, and whom it has to hear from.
+/// The node heartbeats that a member must send and expect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Watch {
-    /// The members to show oneself to.
+    /// The members that must receive this node's heartbeats.
     pub(crate) show: BTreeSet<MemberId>,
-    /// Whether the rest ends when one of them falls silent.
+    /// Whether to wake if one of these members falls silent.
     pub(crate) hear: bool,
 }
 
-/// One member's part in resting. Moments are milliseconds of one clock that never goes back.
+/// One member's quiescence state. Times are milliseconds on one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quiesce {
     timing: Timing,
@@ -118,9 +115,10 @@ pub(crate) struct Quiesce {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum State {
-    /// Raft runs. For a leader: since when nothing has happened, and as how it stood.
+    /// Raft is running. An idle leader records when it became idle, with its Raft state and request
+    /// count at that time.
     Awake(Option<(u64, Pact, u64)>),
-    /// A leader waits until all rest.
+    /// The leader waits for all other members to quiesce.
     Asking {
         pact: Pact,
         since: u64,
@@ -128,35 +126,35 @@ enum State {
         others: BTreeSet<MemberId>,
         resting: BTreeSet<MemberId>,
     },
-    /// It rests, with these.
+    /// This member is quiesced together with the members in `with`.
     Resting {
         pact: Pact,
         since: u64,
         leader: MemberId,
         with: BTreeSet<MemberId>,
     },
-    /// A follower was woken, and gives the leader time to beat.
+    /// A woken follower gives the leader time to send a heartbeat.
     Waking { until: u64 },
 }
 
 impl Quiesce {
-    /// The part of a member whose Raft begins to run.
+    /// Starts in the awake state.
     pub(crate) fn new(timing: Timing) -> Self {
         let state = State::Awake(None);
         Self { timing, state }
     }
 
-    /// Changes how long nothing has to happen before the group rests.
+    /// Sets how long the group must be idle before it quiesces.
     pub(crate) fn rest_after(&mut self, idle: Duration) {
         self.timing.after = idle;
     }
 
-    /// Whether the member rests.
+    /// Whether this member is quiesced.
     pub(crate) fn rests(&self) -> bool {
         matches!(self.state, State::Resting { .. })
     }
 
-    /// Whom to show oneself to, as long as this is so.
+    /// The node heartbeats that the current state requires.
     pub(crate) fn watch(&self) -> Watch {
         match &self.state {
             State::Awake(_) | State::Waking { .. } => Watch::default(),
@@ -171,7 +169,7 @@ impl Quiesce {
         }
     }
 
-    /// When to look at the latest.
+    /// The latest time at which `handle` must be called again.
     pub(crate) fn deadline(&self) -> Option<u64> {
         match &self.state {
             State::Awake(quiet) => quiet.map(|(since, ..)| after(since, self.timing.after)),
@@ -181,13 +179,13 @@ impl Quiesce {
         }
     }
 
-    /// Takes in what happened, and how the member stands now.
+    /// Processes an event, given the member's current Raft state.
     pub(crate) fn handle(&mut self, now: u64, facts: &Facts, event: Event) -> Vec<Output> {
         let mut out = Vec::new();
         match event {
             Event::Look => {}
             Event::Stirred => self.stir(now, facts, true, &mut out),
-            // Whoever is left finds out by itself who leads.
+            // A follower notifies no one: the remaining members find a leader by themselves.
             Event::Silent => self.stir(now, facts, facts.leads(), &mut out),
             Event::Said(from, Message::Rest(pact)) => self.asked(now, facts, from, pact, &mut out),
             Event::Said(from, Message::Resting(pact)) => {
@@ -207,7 +205,7 @@ impl Quiesce {
         }
         self.look(now, facts, &mut out);
         if event == Event::Silent && matches!(self.state, State::Waking { .. }) {
-            // It waited long enough to be sure.
+            // Detecting the silence already took long enough, so skip the grace period.
             self.run(&mut out);
         }
         out
@@ -257,7 +255,8 @@ impl Quiesce {
                 let same = facts.pact() == Some(*pact) && facts.leader == Some(*leader);
                 let leads = facts.leads();
                 if !same {
-                    // Raft has heard of the change from whoever made it: its clock is fresh.
+                    // Raft has just received the change from another member, so its timers are
+                    // fresh.
                     let with = std::mem::take(with);
                     self.wake(with.into_iter().filter(|_| leads), out);
                     self.run(out);
@@ -273,7 +272,7 @@ impl Quiesce {
         }
     }
 
-    /// A leader asks all others to rest with it.
+    /// Asks all other members to quiesce. Called on the leader.
     fn ask(&mut self, now: u64, facts: &Facts, pact: Pact, out: &mut Vec<Output>) {
         if facts.others.is_empty() {
             return self.rest(now, facts, pact, BTreeSet::new(), out);
@@ -289,7 +288,7 @@ impl Quiesce {
         };
     }
 
-    /// A leader asks this member to rest with it.
+    /// Handles a leader's request to quiesce.
     fn asked(
         &mut self,
         now: u64,
@@ -327,14 +326,14 @@ impl Quiesce {
         };
     }
 
-    /// Ends the rest of this member, and of those that it rests with if they are to be told.
+    /// Wakes this member. If `notify` is true, also wakes the members that it quiesced with.
     fn stir(&mut self, now: u64, facts: &Facts, tell: bool, out: &mut Vec<Output>) {
         match &mut self.state {
             State::Awake(quiet) => *quiet = None,
             State::Waking { .. } => {}
             State::Asking { others, .. } => {
                 let others = std::mem::take(others);
-                // Its own clock never stood still.
+                // The leader has not paused its own timers yet.
                 out.extend(
                     others
                         .into_iter()
@@ -366,12 +365,11 @@ impl Quiesce {
     }
 }
 
-/// The moment so long after another.
 fn after(moment: u64, time: Duration) -> u64 {
     moment.saturating_add(millis(time))
 }
 
-/// In whole milliseconds, as moments are counted here.
+/// Converts to whole milliseconds, the time unit of this module.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

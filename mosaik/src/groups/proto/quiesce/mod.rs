@@ -1,17 +1,23 @@
-//! Quiescing: a group that has nothing to do rests, so that a thousand of them cost next to nothing.
+//! Quiescence: an idle group pauses Raft, so that a thousand idle groups cost almost nothing.
 //!
-//! A leader to whom nothing happened for a while, and whose log all other members hold to the last entry, asks
-//! them to rest with it. Each stops its clock of Raft and says so; once all have, the leader stops its own, and
-//! with it its heartbeats. From then on the nodes show each other that they are there, once for all the groups
-//! that rest between them. Whatever happens ends the rest of all: something to do, a member that comes, goes or
-//! falls silent, another term.
+//! If a leader has been idle for a while and all members hold its whole log, it asks them to
+//! quiesce. Each member pauses its Raft timers and confirms. Once all have confirmed, the leader
+//! pauses its own timers and heartbeats. The nodes then exchange node heartbeats, shared by all
+//! quiesced groups between them. Any event wakes the whole group: new work, a new term, or a member
+//! that arrives, leaves or falls silent.
 //!
-//! Raft's safety asks nothing of its clocks, so that whatever is wrong here can only cost time. What is to be
-//! right is that nobody rests whom no leader would wake: a follower rests only with the leader of its term and
-//! at the same last entry, and only as long as it hears from that leader's node; a leader rests only as long as
-//! it hears from all; and a rest ends after [`LONGEST`] in any case. A follower that was woken lets its clock run
-//! only once the leader had the time for a heartbeat: else it would stand for election against a leader that is
-//! well. After CockroachDB's quiescence of ranges.
+//! Raft's safety does not depend on timers, so a bug here can only cost time. For liveness, no
+//! member may stay quiesced without a leader that would wake it:
+//!
+//! - A follower quiesces only with the leader of its term, and only at the same last entry.
+//! - A follower stays quiesced only while it receives heartbeats from the leader's node.
+//! - A leader stays quiesced only while it receives node heartbeats from all members.
+//! - Quiescence ends after [`LONGEST`] in any case.
+//!
+//! A woken follower resumes its timers only after the leader has had time to send a heartbeat.
+//! Otherwise the follower would campaign against a healthy leader.
+//!
+//! The design follows CockroachDB's range quiescence.
 
 mod machine;
 #[cfg(test)]

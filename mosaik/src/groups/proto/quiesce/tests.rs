@@ -1,4 +1,4 @@
-//! A leader and two followers, and what each does.
+//! Tests of quiescence with a leader and two followers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +30,7 @@ fn pact(index: u64) -> Pact {
     }
 }
 
-/// A member, how it stands, and what became of its outputs.
+/// A member, its Raft state, and the effects of its outputs.
 struct Member {
     quiesce: Quiesce,
     facts: Facts,
@@ -38,11 +38,11 @@ struct Member {
     runs: bool,
 }
 
-/// Members that hear each other at once.
+/// Members with instant message delivery.
 struct Group {
     now: u64,
     members: BTreeMap<MemberId, Member>,
-    /// What is said to whom is lost.
+    /// Messages to these members are dropped.
     deaf: BTreeSet<MemberId>,
 }
 
@@ -85,7 +85,7 @@ impl Group {
         self.members.get_mut(&member(n)).unwrap()
     }
 
-    /// Something happens to a member, and all that follows from it at once.
+    /// Delivers an event to member `n`, followed by all resulting messages.
     fn happens(&mut self, n: u8, event: Event) {
         let mut queue = vec![(member(n), event)];
         while !queue.is_empty() {
@@ -118,7 +118,7 @@ impl Group {
         self.look();
     }
 
-    /// All look, and nothing happens for long enough.
+    /// Polls all members and lets the idle time pass.
     fn idle(&mut self) {
         self.look();
         self.pass(AFTER);
@@ -203,7 +203,7 @@ fn who_stands_otherwise_keeps_all_awake() {
         change(&mut group.of(3).facts);
         group.idle();
         assert_eq!(group.resting(), [false; 3]);
-        // The one that had agreed runs again, once the leader had the time to beat.
+        // The follower that had agreed resumes once the leader has had time to send a heartbeat.
         group.pass(PATIENCE);
         assert_eq!(group.running(), [true; 3]);
     }
@@ -214,7 +214,7 @@ fn who_does_not_answer_keeps_all_awake() {
     let mut group = Group::new(3);
     group.deaf.insert(member(3));
     group.idle();
-    // The leader waits, and runs; the other rests already and watches it.
+    // The leader keeps running while it waits. Member 2 is already quiesced and watches the leader.
     assert_eq!(group.resting(), [false, true, false]);
     assert!(!group.of(1).quiesce.watch().hear);
     assert!(group.of(1).quiesce.watch().show.contains(&member(2)));
@@ -231,14 +231,14 @@ fn whoever_has_something_to_do_wakes_all() {
         group.idle();
         group.happens(n, Event::Stirred);
         assert_eq!(group.resting(), [false; 3], "woken by {n}");
-        // A follower does not stand for election before the leader had the time to beat.
+        // A follower does not campaign before the leader has had time to send a heartbeat.
         assert_eq!(group.running(), [true, false, false], "woken by {n}");
         assert!(group.members.values().all(|one| !one.still));
         group.pass(PATIENCE - 1);
         assert_eq!(group.running(), [true, false, false]);
         group.pass(1);
         assert_eq!(group.running(), [true; 3]);
-        // And they rest again.
+        // The group quiesces again.
         group.idle();
         assert_eq!(group.resting(), [true; 3]);
     }
@@ -273,7 +273,7 @@ fn followers_of_a_leader_that_fell_silent_run_at_once() {
     group.deaf.insert(member(1));
     group.happens(2, Event::Silent);
     assert!(group.of(2).runs && !group.of(2).still);
-    // They do not wake each other: each decides by what it hears.
+    // Followers do not wake each other. Each detects the silence by itself.
     assert_eq!(group.resting(), [true, false, true]);
     group.happens(3, Event::Silent);
     assert!(group.of(3).runs);

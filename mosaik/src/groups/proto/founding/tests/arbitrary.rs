@@ -1,4 +1,4 @@
-//! Whatever is said to it, the protocol neither panics nor grows beyond its limits.
+//! Arbitrary input never makes the protocol panic or exceed its limits.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -127,7 +127,7 @@ fn check_bounds(founding: &Founding) -> Result<(), TestCaseError> {
         told.handle(Input::Appended(charter_id), &mut out);
         prop_assert!(
             told == *founding && out.is_empty(),
-            "it was of no use to tell"
+            "`Appended` had an effect although no entry was awaited"
         );
     }
     let announcers = founding.heard.as_ref().map_or(0, |h| h.announcers.len());
@@ -139,7 +139,7 @@ fn check_bounds(founding: &Founding) -> Result<(), TestCaseError> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
-    /// Rounds only grow, nothing is said before it is on disk, and sets stay within their limits.
+    /// Rounds only grow, nothing is sent before it is persisted, and sets stay within their limits.
     #[test]
     #[ignore = "long"]
     fn no_input_panics_or_grows_anything(

@@ -1,8 +1,10 @@
-//! A model of several established charters that meet, under crashes, restarts, and claims that are old, late or doubled.
+//! A model of several established charters that meet, under crashes, restarts, and stale, delayed
+//! or duplicated claims.
 //!
-//! A peer that founded several charters runs one of them at a time, as if its disk were exchanged. A charter commits while
-//! a majority of its founders runs it. Whatever was ever claimed may be heard at any time, again and again, and so may an
-//! entry that was proposed be committed. Who ends, and who joins what, the shipping rules say.
+//! A peer that founded several charters runs one at a time, as if its disk were swapped. A charter
+//! can commit while a majority of its founders runs it. Any past claim may be delivered, and any
+//! proposed entry committed, at any time and repeatedly. The production rules decide which charter
+//! ends and which charter a newcomer joins.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,14 +19,14 @@ use super::{
 };
 use crate::groups::proto::timing::Timing;
 
-/// What may happen in a run.
+/// The bounds of a model run.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     /// The peers that founded each charter, the oldest first.
     founders: &'static [[usize; 3]],
-    /// Starts of a peer after it was stopped, altogether.
+    /// Total number of restarts of stopped peers.
     starts: usize,
-    /// Orders of an operator that a charter ends.
+    /// Number of admin requests to end a charter.
     orders: usize,
     /// Whether the group is in development mode.
     unattended: bool,
@@ -44,16 +46,16 @@ const TWO: Plan = Plan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Log {
     commands: bool,
-    /// For which other one it has ended.
+    /// The winner, if this charter has ended.
     ended: Option<usize>,
-    /// Whether an operator ordered that.
+    /// Whether an admin request ended the charter.
     ordered: bool,
 }
 
-/// What a member claimed of a charter that had a quorum: which, and whether it had commands.
+/// A claim about a charter that had a quorum: its index, and whether it had commands.
 type Claimed = (usize, bool);
 
-/// An entry that ends a charter, and whether an operator ordered it.
+/// An entry that ends a charter. `ordered` is true if an operator requested it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct End {
     of: usize,
@@ -67,7 +69,7 @@ struct End {
 struct Newcomer {
     joined: Option<usize>,
     online: bool,
-    /// Whether its users have seen a second history although the first was there.
+    /// Whether the node's users saw a second history while the first still existed.
     misled: bool,
 }
 
@@ -92,13 +94,13 @@ enum Action {
     Propose(usize, Claimed),
     Order(usize, Claimed),
     Commit(End),
-    /// The newcomer hears of its first charter.
+    /// The newcomer receives its first announcement.
     Hear(usize),
-    /// It looks at all that are announced.
+    /// The newcomer compares all announced charters.
     Look,
-    /// It is online under the charter that it joined.
+    /// The newcomer comes online under the charter that it joined.
     Online,
-    /// The leader of that charter takes it for another member, so that it begins anew.
+    /// The leader treats the newcomer as a different member, so the newcomer starts over.
     Begin,
 }
 
@@ -121,7 +123,7 @@ impl State {
         rival(charter, self.serves(charter), self.logs[charter].commands)
     }
 
-    /// The charter that the newcomer joins if it begins anew.
+    /// The charter that the newcomer joins if it starts over.
     fn begun(&self) -> Option<usize> {
         let announced = (0..self.logs.len()).filter(|c| self.is_announced(*c));
         let announced: Vec<Rival> = announced.map(|charter| self.described(charter)).collect();
@@ -130,7 +132,7 @@ impl State {
         (0..self.logs.len()).find(|c| charter_id(*c) == first.charter.charter_id)
     }
 
-    /// The charter that the newcomer joins once it has looked.
+    /// The charter that the newcomer joins after comparing all announcements.
     fn looked(&self) -> Option<usize> {
         let joined = self.newcomer.joined?;
         let others = (0..self.logs.len()).filter(|c| *c != joined && self.is_announced(*c));
@@ -142,7 +144,7 @@ impl State {
     }
 }
 
-/// A charter that was claimed. Later ones have served longer: they were not interrupted.
+/// A claimed charter. Younger charters have served longer, because they were not interrupted.
 fn rival(charter: usize, serves: bool, commands: bool) -> Rival {
     let mut rival = Rival::silent(Charter {
         charter_id: charter_id(charter),
@@ -162,7 +164,7 @@ fn rival(charter: usize, serves: bool, commands: bool) -> Rival {
 }
 
 impl Plan {
-    /// What may be proposed for a claim that is heard.
+    /// The entry, if any, that charter `of` may propose after it receives a claim.
     fn end(&self, state: &State, of: usize, claimed: Claimed, ordered: bool) -> Option<End> {
         let (winner, commands) = claimed;
         let other = rival(winner, true, commands);
@@ -289,14 +291,14 @@ impl Model for Plan {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::<Self>::always("one goes on", |_, state| {
+            Property::<Self>::always("one charter continues", |_, state| {
                 state.logs.iter().any(|log| log.ended.is_none())
             }),
-            Property::<Self>::always("no command ends without an order", |plan, state| {
+            Property::<Self>::always("commands end only on request", |plan, state| {
                 let mut ended = state.logs.iter().filter(|log| log.ended.is_some());
                 plan.unattended || ended.all(|log| log.ordered || !log.commands)
             }),
-            Property::<Self>::always("a majority goes on committing", |plan, state| {
+            Property::<Self>::always("a majority keeps committing", |plan, state| {
                 let mut charters = 0..state.logs.len();
                 plan.unattended
                     || charters.all(|c| {
@@ -310,7 +312,7 @@ impl Model for Plan {
                 state.newcomer.online || !state.looked().is_some_and(waits)
             }),
             Property::<Self>::always("one history", |_, state| !state.newcomer.misled),
-            Property::<Self>::always("no circle", |_, state| {
+            Property::<Self>::always("no cycle", |_, state| {
                 (0..state.logs.len()).all(|first| {
                     let next = |charter: &usize| state.logs[*charter].ended;
                     let ends = std::iter::successors(Some(first), next);
@@ -338,7 +340,7 @@ fn check(name: &str, plan: Plan) {
 fn two_charters_never_both_end_and_commands_end_neither() {
     check("two charters", TWO);
     check(
-        "two charters, an order",
+        "two charters, an admin request",
         Plan {
             orders: 1,
             starts: 1,

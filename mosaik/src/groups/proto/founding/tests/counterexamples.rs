@@ -1,17 +1,18 @@
-//! What the protocol does not promise, and what it would break without its rules: each is found.
+//! Counterexamples that show the limits of the protocol's guarantees, and why its rules are needed.
 
 use stateright::{Checker, Model};
 
 use super::model::{Action, Plan};
 
-/// Searches for a run that establishes two charters, neither of them lost, and returns what happens in it.
+/// Searches for a run that establishes two charters, neither of them lost, and returns its actions.
 fn find(plan: Plan) -> Vec<Action> {
     let checker = plan.checker().spawn_bfs().join();
     let found = checker.discovery("at most one charter");
     found.expect("a run with two charters").into_actions()
 }
 
-/// With twice as many boots as founders two charters need not share one: the bound is exact.
+/// With twice as many incarnations as founders, two charters can be disjoint. So the bound is
+/// tight.
 #[test]
 fn twice_as_many_boots_found_two_charters() {
     find(Plan {
@@ -37,10 +38,12 @@ fn longest_six_boots_found_two_charters_of_three() {
     assert!(checker.discovery("at most one charter").is_some());
 }
 
-/// If only a *command* in the log kept the last survivor from forgetting its charter, three boots would do
-/// for two founders: both seal and hold the leader's first entry, which the leader commits and announces;
-/// it restarts; the other forgets, and founds again with the new boot. So any entry of a leader counts,
-/// and the survivor recovers instead, by a descendant.
+/// Suppose that only a *command* in the log stopped the last survivor from forgetting its charter.
+/// Then three incarnations could establish two charters of two founders.
+///
+/// Both founders seal and hold the leader's first entry, which the leader commits and announces.
+/// The leader restarts. The follower forgets the charter and founds again with the new incarnation.
+/// So any entry from a leader counts, and the survivor founds a descendant instead.
 #[test]
 fn forgetting_a_log_without_commands_founds_two_charters() {
     let plan = Plan {

@@ -1,7 +1,7 @@
-//! From any state on without further faults: does a charter become established?
+//! Checks that a model state leads to an established charter if no further faults occur.
 //!
-//! The rest of the run is simulated with the protocol's own timers. What was in the network is lost;
-//! all machines are up and connected, each pair anew.
+//! The rest of the run is simulated with the protocol's own timers. Messages in flight are lost,
+//! all machines are up, and every pair reconnects.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +20,12 @@ use super::{
 };
 use crate::id::MemberId;
 
-/// How long the simulated rest may take.
+/// Time limit for the simulated run.
 const DEADLINE: Duration = Duration::from_secs(120);
 /// How long a message or a Raft request takes.
 const LATENCY: Duration = Duration::from_millis(1);
 
-/// Something that will happen at a member.
+/// A scheduled event of the simulation.
 #[derive(Clone, Debug)]
 enum Event {
     Input(usize, Input),
@@ -43,7 +43,7 @@ struct Run {
     now: Duration,
 }
 
-/// Whether the run from `state` on establishes a charter, or has one that some machine knows.
+/// Whether some machine knows an established charter in `state` or later in the run.
 pub(super) fn establishes(state: &State) -> bool {
     let machines = 0..state.nodes.len();
     let mut run = Run {
@@ -86,7 +86,8 @@ impl Run {
         self.next += 1;
     }
 
-    /// The timers of the state, and those that the model does not fire: each is due in full.
+    /// Schedules the state's timers and the timers that the model never fires, each with its full
+    /// delay.
     fn resume_timers(&mut self, at: usize, timers: &BTreeSet<Timer>) {
         let config = &self.nodes[at].config;
         let (timeout, resend) = (config.founding_timeout, config.resend);
@@ -177,8 +178,9 @@ impl Run {
         }
     }
 
-    /// A round of Raft: who runs a charter calls its founders; where a majority runs it, all append; where
-    /// a majority has appended, they learn that it is committed.
+    /// Simulates one round of Raft. Members that run a charter call its founders. If a majority
+    /// runs the charter, they all append. If a majority has appended, they learn that the entry is
+    /// committed.
     fn raft(&mut self) {
         let charters: BTreeMap<CharterId, Charter> = self
             .runs

@@ -1,5 +1,7 @@
-//! Models of liveness: from every state that can be reached, if no more goes wrong and all machines are up
-//! and connected, the protocol's own timers lead to an established charter within two minutes.
+//! Liveness models: every reachable state leads to an established charter within two minutes.
+//!
+//! The models assume that no further faults occur and that all machines are up and connected. Only
+//! the protocol's own timers drive progress.
 
 use super::{model::Plan, safety::check};
 

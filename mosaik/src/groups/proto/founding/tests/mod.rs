@@ -1,4 +1,4 @@
-//! The rules one by one, the protocol under arbitrary input, and models that run it exhaustively.
+//! Tests of founding: individual rules, arbitrary input, and exhaustive models.
 
 mod arbitrary;
 mod charters;
@@ -34,7 +34,6 @@ fn charter_id(number: usize) -> CharterId {
     CharterId::from_bytes(bytes)
 }
 
-/// A timer that fires, with a fresh id.
 fn fired(timer: Timer, charter_id: CharterId) -> Input {
     Input::TimerFired {
         timer,

@@ -1,10 +1,13 @@
-//! The model: the shipping protocol on a few machines, under a network and a Raft that do their worst.
+//! A model that runs the production protocol on a few machines, with an adversarial network and
+//! Raft.
 //!
-//! The network is the set of all messages ever sent: any of them may be delivered at any time, again and
-//! again, or never. A timer may fire as soon as it is set; that to settle fires only when something is
-//! proposed, as it may be late. Raft is what it is to founding: a member that
-//! runs a charter may call others; a leader's entry may be appended once a majority has run it, and then
-//! by whoever runs it; the charter is *established* when a majority has appended it.
+//! The network is the set of all messages ever sent. Each message may be delivered at any time,
+//! repeatedly, or never. A timer may fire as soon as it is set. Because timers may be late, the
+//! settle timer fires only when that leads to a proposal.
+//!
+//! Raft is reduced to its effects on founding. A member that runs a charter may call other members.
+//! Once a majority has run the charter, any member that runs it may append a leader's entry. The
+//! charter is *established* when a majority has appended that entry.
 
 use std::{
     collections::{BTreeSet, hash_map::DefaultHasher},
@@ -28,35 +31,36 @@ use super::{
 };
 use crate::id::MemberId;
 
-/// What may happen in a run.
+/// The bounds of a model run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
-    /// Founders of a charter.
+    /// Number of founders of a charter.
     pub(super) founders: usize,
-    /// Machines, all up and bonded at first.
+    /// Number of machines. All are initially up and connected.
     pub(super) machines: usize,
-    /// Whether state is on disk, and a restart the same boot.
+    /// Whether state is on disk, so that a restart keeps the incarnation.
     pub(super) durable: bool,
-    /// Restarts altogether.
+    /// Total number of restarts.
     pub(super) restarts: usize,
-    /// Bonds that are lost without a restart, each noticed by one side only.
+    /// Number of connections lost without a restart. Only one side notices each loss.
     pub(super) unbonds: usize,
-    /// Charters that are proposed, besides those that recover another.
+    /// Number of proposed charters, not counting descendants.
     pub(super) charters: usize,
-    /// Whether who proposes what follows from what members were heard to be. If not, any free member may
-    /// propose to any that it is bonded with, which allows more and has far fewer states.
+    /// Whether proposals follow from the `Free` messages received. If false, any free member may
+    /// propose to any connected members, which allows more behaviours with far fewer states.
     pub(super) exact: bool,
-    /// Whether members learn that a charter is established, and announce it. If not, they are as ready
-    /// as ever to leave it.
+    /// Whether members learn that a charter is established, and announce it. If false, members
+    /// remain as willing to abandon the charter as before.
     pub(super) announce: bool,
-    /// Whether the protocol is told of entries; if not, only of commands, of which there are none.
+    /// Whether the protocol is notified of all entries. If false, it is notified only of commands,
+    /// and the model has none.
     pub(super) entries: bool,
-    /// Whether it is checked that every state can go on to an established charter.
+    /// Whether to check that every state can lead to an established charter.
     pub(super) live: bool,
 }
 
 impl Plan {
-    /// Nothing but `machines` that found with `founders`, and one charter.
+    /// A plan with one charter and no faults.
     pub(super) const fn new(founders: usize, machines: usize) -> Self {
         Self {
             founders,
@@ -73,7 +77,7 @@ impl Plan {
     }
 }
 
-/// A message in the network, small: its charter is a position in [`State::charters`].
+/// A compact message. Its charter is an index into [`State::charters`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Said {
     Free(u64),
@@ -83,19 +87,19 @@ pub(super) enum Said {
     Established(usize),
 }
 
-/// A member, small: its machine and boot.
+/// A compact member id: machine and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Boot(u8, u8);
 
-/// Something that may happen next. Numbers are machines, then charters.
+/// A step of the model. Numeric fields are machine indices, followed by charter indices.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Action {
     Deliver(Boot, usize, Said),
     Fire(usize, Timer),
-    /// To the machines that are set in the number.
+    /// The second field is a bit mask of the other founders' machines.
     Propose(usize, u8),
     Persisted(usize),
-    /// With how many of the records that were not confirmed on disk.
+    /// The second field is the number of unconfirmed records that reached the disk.
     Restart(usize, usize),
     Bond(usize, usize),
     Unbond(usize, usize),
@@ -116,7 +120,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Forgets what only matters to proposals.
+    /// Clears the state that only affects proposals.
     fn forget_gathering(&mut self) {
         self.founding.gathering = Gathering::default();
         self.timers.remove(&Timer::Settle);
@@ -136,7 +140,7 @@ impl Node {
     }
 }
 
-/// Something with its hash, which is computed once.
+/// A value with a precomputed hash.
 #[derive(Debug)]
 pub(super) struct Cached<T> {
     value: Arc<T>,
@@ -204,12 +208,12 @@ impl State {
         self.nodes[machine].founding.config.me
     }
 
-    /// Charters that were proposed.
+    /// Number of proposed charters, not counting descendants.
     fn proposed(&self) -> usize {
         self.charters.iter().filter(|c| c.parent.is_none()).count()
     }
 
-    /// Forgets messages of charters that neither end will ever care about again.
+    /// Drops messages about charters that can no longer affect the sender or the receiver.
     fn forget_messages(&mut self) {
         let is_past = |machine: usize, charter: &Charter| {
             let founding = &self.nodes[machine].founding;
@@ -241,7 +245,8 @@ impl State {
         }
     }
 
-    /// Makes states equal that differ only in what matters to further proposals.
+    /// Clears the state that only affects further proposals, so that equivalent states compare
+    /// equal.
     fn forget_gathering(&mut self) {
         self.network
             .retain(|(_, _, said)| !matches!(said, Said::Free(_)));
@@ -281,7 +286,7 @@ impl State {
         })
     }
 
-    /// Whether every boot that established the charter is dead.
+    /// Whether every incarnation that established the charter is dead.
     fn is_lost(&self, established: &Established) -> bool {
         let alive = (0..self.nodes.len()).map(|i| boot_of(self.me(i))).collect();
         established.by.is_disjoint(&alive)
@@ -293,7 +298,8 @@ impl State {
         parent.is_some_and(|p| p == ancestor || self.descends(p, ancestor))
     }
 
-    /// Of two established charters one descends from the other, or one has lost all of its memory.
+    /// The safety property: for any two established charters, one descends from the other or one is
+    /// lost entirely.
     pub(super) fn is_safe(&self) -> bool {
         let pairs = self.established.iter().enumerate();
         let mut pairs = pairs.flat_map(|(i, a)| self.established[..i].iter().map(move |b| (a, b)));
@@ -417,7 +423,8 @@ impl Plan {
         self.feed(state, at, fired(timer, charter_id));
     }
 
-    /// Who may propose what. The first charter is one for all: until then all members are alike.
+    /// Lists the possible proposals. Members are symmetric at the start, so one first proposal
+    /// represents all.
     fn proposals(&self, state: &State, actions: &mut Vec<Action>) {
         if state.charters.is_empty() {
             actions.push(Action::Propose(0, (1 << self.founders) - 2));
@@ -514,7 +521,7 @@ impl Plan {
         }
     }
 
-    /// What Raft may do at a machine.
+    /// Lists the possible Raft actions at a machine.
     fn raft(&self, state: &State, at: usize, actions: &mut Vec<Action>) {
         let node = &state.nodes[at];
         let me = boot_of(state.me(at));
@@ -548,7 +555,7 @@ impl Plan {
     }
 }
 
-/// The message that was said.
+/// Expands a compact message.
 pub(super) fn message(state: &State, said: Said) -> Message {
     match said {
         Said::Free(round) => Message::Free { round },
@@ -563,8 +570,8 @@ pub(super) fn message(state: &State, said: Said) -> Message {
     }
 }
 
-/// Puts a message into the network, unless its receiver is dead. Of what a member said of being free
-/// only the last is there, and only until it is delivered: all else is a fact for ever.
+/// Puts a message into the network, unless its receiver is dead. Only the latest `Free` message is
+/// kept, and only until delivery. All other messages state permanent facts, so they stay.
 fn post(state: &mut State, from: MemberId, to: MemberId, said: Said) {
     let (from, at) = (boot_of(from), to.peer.as_bytes()[0]);
     if state.me(usize::from(at)) != to {
@@ -578,7 +585,6 @@ fn post(state: &mut State, from: MemberId, to: MemberId, said: Said) {
     state.network.insert((from, at, said));
 }
 
-/// The small form of a member.
 fn boot_of(member: MemberId) -> Boot {
     Boot(
         member.peer.as_bytes()[0],
@@ -602,7 +608,8 @@ impl Model for Plan {
             restarts: self.restarts,
             unbonds: self.unbonds,
         };
-        // A start at which nobody sees another is the same after a while, as no message precedes it.
+        // A start without connections would reach the same state, because no message precedes a
+        // connection.
         for machine in 0..self.machines {
             let (_, out) = self.boot(member(machine, 0), Record::default());
             let node = Node::clone(&state.nodes[machine]);

@@ -1,4 +1,4 @@
-//! Each rule of the protocol, by what goes in and what comes out.
+//! Tests of each protocol rule, by inputs and outputs.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,14 +14,15 @@ use super::{
 };
 use crate::{groups::proto::timing::Timing, id::MemberId};
 
-/// A member under test, with what it has put out since it was last asked.
+/// A member under test, with the outputs that the test has not taken yet.
 struct Member {
     founding: Founding,
     out: Vec<Output>,
 }
 
 impl Member {
-    /// Machine `me` of three founders, volatile, bonded with free members on the other machines up to 3.
+    /// A volatile member on machine `me` that needs three founders. The member is connected to free
+    /// members on the other machines in `0..4`.
     fn of_three(me: usize) -> Self {
         let mut this = Self::start(me, 3, false, []);
         for other in (0..4).filter(|other| *other != me) {
@@ -59,7 +60,7 @@ impl Member {
         self.tell(fired(timer, charter_id))
     }
 
-    /// Accepts `charter` and hears of all acceptances.
+    /// Accepts `charter` and receives the acceptances of all other founders.
     fn seal(&mut self, charter: &Charter) -> Vec<Output> {
         let me = self.founding.config.me;
         let others = charter.founders.iter().filter(|m| **m != me);
@@ -128,7 +129,7 @@ fn the_lowest_proposes_the_lowest_once_enough_have_settled() {
     assert_eq!(
         sent(&second.fire(Timer::Late, 2)).len(),
         2,
-        "if the lowest is late"
+        "another member proposes if the lowest is late"
     );
 }
 
@@ -161,7 +162,7 @@ fn nothing_is_proposed_before_those_who_were_to_be_asked_have_answered() {
 }
 
 impl Member {
-    /// What it would put out.
+    /// Returns the outputs for `input` without changing this member.
     fn clone_tell(&self, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         self.founding.clone().handle(input, &mut out);
@@ -177,7 +178,7 @@ fn one_charter_is_accepted_and_others_are_refused() {
     let other = Message::Accepted(charter(2, 5));
     let out = second.hear(2, other);
     assert_eq!(sent(&out), to([2], Message::Refused(charter(2, 5))));
-    // The refusal is for ever, although it is free again.
+    // The refusal still holds after the member becomes free.
     second.hear(0, Message::Pledged(charter(1, 1)));
     assert!(second.founding.is_free());
     let out = second.hear(0, Message::Accepted(charter(2, 5)));
@@ -213,7 +214,7 @@ fn pledges_spread_and_a_blocking_set_frees() {
     assert!(pledged(&second));
     let out = second.hear(2, Message::Pledged(charter.clone()));
     assert_eq!(sent(&out), to([0, 2, 3], Message::Free { round: 1 }));
-    // Who is still bound learns that it has pledged, and who only answers is not answered.
+    // A founder that is still bound gets a pledge in response. `Refused` is never answered.
     let out = second.hear(0, Message::Pledged(charter.clone()));
     assert_eq!(sent(&out), to([0], Message::Refused(charter.clone())));
     assert!(sent(&second.hear(0, Message::Refused(charter))).is_empty());
@@ -292,7 +293,7 @@ fn the_last_one_left_forgets_or_recovers() {
     }
 }
 
-/// Whatever it runs the charter as: founder or newcomer, established or not.
+/// Holds for founders and newcomers, whether or not the charter is established.
 #[test]
 fn who_lost_its_quorum_goes_over_to_a_descendant() {
     let charter = charter(1, 1);
@@ -323,13 +324,13 @@ fn who_lost_its_quorum_goes_over_to_a_descendant() {
         assert!(!this.founding.may_answer_raft(charter_id(1)));
         this.tell(Input::Committed(charter_id(2)));
         assert_eq!(this.founding.record().established, Some(child(me)));
-        // What it held before is of no interest, and a pledge against it would be false.
+        // The member ignores the parent charter, because a pledge against it would be false.
         let out = this.hear(0, Message::Pledged(charter.clone()));
         assert!(sent(&out).is_empty());
     }
 }
 
-/// Its log is not given up for what founding hears: the driver decides what becomes of it.
+/// An announcement never makes founding discard the log. The driver makes that decision.
 #[test]
 fn sealed_member_keeps_its_log_when_it_hears_of_a_descendant() {
     let charter = charter(1, 1);
@@ -354,11 +355,12 @@ fn newcomer_changes_only_to_the_charter_that_is_preferred() {
         from: member(5, 0),
         claim: other(number),
     };
-    assert!(newcomer.tell(prefers(1)).is_empty(), "it joins none yet");
+    assert!(newcomer.tell(prefers(1)).is_empty(), "not joining yet");
     newcomer.hear(4, Message::Established(other(1)));
     assert!(newcomer.hear(5, Message::Established(other(2))).is_empty());
-    assert!(newcomer.tell(prefers(1)).is_empty(), "it joins that one");
-    // Those who hold it are cut off for a moment, and others come back first.
+    assert!(newcomer.tell(prefers(1)).is_empty(), "already joining");
+    // The charter's announcers are briefly unreachable, and another charter's announcers reconnect
+    // first.
     newcomer.tell(Input::Withdrawn(member(4, 0)));
     assert!(newcomer.hear(5, Message::Established(other(2))).is_empty());
     newcomer.hear(4, Message::Established(other(1)));
@@ -370,7 +372,7 @@ fn newcomer_changes_only_to_the_charter_that_is_preferred() {
     };
     assert_eq!(out, [Output::Leave(charter_id(1)), join]);
     newcomer.tell(Input::Committed(charter_id(2)));
-    assert!(newcomer.tell(prefers(1)).is_empty(), "it is a member");
+    assert!(newcomer.tell(prefers(1)).is_empty(), "already a member");
 }
 
 #[test]
@@ -392,7 +394,7 @@ fn a_descendant_of_another_charter_or_founder_is_ignored() {
     }
 }
 
-/// A founder that is silent is not known to be dead: the one that has sealed waits for it.
+/// A silent founder is not proven dead, so a sealed founder waits for it.
 #[test]
 fn a_silent_founder_is_waited_for_and_its_next_boot_frees() {
     let mut first = Member::of_three(0);
@@ -427,7 +429,7 @@ fn who_hears_of_an_established_charter_joins_it() {
             .tell(Input::PeerConnected(member(5, 0)))
             .contains(&announce)
     );
-    // A founder that is bound to it runs it; one that has pledged joins with a fresh boot.
+    // A bound founder runs the charter. A founder that has pledged joins as a new incarnation.
     let mut bound = Member::of_three(1);
     bound.hear(0, Message::Accepted(charter(1, 1)));
     let mut late = Member::of_three(1);
@@ -447,7 +449,7 @@ fn who_is_bound_elsewhere_pledges_joins_and_stays_bound_until_it_is_a_member() {
     let out = second.hear(4, Message::Established(claim(other)));
     assert_eq!(sent(&out), to([0, 2], Message::Pledged(charter(1, 1))));
     assert!(matches!(second.founding.status(), Status::Joining { .. }));
-    // Nobody announces it any more: it is forgotten, the pledge is not.
+    // Without announcers, the other charter is forgotten. The pledge remains.
     let forget = Output::SetTimer(Duration::from_secs(10), Timer::Forget);
     assert!(
         second
@@ -470,7 +472,7 @@ fn ended_charter_is_left_if_empty_and_resumed_on_order_if_not() {
         first.seal(&charter(1, 1));
         first.tell(Input::Committed(charter_id(1)));
         let out = first.hear(3, Message::Established(claim(winner.clone())));
-        assert!(out.is_empty(), "it keeps to its own");
+        assert!(out.is_empty(), "the member keeps its own charter");
         let winner = winner.clone();
         let out = first.tell(Input::VerdictCommitted { winner, commands });
         assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !commands);

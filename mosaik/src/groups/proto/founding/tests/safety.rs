@@ -1,4 +1,5 @@
-//! Models of safety: of two established charters one descends from the other, or is lost entirely.
+//! Safety models: for any two established charters, one descends from the other or one is lost
+//! entirely.
 
 use stateright::{Checker, Model};
 
@@ -91,7 +92,8 @@ fn two_founders_that_restart() {
     );
 }
 
-/// Three founders; what is left out to keep it small is in the other models: that a charter is announced.
+/// Three founders. Announcements are disabled to keep the state space small; other models cover
+/// them.
 const THREE: Plan = Plan {
     announce: false,
     ..Plan::new(3, 3)

@@ -1,4 +1,4 @@
-//! Which of several established charters ends, and which one a newcomer joins, in tables.
+//! Table tests of which established charter ends and which charter a newcomer joins.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -38,7 +38,7 @@ fn rival(number: usize, parent: Option<usize>, commands: bool, served: u64) -> R
     rivals.remove(0)
 }
 
-/// A charter that so many members announce.
+/// Sets the number of members that announce `rival`.
 fn held_by(members: u64, mut rival: Rival) -> Rival {
     rival.members = (0..members).map(|boot| member(0, boot)).collect();
     rival
@@ -48,7 +48,8 @@ fn held_by(members: u64, mut rival: Rival) -> Rival {
 fn charter_ends_only_where_it_is_empty_or_unattended() {
     let mut on_disk = rival(1, None, true, 99);
     on_disk.charter.terms.durable = true;
-    // Of charter 5: whether it has commands, the other, and whether it ends; attended and not.
+    // Columns: whether charter 5 has commands, the rival, and whether charter 5 ends (attended,
+    // unattended).
     let table = [
         (false, rival(9, None, true, 1), [true, true]),
         (false, rival(1, None, false, 1), [true, true]),
@@ -58,9 +59,9 @@ fn charter_ends_only_where_it_is_empty_or_unattended() {
         (true, rival(9, None, true, 99), [false, false]),
         (true, on_disk.clone(), [false, false]),
         (false, on_disk, [true, true]),
-        // A descendant is another charter, however many generations later.
+        // A descendant is treated like any other charter, whatever its generation.
         (true, rival(9, Some(5), true, 99), [false, false]),
-        // Without a quorum it ends nothing.
+        // A rival without a quorum ends no charter.
         (false, rival(1, None, true, 0), [false, false]),
         (true, rival(1, None, true, 0), [false, false]),
     ];
@@ -78,8 +79,8 @@ fn newcomer_joins_the_charter_that_most_hold_and_keeps_to_it_once_online() {
         rival(3, Some(5), true, 9),
         held_by(3, rival(4, None, true, 0)),
     ];
-    // How many hold charter 5, for how long it has served, and which one is joined instead: before it was online, and
-    // after.
+    // Columns: holders of charter 5, how long it has served, and the charter joined instead (before
+    // and after the newcomer is online).
     for (members, served, expected) in [
         (1, 0, [Some(1), Some(3)]),
         (1, 10, [Some(1), None]),
@@ -103,7 +104,7 @@ fn charters_that_as_many_hold_rank_by_age() {
     assert!(rank(1, older) < rank(1, younger));
     assert!(rank(2, older) > rank(1, younger));
     let [older, younger] = epochs.map(CharterId::in_memory);
-    assert!(rank(1, older) > rank(1, younger), "the older one goes on");
+    assert!(rank(1, older) > rank(1, younger), "the older charter wins");
     assert!(rank(1, epochs[1]) < rank(1, older));
 }
 
@@ -125,7 +126,7 @@ fn node_that_begins_anew_joins_the_charter_that_it_kept_to() {
 
 #[test]
 fn volatile_charter_is_founded_anew_next_to_an_empty_one() {
-    // The other one, and whether ours waits for an operator: in memory, and on disk.
+    // Columns: the rival, and whether our charter waits for an operator (in memory, on disk).
     for (other, expected) in [
         (rival(1, None, true, 9), [true, true]),
         (rival(1, None, false, 9), [false, true]),

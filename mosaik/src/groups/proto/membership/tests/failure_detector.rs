@@ -1,4 +1,4 @@
-//! The silence clock: tables, and a comparison with its definition on random histories.
+//! Failure detector tests: tables, and a comparison with the definition on random histories.
 
 use proptest::prelude::*;
 
@@ -15,7 +15,7 @@ fn confirmed(at: u64) -> Input {
     Input::Confirmed { at }
 }
 
-/// A leader's clock: elected at 1000 with members 1 to 3.
+/// The detector of a leader elected at 1000 with members 1 to 3, after `inputs`.
 fn clock(inputs: &[Input]) -> FailureDetector {
     let gap = Duration::from_millis(GAP);
     let mut silence = FailureDetector::new(1000, gap, set(&[1, 2, 3]));
@@ -56,7 +56,7 @@ fn a_leader_that_is_cut_off_ages_nobody() {
 fn an_old_acknowledgement_reported_again_is_no_news() {
     let again = [heard(2, 1000), confirmed(1400), heard(2, 1000)];
     check(&again, [400, 400]);
-    // One that was underway counts as of now: silence is never overstated.
+    // An acknowledgement that was in flight counts from now, so silence is never overstated.
     let late = [confirmed(1400), heard(2, 1100)];
     check(&late, [0, 400]);
 }
@@ -73,7 +73,8 @@ fn a_member_counts_from_when_it_came() {
 }
 
 proptest! {
-    /// Against the definition: the time between close confirmations, after the member was last heard.
+    /// By definition, silence is the time between close confirmations since the member's last
+    /// acknowledgement.
     #[test]
     fn silence_is_never_overstated(
         steps in prop::collection::vec((0..800u64, any::<bool>(), 0..300u64), 0..60),

@@ -1,4 +1,4 @@
-//! Tests of the roster: tables of cases, properties of random views, and an exhaustive model.
+//! Membership tests: tables of cases, properties of random views, and an exhaustive model.
 
 mod failure_detector;
 mod model;
@@ -11,24 +11,23 @@ use std::{collections::BTreeSet, time::Duration};
 use super::*;
 use crate::id::{MemberId, PeerId};
 
-/// The first boot of a peer.
+/// The first incarnation of a peer.
 fn n(peer: u8) -> MemberId {
     boot(peer, 1)
 }
 
-/// A boot of a peer.
 fn boot(peer: u8, boot: u64) -> MemberId {
     let peer = PeerId::from_bytes([peer; 32]);
     MemberId { peer, boot }
 }
 
-/// A text in which members are called `n4` for short.
+/// Formats `text` with member ids abbreviated, as in `n4`.
 fn short(text: &impl ToString) -> String {
     let name = |text: String, peer| text.replace(&n(peer).to_string(), &format!("n{peer}"));
     (0..16).fold(text.to_string(), name)
 }
 
-/// The first boots of some peers.
+/// The first incarnations of `peers`.
 fn set(peers: &[u8]) -> BTreeSet<MemberId> {
     peers.iter().copied().map(n).collect()
 }
@@ -37,10 +36,10 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// The commit index of the views of tests.
+/// The commit index in test views.
 const COMMIT: u64 = 10_000;
 
-/// What is known of a live writer that holds the whole log.
+/// The facts of a live writer that holds the whole log.
 fn live() -> Facts {
     Facts {
         role: Role::Writer,
@@ -83,7 +82,7 @@ fn view(voters: &[u8], learners: &[u8]) -> View {
 }
 
 impl View {
-    /// Changes what is known of a member.
+    /// Modifies a member's facts.
     fn with(mut self, member: MemberId, change: impl FnOnce(&mut Facts)) -> Self {
         change(self.facts.entry(member).or_insert_with(live));
         self

@@ -1,10 +1,12 @@
-//! An exhaustive model: the shipping planner as the leader of an abstract Raft group, among crashes,
-//! restarts, departures, members cut off, and changes that are lost or left half done by their leader.
+//! An exhaustive model in which the production planner leads an abstract Raft group.
 //!
-//! Raft is reduced to what bears on membership: an entry commits when a majority of each set of voters
-//! is reachable, takes effect when appended, and may be lost with its leader while uncommitted. Time is
-//! reduced to steps of silence; a crash goes unnoticed until time passes. Of the commands there is one that some
-//! members do not know, and that is used once all voters do.
+//! The faults are crashes, restarts, departures, partitions, and changes that a leader loses or
+//! leaves unfinished.
+//!
+//! Raft is reduced to its effects on membership. An entry takes effect when appended, and commits
+//! when a majority of each voter set is reachable. An uncommitted entry may be lost with its
+//! leader. Time advances in steps of silence, and a crash goes unnoticed until time passes. There
+//! is one new command that some members lack, and it is used once all voters support it.
 
 use std::{
     collections::BTreeMap,
@@ -15,13 +17,13 @@ use stateright::{Checker, Model, Property};
 
 use super::*;
 
-/// Silence of a member after so many steps.
+/// A member's silence in seconds, indexed by the number of time steps.
 const SILENCE: [u64; 4] = [0, 5, 30, 60];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Node {
     up: bool,
-    /// Reaches nobody.
+    /// Whether the node is partitioned from all other nodes.
     cut: bool,
     caught_up: bool,
     /// Index into [`SILENCE`].
@@ -44,9 +46,9 @@ const FRESH: Node = Node {
 /// A change that is not committed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Pending {
-    /// Who proposed it, or led with it last, and cannot forget it.
+    /// The last leader that proposed or inherited the change. That member cannot forget it.
     by: MemberId,
-    /// What it changes: in force again if it is lost.
+    /// The previous membership, which applies again if the change is lost.
     from: Membership,
 }
 
@@ -58,7 +60,7 @@ struct State {
     pending: Option<Pending>,
     /// Whether a silent voter was removed within `evict_after`.
     evicted: bool,
-    /// Whether the command that some do not know was used.
+    /// Whether the new command was used.
     used: bool,
     crashes: u8,
     departures: u8,
@@ -73,18 +75,18 @@ enum Action {
     ShutDown(MemberId),
     Cut(MemberId),
     Heal(MemberId),
-    /// Elects a voter, which has the uncommitted change or not.
+    /// Elects a voter. The flag is true if the voter has the uncommitted change.
     Elect(MemberId, bool),
     CatchUp(MemberId),
     Propose,
     Commit,
-    /// A command is used that the members of the earlier version do not know.
+    /// Uses the new command, which members of the earlier version lack.
     Use,
     /// Time passes.
     Age,
 }
 
-/// A group to explore, and how many faults of each kind.
+/// A group to explore, with the number of faults of each kind.
 #[derive(Clone, Debug)]
 struct Group {
     peers: u8,
@@ -93,7 +95,7 @@ struct Group {
     crashes: u8,
     departures: u8,
     cuts: u8,
-    /// Those whose program is of an earlier version.
+    /// Peers that run the earlier program version.
     old: BTreeSet<PeerId>,
 }
 
@@ -129,7 +131,8 @@ impl Group {
         self
     }
 
-    /// Whether all who vote, or would if a change is lost, know all commands.
+    /// Whether all voters support all commands, including members that would vote if the pending
+    /// change were lost.
     fn may_use(&self, state: &State) -> bool {
         let before = state.pending.iter().map(|pending| &pending.from);
         let mut voters = before
@@ -157,7 +160,7 @@ impl Group {
         }
     }
 
-    /// What the leader sees; none without one that runs.
+    /// The leader's view, or `None` if no leader is running.
     fn view(&self, state: &State) -> Option<View> {
         let leader = state.leader.filter(|m| state.nodes[m].up)?;
         let members = state.membership.members();
@@ -180,7 +183,8 @@ impl Group {
         plan(&self.view(state)?)
     }
 
-    /// Whether a state is one to come to rest in: enough voters, or too few members for any quorum.
+    /// Whether `state` is an acceptable final state: it has enough voters, or too few members for
+    /// any quorum.
     fn settled(&self, state: &State) -> bool {
         let Some(view) = self.view(state).filter(|view| view.confirmed) else {
             return state.lost();
@@ -212,10 +216,12 @@ impl State {
         self.leads().is_some() && quorum(&self.membership, &self.up(true)).reached()
     }
 
-    /// Whether no quorum can be had among the members that are up, were all connected. So is a change
-    /// that is under way, and cannot be forgotten, once two of the new voters die: no plan can foresee
-    /// that. Nor the death of the second voter while it is being added to one, or of one when another
-    /// is leaving.
+    /// Whether the running members could not form a quorum even if all were connected.
+    ///
+    /// This includes failures that no plan can foresee:
+    /// - Two new voters die during an in-flight change that cannot be forgotten.
+    /// - The second voter dies while it is being added to a single voter.
+    /// - A voter dies while another voter is leaving.
     fn lost(&self) -> bool {
         let up = self.up(false);
         let before = self.pending.as_ref().is_some_and(|pending| {
@@ -276,7 +282,7 @@ impl State {
         self.nodes.insert(boot, FRESH);
     }
 
-    /// Forgets what can no longer matter.
+    /// Drops state that can no longer affect the run.
     fn tidy(&mut self) {
         let mut members = self.membership.members();
         if let Some(pending) = &self.pending {
@@ -404,9 +410,9 @@ impl Model for Group {
         vec![
             Property::always("one change at a time", one_at_a_time),
             Property::always("our own change never costs the quorum", keeps_quorum),
-            Property::always("one boot of a peer votes for it", one_boot),
+            Property::always("each peer has at most one vote", one_boot),
             Property::always(
-                "voters know what was used",
+                "voters support all used commands",
                 |group: &Self, state: &State| !state.used || group.may_use(state),
             ),
             Property::sometimes("a command is used that not all know", |_, state: &State| {
@@ -420,7 +426,7 @@ impl Model for Group {
     }
 }
 
-/// What happens by itself, sooner or later, if nothing more goes wrong.
+/// Lists the actions that eventually happen if no further faults occur.
 fn benign(state: &State, actions: &mut Vec<Action>) {
     for (&member, node) in &state.nodes {
         if node.cut {
@@ -464,8 +470,10 @@ fn one_at_a_time(group: &Group, state: &State) -> bool {
     pending.from.committed && !state.membership.committed && group.plan(state).is_none()
 }
 
-/// What is proposed keeps a quorum of those who are in fact up, were they all noticed; and with one
-/// that is not, except from one voter to two, where each is needed, and but for those who leave.
+/// A proposal keeps a quorum of running members if the leader has noticed all failures.
+///
+/// The proposal also tolerates one unnoticed failure, with two exceptions. Growing from one voter
+/// to two needs both voters, and the old quorum may depend on leaving voters.
 fn keeps_quorum(group: &Group, state: &State) -> bool {
     if state.pending.is_some() {
         return true;
@@ -486,7 +494,7 @@ fn keeps_quorum(group: &Group, state: &State) -> bool {
     let unnoticed = unnoticed.count();
     let one_to_two = state.membership.voters.len() == 1 && after.voters.len() == 2;
     let excused = unnoticed > 1 || (unnoticed == 1 && one_to_two);
-    // Who leaves counts only as long as everybody else does.
+    // A leaving voter counts only if there is no unnoticed failure.
     let counts = |m: &MemberId| unnoticed == 0 || !state.nodes[m].leaving;
     let counted = up.iter().copied().filter(counts).collect();
     excused || !quorum(&state.membership, &counted).reached() || quorum(&after, &up).reached()
@@ -498,8 +506,8 @@ fn one_boot(_: &Group, state: &State) -> bool {
     peers.len() == voters.len()
 }
 
-/// Explores a group: no state breaks a property, and from each, with nothing more going wrong, the
-/// roster can come to rest with enough voters.
+/// Checks all properties in every state. Also checks that, without further faults, every state can
+/// converge to enough voters.
 #[expect(
     clippy::print_stdout,
     reason = "how much was explored is worth knowing"
@@ -508,8 +516,8 @@ fn check(name: &str, group: &Group) {
     let checker = group.clone().checker().threads(2).spawn_bfs().join();
     checker.assert_no_discovery("one change at a time");
     checker.assert_no_discovery("our own change never costs the quorum");
-    checker.assert_no_discovery("one boot of a peer votes for it");
-    checker.assert_no_discovery("voters know what was used");
+    checker.assert_no_discovery("each peer has at most one vote");
+    checker.assert_no_discovery("voters support all used commands");
     if !group.old.is_empty() {
         checker.assert_any_discovery("a command is used that not all know");
     }
@@ -521,7 +529,7 @@ fn check(name: &str, group: &Group) {
     assert!(stuck.is_empty(), "{} stuck, as {:?}", stuck.len(), stuck[0]);
 }
 
-/// The states from which nothing benign leads to rest.
+/// The states from which no sequence of benign actions leads to a settled state.
 fn unsettled(group: &Group) -> Vec<State> {
     let mut states = group.init_states();
     let mut index = BTreeMap::from([(fingerprint(&states[0]), 0)]);

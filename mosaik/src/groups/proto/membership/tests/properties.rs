@@ -1,10 +1,10 @@
-//! What holds of every plan, on random views.
+//! Property tests of the planner on random views.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Anything a leader may know of a member.
+/// Arbitrary facts about a member.
 fn facts() -> impl Strategy<Value = Facts> {
     let silence = prop_oneof![4 => Just(0), 1 => Just(5), 1 => 30..90u64];
     let matched = prop_oneof![
@@ -67,7 +67,8 @@ fn options() -> impl Strategy<Value = Options> {
     })
 }
 
-/// Ten peers, two of them with a second boot; each a voter, a learner or outside.
+/// Ten peers, two of them with a second incarnation. Each member is a voter, a learner or outside
+/// the membership.
 fn views() -> impl Strategy<Value = View> {
     let place = prop_oneof![3 => Just(0u8), 2 => Just(1u8), 2 => Just(2u8)];
     let members = prop::collection::vec((facts(), place), 12);
@@ -80,7 +81,8 @@ fn views() -> impl Strategy<Value = View> {
             let peer = i as u8 % 10 + 1;
             let member = boot(peer, 1 + i as u64 / 10);
             let place = if i == 0 { 0 } else { place };
-            // A superseded boot is the older one; what lives in two places is refused elsewhere.
+            // Only the older incarnation can be superseded. Two live incarnations of a peer are
+            // refused elsewhere.
             let superseded = facts.superseded && member.boot == 1 && i > 0;
             let elder = member.boot > 1 && !view.facts[&n(peer)].superseded;
             if elder {
@@ -108,7 +110,8 @@ fn views() -> impl Strategy<Value = View> {
     })
 }
 
-/// Voters that may still fail, of those that are live and stay; negative when no quorum is left.
+/// Number of further failures that the live, staying voters tolerate; negative if there is no
+/// quorum.
 fn margin(view: &View, voters: &BTreeSet<MemberId>) -> i64 {
     let stays = |m: &&MemberId| view.answers(m) && view.fate(m) == Fate::Live;
     let live = voters.iter().filter(stays).count() as i64;
@@ -119,7 +122,7 @@ fn after(view: &View, change: &Change) -> BTreeSet<MemberId> {
     view.apply(change).membership.voters
 }
 
-/// Every rule that a change of voters keeps.
+/// Checks all invariants of a change of voters.
 fn check_voters(view: &View, change: &Change) {
     let Step::Voters {
         promote,
@@ -137,7 +140,7 @@ fn check_voters(view: &View, change: &Change) {
     );
     assert!(remove.is_subset(old) && !remove.contains(&view.leader));
     assert!(view.membership.leaving.is_none() && view.membership.committed);
-    assert!(new.len() >= view.floor().min(old.len()), "the floor");
+    assert!(new.len() >= view.floor().min(old.len()), "below the floor");
     assert!(new.len() <= view.options.target().max(old.len()));
     for member in promote {
         assert_eq!(view.fate(member), Fate::Live);
@@ -163,9 +166,9 @@ fn check_voters(view: &View, change: &Change) {
         let (before, after) = (margin(view, old), margin(view, new));
         assert!(
             after >= before,
-            "bears {after} failures instead of {before}"
+            "tolerates {after} failures instead of {before}"
         );
-        // Nor if one of the promoted has just died unnoticed.
+        // The margin must also hold if a promoted learner has just died unnoticed.
         if !promote.is_empty() && !one_to_two {
             assert!(after > before || new.len() == old.len(), "{after} {before}");
         }
@@ -182,7 +185,7 @@ fn check_pace(view: &View, evicted: &BTreeSet<MemberId>, lowered: bool) {
         && !evicted.is_empty()
         && !lowered
     {
-        assert!(view.since(last) >= evict_after, "the pace");
+        assert!(view.since(last) >= evict_after, "evicted too soon");
     }
     if evicted.len() > 1 && !lowered {
         assert_eq!(evicted.len(), 2);
@@ -191,7 +194,8 @@ fn check_pace(view: &View, evicted: &BTreeSet<MemberId>, lowered: bool) {
     }
 }
 
-/// Every majority of the old voters meets every joint quorum, and that every majority of the new.
+/// Checks that every joint quorum intersects every majority of the old voters and of the new
+/// voters.
 fn check_intersection(old: &BTreeSet<MemberId>, new: &BTreeSet<MemberId>) {
     let all = (old | new).into_iter().collect::<Vec<_>>();
     let mask = |of: &BTreeSet<MemberId>| {
@@ -207,7 +211,7 @@ fn check_intersection(old: &BTreeSet<MemberId>, new: &BTreeSet<MemberId>) {
     }
 }
 
-/// Plans and applies until nothing is due; panics if a roster comes up twice.
+/// Plans and applies changes until none is due. Panics if a membership repeats.
 fn settle(view: &View) -> View {
     let mut view = view.clone();
     let mut seen = BTreeSet::new();
@@ -220,8 +224,8 @@ fn settle(view: &View) -> View {
             membership.learners.clone(),
             membership.leaving.clone(),
         );
-        assert!(seen.insert(roster), "{change:?} leads in a circle");
-        assert!(seen.len() <= 12, "{change:?} is one too many");
+        assert!(seen.insert(roster), "{change:?} causes a cycle");
+        assert!(seen.len() <= 12, "too many changes, at {change:?}");
         view = view.apply(&change);
     }
     view
@@ -259,20 +263,20 @@ proptest! {
             view = settle(&view);
             view.now += 30_000;
         }
-        prop_assert_eq!(plan(&view), None, "still at it after six minutes");
+        prop_assert_eq!(plan(&view), None, "not converged after six minutes");
     }
 
     #[test]
     fn a_settled_roster_has_enough_voters(view in views()) {
         let mut view = view;
-        // All catch up, and say what they know.
+        // All members catch up and announce their commands.
         for facts in view.facts.values_mut() {
             facts.matched = Some(COMMIT);
             if facts.program == Program::Unheard {
                 facts.program = Program::Current;
             }
         }
-        // What is silent stays so.
+        // Silent members stay silent.
         for _ in 0..12 {
             view = settle(&view);
             view.now += 30_000;

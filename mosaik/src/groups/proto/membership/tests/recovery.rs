@@ -1,4 +1,4 @@
-//! A lost quorum: what it lacks, and when a descendant is founded.
+//! Tests of quorum loss and of the conditions for founding a descendant.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ fn a_quorum_says_what_it_lacks() {
     check_quorum(&three, &[1, 2, 4], 2, 2, &[3]);
     check_quorum(&three, &[1, 4], 1, 2, &[2, 3]);
     assert!(!quorum(&three, &set(&[1])).reached());
-    // While joint, the set that lacks most.
+    // A joint membership reports the set with the larger shortfall.
     let mut joint = membership(set(&[3, 4, 5]), set(&[]));
     joint.leaving = Some(set(&[1, 2, 3]));
     check_quorum(&joint, &[1, 2, 3], 1, 2, &[4, 5]);
@@ -44,7 +44,8 @@ fn a_majority_of_a_volatile_charter_must_be_proven_dead() {
     let four = membership(set(&[1, 2, 3, 4]), set(&[]));
     check(true, &four, &[1, 2], &[4], false);
     check(true, &four, &[1, 2], &[3, 4], true);
-    // While joint, of both sets; or of one, and the other has all that it needs.
+    // In a joint membership, both sets must be dead, or one set dead and the other with a reachable
+    // majority.
     let mut joint = membership(set(&[3, 4, 5]), set(&[]));
     joint.leaving = Some(set(&[1, 2, 3]));
     check(true, &joint, &[3], &[1, 2], false);
@@ -52,7 +53,7 @@ fn a_majority_of_a_volatile_charter_must_be_proven_dead() {
     check(true, &joint, &[5], &[1, 2, 3, 4], true);
 }
 
-/// A volatile charter with three founders and these voters, of whom some survive with equal logs.
+/// A volatile charter with three founders and these voters. All survivors have equal logs.
 fn loss(voters: &[u8], survivors: &[u8]) -> Loss {
     let membership = membership(set(voters), set(&[]));
     let replica = Replica {
@@ -124,7 +125,7 @@ fn proof_takes_the_dead_and_that_they_did_not_move_on() {
         .superseded(&[3])
         .departed(&[2], KNOWN);
     founds(&departed, Cause::Proof, 1, &[n(1), boot(3, 2)]);
-    // With two voters the survivor knows: nothing was committed without it.
+    // With two voters, nothing can have been committed without the survivor.
     let two = loss(&[1, 2], &[1]).superseded(&[2]);
     founds(&two, Cause::Proof, 1, &[n(1), boot(2, 2)]);
     let five = loss(&[1, 2, 3, 4, 5], &[1, 2]).superseded(&[4, 5]);
@@ -137,7 +138,7 @@ fn proof_takes_the_dead_and_that_they_did_not_move_on() {
 
 #[test]
 fn a_majority_that_died_may_have_moved_on_before() {
-    // 2 and 3 replaced 1, which was cut off, and 4 and 5 are the voters now: 2 and 3 restarted since.
+    // Possible history: 2 and 3 replaced the isolated 1, made 4 and 5 voters, and then restarted.
     let crashed = loss(&[1, 2, 3], &[1]).superseded(&[2, 3]);
     let why = "the dead may have moved on to other voters before they died: 2 members must attest that \
                they did not, 1 do";
@@ -287,7 +288,7 @@ fn the_most_up_to_date_replica_founds_and_the_unreachable_are_named() {
     assert_eq!(refound(&five()).unwrap().unfenced, set(&[3, 4, 5]));
     let known = five().superseded(&[4]);
     assert_eq!(refound(&known).unwrap().unfenced, set(&[3, 5]));
-    // A learner may hold the most; an observer is no founder beside another.
+    // A learner may have the latest log. An observer is never a co-founder.
     let learner = five().with(|loss| {
         let replica = loss.survivors[&n(1)];
         loss.survivors.insert(n(7), replica);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Checks what is planned, and that the reasons given include some.
+/// Checks the planned step, and that the explanation includes `reasons`.
 #[track_caller]
 fn check(view: View, expected: Option<Step>, reasons: &[&str]) {
     view.options.check().expect("valid options");
@@ -80,7 +80,7 @@ fn writers_become_learners_and_two_of_them_are_spares() {
         None,
         &["writers that follow from outside, all seats being taken: 1"],
     );
-    // A voter that is to be replaced gets its replacement seated beside the spares.
+    // The replacement for a removable voter is added in addition to the spares.
     let short = view(&[1, 2, 3, 4, 5], &[6, 7]).outside(&[8, 9]);
     let short = short.silent(&[5], 40);
     let short = short.with(n(6), |f| f.matched = None);
@@ -90,7 +90,7 @@ fn writers_become_learners_and_two_of_them_are_spares() {
         add(&[8]),
         &["n6 is not caught up: nothing replicated yet"],
     );
-    // Nor is anybody seated who is about to go.
+    // Members that are leaving are not added.
     let going = view(&[1, 2, 3], &[]).outside(&[4, 5]);
     let going = going.with(n(4), leaving).with(n(5), departed);
     check(going, None, &[]);
@@ -136,7 +136,7 @@ fn only_learners_that_are_caught_up_live_and_durable_are_promoted() {
         None,
         &["n3 stays a learner: it has no data directory"],
     );
-    // It takes a spare's seat only if one is free.
+    // A writer without a data directory gets only an unused spare slot.
     let diskless = |f: &mut Facts| f.durable = false;
     let full = view(&[1, 2, 3, 4, 5], &[6]).outside(&[7, 8, 9]).durable();
     let full = full.with(n(7), diskless).with(n(8), diskless);
@@ -174,7 +174,7 @@ fn a_new_boot_replaces_the_one_that_lost_its_log() {
         evicted: set(&[]),
     };
     check(back.clone(), Some(step), &[]);
-    // It takes no other's place while its own can be taken.
+    // The new incarnation replaces its own peer's voter before any other voter.
     let mut two = view(&[1, 2, 3, 4, 5], &[]).with(n(2), superseded);
     two.membership.learners.insert(boot(5, 2));
     let two = two.with(n(5), superseded).with(boot(5, 2), |_| ());
@@ -184,7 +184,7 @@ fn a_new_boot_replaces_the_one_that_lost_its_log() {
         evicted: set(&[]),
     };
     check(two, Some(step), &[]);
-    // Two boots of one peer are never both members while the first is not known to be dead.
+    // A second incarnation of a peer waits until the first is known to be dead.
     let waits = "n3 waits: boot 1 of the same peer is a member and not known to be dead";
     let alive = back.clone().with(n(3), |f| f.superseded = false);
     check(alive.clone(), None, &[waits]);
@@ -210,7 +210,7 @@ fn the_silent_are_replaced_after_evict_after_one_at_a_time() {
     paced.last_eviction = Some(paced.now - 12_000);
     let waits = "one voter was removed 12 s ago, the next in 18 s";
     check(paced.clone(), None, &[waits]);
-    // The pace does not hold up what is proven.
+    // The eviction rate limit does not apply to voters that are proven dead.
     let proven = paced.clone().with(n(5), superseded);
     check(proven, voters(&[6], &[5], &[]), &[waits]);
     paced.last_eviction = Some(paced.now - 30_000);
@@ -236,7 +236,7 @@ fn silence_shrinks_only_to_an_odd_number_of_at_least_three_and_the_founders() {
         &[],
     );
     check(view(&[1, 2, 3], &[]).silent(&[3], 90), None, &[]);
-    // One proven, one silent: two seats with one turn.
+    // One dead voter and one silent voter: both are removed, with a single eviction.
     let mixed = gone(31).with(n(5), superseded);
     check(mixed, voters(&[], &[4, 5], &[4]), &[]);
     let lost = gone(31).with(n(5), superseded).with(n(4), superseded);
@@ -268,16 +268,16 @@ fn who_leaves_is_removed_and_replaced_if_possible() {
         voters(&[], &[3], &[]),
         &[],
     );
-    // Not below the floor while a live writer is on its way.
+    // The count does not drop below the floor while a live writer is catching up.
     let catching_up = view(&[1, 2, 3], &[4]).with(n(4), |f| f.matched = None);
     let waits = "n3 is to leave, but 3 voters are needed and no learner is ready yet";
     check(catching_up.with(n(3), leaving), None, &[waits]);
-    // Not if those who stay were no quorum: it is needed still.
+    // The leaving voter stays if the remaining voters would have no quorum.
     let needed = view(&[1, 2, 3], &[]).silent(&[2], 10).with(n(3), leaving);
     let waits = "the voters would be left without a quorum: 1 of the 2 voters needed are live; \
                  missing: n2";
     check(needed, None, &[waits]);
-    // Replacing one of two is fine where removing the other as well is not.
+    // One leaving voter can be replaced even though the second cannot be removed.
     let two = view(&[1, 2, 3, 4, 5], &[6]).silent(&[4, 5], 5);
     let two = two.with(n(2), leaving).with(n(3), leaving);
     let waits = "the voters would be left without a quorum: 2 of the 3 voters needed are live; \
@@ -326,23 +326,23 @@ fn who_lacks_a_command_that_was_used_has_no_seat_and_no_vote() {
     let says = "n3 loses its seat: it does not know a command that was used; update it";
     let old = view(&[1, 2], &[3]).with(n(3), outdated);
     check(old.clone(), drop(&[3]), &[says]);
-    // Nor does it come back, or count among those who could vote.
+    // The dropped learner is not added again and does not count towards the floor.
     let after = old.apply(&plan(&old).unwrap());
     check(after.clone(), None, &[]);
     assert_eq!(after.floor(), 2);
-    // Its place is another's, also that of one that is gone.
+    // Other members take its slot and replace dead voters.
     check(old.outside(&[4]), drop(&[3]), &[]);
     let replaced = view(&[1, 2, 5], &[3, 4]).with(n(3), outdated);
     let replaced = replaced.with(n(5), superseded);
     check(replaced, voters(&[4], &[5], &[]), &[says]);
-    // Who has not said anything keeps its seat until it does.
+    // A learner keeps its slot until it announces its commands.
     let unheard = view(&[1, 2], &[3]).with(n(3), |f| f.program = Program::Unheard);
     check(
         unheard,
         None,
         &["n3 has not said yet which commands it knows"],
     );
-    // A voter cannot be helped: it keeps its vote while it lives.
+    // An outdated voter keeps its vote as long as it is live.
     let voter = view(&[1, 2, 3], &[]).with(n(3), outdated);
     check(voter.clone(), None, &[]);
     assert_eq!(voter.floor(), 3);
