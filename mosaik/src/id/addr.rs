@@ -1,4 +1,4 @@
-//! Where a peer can be reached, and the printable ticket of it.
+//! Peer addresses and their printable form, the ticket.
 
 use std::{collections::BTreeSet, fmt, net::SocketAddr, str::FromStr};
 
@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 use super::PeerId;
 use crate::wire;
 
-/// How a ticket starts: its kind and format version.
+/// Identifies a ticket and its format version.
 const TICKET_PREFIX: &str = "mosaik1";
-/// Bytes of digest at a ticket's end, against mistyping.
+/// Length in bytes of the checksum at the end of a ticket, which detects typos.
 const CHECKSUM_LEN: usize = 4;
 /// Quotes, angle brackets and commas, which are often pasted around a ticket.
 const QUOTES: &str = "\"'`<>,“”„‟‘’‚‛«»‹›";
-/// A ticket longer than this is refused unread: room for some two hundred addresses.
+/// Longer tickets are refused before decoding. The limit allows about two hundred addresses.
 const MAX_TICKET_LEN: usize = 8 * 1024;
 
-/// A peer and the addresses it was last known at.
+/// A peer id with the peer's last known addresses.
 ///
-/// Addresses are hints: whoever answers there must prove that it holds the peer's key.
+/// Addresses are only hints: the node that answers must prove that it holds the peer's secret key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerAddr {
-    /// The peer.
+    /// The id of the peer, which every connection authenticates.
     pub peer: PeerId,
-    /// Its UDP socket addresses.
+    /// UDP socket addresses for direct connections.
     pub ips: BTreeSet<SocketAddr>,
-    /// URLs of the relays it can be reached through.
+    /// URLs of relays through which the peer can be reached.
     pub relays: BTreeSet<String>,
 }
 
 impl PeerAddr {
-    /// A peer of which nothing but its id is known.
+    /// Creates a `PeerAddr` without socket addresses or relays.
     pub fn new(peer: PeerId) -> Self {
         Self {
             peer,
@@ -46,7 +46,7 @@ impl PeerAddr {
         self
     }
 
-    /// Whether there is no address in it.
+    /// Returns `true` if there are no socket addresses and no relays.
     pub fn is_empty(&self) -> bool {
         self.ips.is_empty() && self.relays.is_empty()
     }
@@ -99,10 +99,10 @@ impl FromStr for PeerAddr {
     }
 }
 
-/// A [`PeerAddr`] as one printable word, to hand to another machine.
+/// A [`PeerAddr`] encoded as one printable word, for copying to another machine.
 ///
-/// Prints as `mosaik1…` and parses from it; a mistyped one is refused. Quotes, angle brackets, commas and white space
-/// around it are ignored.
+/// A ticket prints as `mosaik1…` and parses from the same text. A checksum detects typos. Parsing
+/// ignores surrounding quotes, angle brackets, commas and white space.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ticket(pub PeerAddr);
 
@@ -148,17 +148,18 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_LEN] {
     std::array::from_fn(|i| digest[i])
 }
 
-/// Why a peer, address or ticket could not be read.
+/// An error from parsing a peer id, an address or a ticket.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseAddrError {
-    /// Give the 64 hexadecimal digits that the peer prints as its id.
+    /// The peer id is invalid. Give the 64 hexadecimal digits that the peer prints as its id.
     #[error("`{0}` is not a peer id: give its 64 hexadecimal digits")]
     Peer(String),
-    /// Give addresses as `127.0.0.1:4000`, `[::1]:4000` or a relay's `https://` URL.
+    /// An address is invalid. Write it as `127.0.0.1:4000`, `[::1]:4000` or a relay's `https://`
+    /// URL.
     #[error("`{0}` is not an address: give `ip:port`, or a relay's URL")]
     Socket(String),
-    /// Copy the whole word, from `mosaik1` to its end.
+    /// The ticket is incomplete or mistyped. Copy the whole word, from `mosaik1` to its end.
     #[error("not a valid ticket: copy the whole `mosaik1…` word that the peer printed")]
     Ticket,
 }

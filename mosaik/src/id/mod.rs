@@ -1,8 +1,8 @@
-//! Every identifier: networks, peers, topics, groups, stores and tags.
+//! Identifiers of networks, peers, topics, groups, stores and tags.
 //!
-//! Ids of named things are 32-byte [BLAKE3] digests of the name under a context string of their own,
-//! so that a topic and a group of one name never collide. A [`PeerId`] is the peer's Ed25519 public
-//! key: whoever holds the secret key is the peer.
+//! The id of a name is its 32-byte [BLAKE3] digest. Each kind of id has its own context string, so
+//! a topic and a group with the same name never collide. A [`PeerId`] is the peer's Ed25519 public
+//! key: any process that holds the secret key can act as that peer.
 //!
 //! [BLAKE3]: https://github.com/BLAKE3-team/BLAKE3-specs
 
@@ -32,22 +32,22 @@ macro_rules! digest_id {
         pub struct $name([u8; 32]);
 
         impl $name {
-            /// The id of `name`.
+            /// Derives the id from `name`. The same name always gives the same id.
             pub fn from_name(name: &str) -> Self {
                 Self($digest($context, name))
             }
 
-            /// The id whose digest is `bytes`.
+            /// Creates an id from its raw bytes, without hashing them.
             pub const fn from_bytes(bytes: [u8; 32]) -> Self {
                 Self(bytes)
             }
 
-            /// The digest.
+            /// Returns the raw bytes of the id.
             pub const fn as_bytes(&self) -> &[u8; 32] {
                 &self.0
             }
 
-            /// The first hexadecimal digits, for people.
+            /// Returns the first 10 hexadecimal digits, for logs and messages.
             pub fn short(&self) -> String {
                 short(&self.0)
             }
@@ -86,59 +86,60 @@ macro_rules! digest_id {
 }
 
 digest_id! {
-    /// A network: peers with the same id find and serve each other, all others are refused.
+    /// Identifies a network. Peers with the same id find and serve each other, and refuse all other
+    /// peers.
     ///
-    /// The id is all that it takes to take part, unless the network also has a shared secret. Strangers guess names such as
-    /// `my-app`; nobody guesses an id that [`random`](Self::random) has made.
+    /// Knowing the id is enough to join, unless the network also has a shared secret. Names such as
+    /// `my-app` are easy to guess. An id from [`random`](Self::random) cannot be guessed.
     ///
-    /// Prints as 64 hexadecimal digits and parses from them. Text that is converted, as in `"my-app".into()`, is a name,
-    /// unless a random id has printed it.
+    /// Prints as 64 hexadecimal digits and parses from them. A conversion such as `"my-app".into()`
+    /// treats the text as a name, unless the text is a printed random id.
     NetworkId, "mosaik/network/1", network::named_digest
 }
 
 digest_id! {
-    /// A topic: one typed stream of datums, whoever produces and consumes it.
+    /// Identifies a topic: one typed stream of datums, independent of its producers and consumers.
     TopicId, "mosaik/topic/1"
 }
 
 digest_id! {
-    /// A consensus group.
+    /// Identifies a consensus group.
     GroupId, "mosaik/group/1"
 }
 
 digest_id! {
-    /// A replicated collection.
+    /// Identifies a replicated collection.
     StoreId, "mosaik/store/1"
 }
 
 digest_id! {
-    /// A tag that peers carry to say what they are for, such as `matcher` or `eu-west`.
+    /// A label that describes a peer's purpose, such as `matcher` or `eu-west`.
     Tag, "mosaik/tag/1"
 }
 
-/// A peer: its Ed25519 public key.
+/// Identifies a peer by its Ed25519 public key.
 ///
 /// Prints as 64 hexadecimal digits and parses from them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerId([u8; 32]);
 
 impl PeerId {
-    /// The peer whose public key is `bytes`; not checked to be a point on the curve.
+    /// Creates an id from a public key, without checking that `bytes` is a point on the curve.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The public key.
+    /// Returns the bytes of the public key.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The first hexadecimal digits, for people.
+    /// Returns the first 10 hexadecimal digits, for logs and messages.
     pub fn short(&self) -> String {
         short(&self.0)
     }
 
-    /// Whether this peer signed `message`.
+    /// Returns `true` if `signature` is this peer's valid signature of `message`.
     pub fn verify(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         iroh::PublicKey::from_bytes(&self.0).is_ok_and(|key| {
             key.verify(message, &iroh::Signature::from_bytes(signature))
@@ -174,13 +175,14 @@ impl FromStr for PeerId {
     }
 }
 
-/// One boot of a peer inside a group.
+/// Identifies a member of a group: one incarnation of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
-    /// The peer.
+    /// The peer that runs the member.
     pub peer: PeerId,
-    /// Random when the member's log is volatile, stored with the log when it is durable: a member
-    /// that lost its log is another member.
+    /// The incarnation, a random number. With a volatile log it changes at each start; with a
+    /// durable log it is stored with the log. So a peer that loses its log becomes a different
+    /// member.
     pub boot: u64,
 }
 
@@ -190,47 +192,46 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// The digest of a name under a context string of its kind.
 fn name_digest(context: &str, name: &str) -> [u8; 32] {
     digest(context, name.as_bytes())
 }
 
-/// The digest of `bytes` under a context string of their own.
+/// Hashes `bytes`, using `context` for domain separation.
 pub(crate) fn digest(context: &str, bytes: &[u8]) -> [u8; 32] {
     blake3::derive_key(context, bytes)
 }
 
-/// The secret key that makes a peer who it is.
+/// The Ed25519 secret key that proves a peer's identity.
 ///
-/// Printing one shows the public half only.
+/// The `Debug` output shows only the public key.
 #[derive(Clone)]
 pub struct SecretKey(iroh::SecretKey);
 
 impl SecretKey {
-    /// A fresh key from the operating system's randomness.
+    /// Generates a key with the operating system's random number generator.
     ///
     /// # Panics
-    /// When the operating system has none.
+    /// Panics if the operating system cannot provide random numbers.
     pub fn generate() -> Self {
         Self::from_bytes(random_bytes())
     }
 
-    /// The key with these 32 secret bytes.
+    /// Creates a key from its 32 secret bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(iroh::SecretKey::from_bytes(&bytes))
     }
 
-    /// The 32 secret bytes; keep them secret.
+    /// Returns the 32 bytes of the key. Keep them secret.
     pub fn to_bytes(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// The peer that this key makes.
+    /// Returns the peer id, which is the matching public key.
     pub fn peer(&self) -> PeerId {
         PeerId(*self.0.public().as_bytes())
     }
 
-    /// Signs `message` as [`PeerId::verify`] checks it.
+    /// Signs `message`. Use [`PeerId::verify`] to check the signature.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.0.sign(message).to_bytes()
     }
@@ -242,11 +243,11 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// Random bytes of the operating system. The generator that iroh uses lives in the process: two processes would draw the
-/// same keys after a fork.
+/// Reads random bytes from the operating system. iroh's generator keeps its state in the process,
+/// so two processes would generate the same keys after a fork.
 ///
 /// # Panics
-/// When the operating system has none.
+/// Panics if the operating system cannot provide random numbers.
 fn random_bytes() -> [u8; 32] {
     let mut bytes = [0; 32];
     SysRng

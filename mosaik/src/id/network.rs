@@ -1,4 +1,4 @@
-//! Where the id of a network comes from: a name, or random numbers, which nobody guesses.
+//! Network ids, which are either derived from a name or random and unguessable.
 
 use std::{
     collections::VecDeque,
@@ -12,19 +12,22 @@ use super::{NetworkId, addr::unquoted, digest, name_digest, random_bytes};
 
 /// Length of an id in bytes.
 const LEN: usize = 32;
-/// Random bytes at the start of a random id: 192 bits. The rest is a checksum, which tells the printed id from a name.
+/// Number of random bytes at the start of a random id: 192 bits. The rest is a checksum, which
+/// distinguishes a printed id from a name.
 const RANDOM_LEN: usize = 24;
-/// Most ids of names that a process remembers. As a rule it makes one.
+/// Maximum length of `NAMED`. A process usually derives only one id.
 const MAX_NAMED: usize = 256;
 
-/// The latest ids that this process made from names. An id itself is 32 bytes, which do not say where they come from.
+/// The latest ids that this process derived from names. The 32 bytes of an id do not reveal this.
 static NAMED: Mutex<VecDeque<[u8; LEN]>> = Mutex::new(VecDeque::new());
 
 impl NetworkId {
-    /// A fresh id that nobody guesses, for a network that only those can join who are given the id.
+    /// Generates an unguessable id, so that only machines that are given the id can join the
+    /// network.
     ///
-    /// Make the id once and print it: each call makes another network. Then give the text to every machine, for example in
-    /// an environment variable. The text is all that it takes to join, so keep it like a password.
+    /// Each call creates a different network, so generate the id once and print it. Then give the
+    /// text to every machine, for example in an environment variable. The text is enough to join,
+    /// so treat it like a password.
     ///
     /// ```
     /// use mosaik::NetworkId;
@@ -34,7 +37,7 @@ impl NetworkId {
     /// # assert_eq!(NetworkId::from(id.to_string()), id);
     /// ```
     ///
-    /// On each machine, the text takes the place of the network's name:
+    /// On each machine, use the text instead of a network name:
     ///
     /// ```no_run
     /// # use mosaik::*;
@@ -45,10 +48,10 @@ impl NetworkId {
     /// # }
     /// ```
     ///
-    /// `mosaik beacon --new` does all this for a shell.
+    /// `mosaik beacon --new` does the same from a shell.
     ///
     /// # Panics
-    /// When the operating system has no random numbers.
+    /// Panics if the operating system cannot provide random numbers.
     pub fn random() -> Self {
         let mut id = random_bytes();
         let sum = checksum(&id);
@@ -65,14 +68,15 @@ impl NetworkId {
 impl FromStr for NetworkId {
     type Err = ParseNetworkIdError;
 
-    /// Reads the 64 hexadecimal digits that an id prints. Quotes, angle brackets, commas and white space around them are
-    /// ignored. A name is no id: convert it with [`from_name`](Self::from_name).
+    /// Parses the 64 hexadecimal digits of a printed id, ignoring surrounding quotes, angle
+    /// brackets, commas and white space. To convert a name, use [`from_name`](Self::from_name).
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         read(text).map(Self).ok_or(ParseNetworkIdError)
     }
 }
 
-/// The text is not what a [`NetworkId`] prints. The error does not repeat it: it may be most of a network's id.
+/// The text is not a printed [`NetworkId`]. The error omits the text, which may contain most of a
+/// secret id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "not a network id: copy all of its 64 hexadecimal digits, or use `NetworkId::from_name` for a name"
@@ -80,7 +84,8 @@ impl FromStr for NetworkId {
 #[non_exhaustive]
 pub struct ParseNetworkIdError;
 
-/// The digest of a network's name, under `context`. The text of a random id is no name, it stands for that id.
+/// Hashes a network name under `context`. If `name` is a printed random id, returns that id
+/// instead.
 pub(super) fn named_digest(context: &str, name: &str) -> [u8; LEN] {
     if let Some(id) = read(name).filter(is_random) {
         return id;
@@ -98,13 +103,14 @@ fn named() -> MutexGuard<'static, VecDeque<[u8; LEN]>> {
     NAMED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The id that `text` prints, whatever it was made from.
+/// Parses a printed id, whether random or derived from a name.
 fn read(text: &str) -> Option<[u8; LEN]> {
     let bytes = HEXLOWER_PERMISSIVE.decode(unquoted(text).as_bytes());
     bytes.ok()?.try_into().ok()
 }
 
-/// Whether [`NetworkId::random`] made the id. A digest of a name passes for one with a probability of 2⁻⁶⁴.
+/// Whether [`NetworkId::random`] generated the id. The digest of a name passes this check with
+/// probability 2⁻⁶⁴.
 fn is_random(id: &[u8; LEN]) -> bool {
     id[RANDOM_LEN..] == checksum(id)
 }
