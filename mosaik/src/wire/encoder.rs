@@ -1,4 +1,5 @@
-//! postcard's serializer with [`Rules`]: readers get what was sent, or the writer gets an error in words.
+//! A postcard serializer that applies [`Rules`]. Either readers decode the original value, or the
+//! writer gets a descriptive error.
 
 use std::io;
 
@@ -13,7 +14,8 @@ use serde::{
 
 use super::rules::{Field, Rules, Tuple, Unwritable};
 
-/// Appends a value as postcard, by the rules for its type. After an error, a part of it may be there.
+/// Appends a value as postcard, applying the rules for its type. On error, `bytes` may contain a
+/// partial value.
 pub(crate) fn write<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,
@@ -22,7 +24,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(
     value.serialize(&mut Encoder::new(Tail(bytes), rules))
 }
 
-/// Appends a value as [`write`] does. Returns whether postcard alone would have written other bytes.
+/// Like [`write`], but also returns whether plain postcard would have written different bytes.
 pub(crate) fn write_compared<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,
@@ -33,8 +35,8 @@ pub(crate) fn write_compared<T: Serialize + ?Sized>(
     Ok(encoder.checks.differs)
 }
 
-/// Appends a value as postcard alone writes it. For bytes that are compared with those of the released version, and never
-/// read: readers may take the value for another.
+/// Appends a value as plain postcard, for comparison with bytes from the released version. Never
+/// decode these bytes: they may decode to a different value.
 pub(crate) fn write_released<T: Serialize + ?Sized>(
     value: &T,
     bytes: &mut Vec<u8>,
@@ -43,7 +45,8 @@ pub(crate) fn write_released<T: Serialize + ?Sized>(
     write(value, &NONE, bytes)
 }
 
-/// Writes a value as postcard, by the rules for its type, to a writer. The text of the writer's own errors is lost.
+/// Writes a value as postcard to `writer`, applying the rules for its type. The messages of I/O
+/// errors are lost.
 pub(crate) fn write_to<T: Serialize + ?Sized, W: io::Write>(
     value: &T,
     rules: &Rules,
@@ -55,40 +58,40 @@ pub(crate) fn write_to<T: Serialize + ?Sized, W: io::Write>(
     Ok(())
 }
 
-/// A sample as `Serialize` writes it, to be compared with what it was read from.
+/// The output of `Serialize` for a sample, for comparison with the input that the sample was
+/// deserialized from.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
-    /// The bytes, without the indices of variants. A field that is left out is a zero.
+    /// The encoding without variant indices. An omitted field is a zero byte.
     pub(crate) bytes: Vec<u8>,
     pub(crate) parts: Parts,
 }
 
-/// What a sample consists of, in the order in which it is written.
+/// The structure of a sample, in serialization order.
 #[derive(Debug, Default)]
 pub(crate) struct Parts {
-    /// The variants of enums: the enum's name, and the variant's index and name.
+    /// Enum variants, as (enum name, variant index, variant name).
     pub(crate) variants: Vec<(&'static str, u32, &'static str)>,
     /// Tuple structs and tuple variants.
     pub(crate) tuples: Vec<Tuple>,
-    /// Variants without a field, or with one that has no name.
+    /// Unit variants and newtype variants.
     pub(crate) short: Vec<Tuple>,
-    /// All fields with names, those that are left out too.
+    /// All named fields, including omitted ones.
     pub(crate) fields: Vec<Field>,
-    /// What each of them holds, as postcard alone writes it: nothing if it is left out.
+    /// The plain postcard encoding of each of `fields`; empty for an omitted field.
     pub(crate) values: Vec<Vec<u8>>,
-    /// The places of those that are left out.
+    /// The positions of omitted fields in `fields`.
     left_out: Vec<usize>,
 }
 
 impl Parts {
-    /// Whether the field at this place is left out.
+    /// Whether the field at this position in `fields` was omitted.
     pub(crate) fn is_left_out(&self, place: usize) -> bool {
         self.left_out.binary_search(&place).is_ok()
     }
 }
 
 impl Written {
-    /// Writes a sample.
     pub(crate) fn new<T: Serialize + ?Sized>(sample: &T) -> Result<Self, Unwritable> {
         static STRICT: Rules = Rules::strict();
         let mut written = Self::default();
@@ -123,7 +126,7 @@ impl Flavor for Tail<'_> {
     }
 }
 
-/// Leaves all encoding to postcard, and checks variants, tuples and fields that are left out.
+/// Delegates all encoding to postcard, and checks variants, tuples and omitted fields.
 struct Encoder<'a, F: Flavor> {
     postcard: postcard::Serializer<F>,
     checks: Checks<'a>,
@@ -141,7 +144,8 @@ impl<'a, F: Flavor> Encoder<'a, F> {
         }
     }
 
-    /// Writes the index by which readers know a variant. `fields` are those of a short one.
+    /// Writes the variant index that readers expect. `fields` is the field count of a unit or
+    /// newtype variant.
     #[inline]
     fn variant(
         &mut self,
@@ -168,17 +172,18 @@ impl<'a, F: Flavor> Encoder<'a, F> {
     }
 }
 
-/// The checks that depend on no type, and so are compiled once. Of a sample they note what there is.
+/// The non-generic checks, which are compiled only once. For a sample, they record its structure
+/// instead.
 struct Checks<'a> {
     rules: &'a Rules,
-    /// Whether postcard alone would have written other bytes.
+    /// Whether plain postcard would have written different bytes.
     differs: bool,
-    /// What a sample consists of, if it is one that is written.
+    /// Collects the structure if the value is a sample.
     parts: Option<&'a mut Parts>,
 }
 
 impl Checks<'_> {
-    /// The index by which readers know a variant; none for a sample.
+    /// Returns the variant index that readers expect, or `None` for a sample.
     fn variant(
         &mut self,
         name: &'static str,
@@ -206,7 +211,7 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Notes a field.
+    /// Records a field of a sample.
     #[cold]
     fn field<T: Serialize + ?Sized>(&mut self, field: Field, value: &T) -> Result<(), Unwritable> {
         let Some(parts) = &mut self.parts else {
@@ -219,7 +224,8 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Checks that a field which is left out is empty. Returns whether it is written all the same.
+    /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
+    /// for it.
     fn left_out(&mut self, field: Field) -> Result<bool, Unwritable> {
         self.differs = true;
         let Some(parts) = &mut self.parts else {
@@ -421,7 +427,7 @@ struct Fields<'b, 'a, F: Flavor> {
     encoder: &'b mut Encoder<'a, F>,
     /// The name of the type.
     name: &'static str,
-    /// The name of the variant, or nothing.
+    /// The name of the variant; empty for a struct.
     variant: &'static str,
 }
 
@@ -447,7 +453,8 @@ macro_rules! fields {
             fn skip_field(&mut self, field: &'static str) -> Result<(), Unwritable> {
                 let field = (self.name, self.variant, field);
                 if self.encoder.checks.left_out(field)? {
-                    // An empty option, string or sequence is a zero, and so is the number.
+                    // `None`, an empty string, an empty sequence and the number 0 all encode as a
+                    // zero byte.
                     self.encoder.postcard.serialize_u8(0)?;
                 }
                 Ok(())

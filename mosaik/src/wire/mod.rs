@@ -1,10 +1,12 @@
-//! What goes over a link: the codec, frame limits, the protocol version.
+//! The wire format: the codec, frame limits and the protocol version.
 //!
-//! Values are encoded with [postcard]. A frame is a little-endian `u32` length and that many bytes; a
-//! length of zero is the explicit end of a direction, which tells a finished sender from a broken one.
-//! Nothing is read past [`MAX_FRAME`], and a value must use up its frame.
+//! Values are encoded with [postcard]. A frame is a little-endian `u32` length followed by that
+//! many bytes. A length of zero explicitly ends one direction of a stream, which distinguishes a
+//! finished sender from a failed one. Frames above [`MAX_FRAME`] are never read, and a value must
+//! fill its frame exactly.
 //!
-//! Values of users' types are written by [`Rules`], since the derives of serde may write other things than they read.
+//! User types are encoded with [`Rules`], because a derived `Serialize` may disagree with the
+//! derived `Deserialize`.
 //!
 //! [postcard]: https://postcard.jamesmunns.com/wire-format
 
@@ -18,7 +20,7 @@ pub(crate) use encoder::{Parts, Written, write, write_compared, write_released, 
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};
 
-/// The version of everything a peer says first. Peers of different versions refuse each other.
+/// The protocol version, which a peer sends first. Peers with different versions refuse each other.
 pub(crate) const PROTOCOL_VERSION: u16 = 1;
 
 /// Largest frame that is read or written, in bytes: 16 MiB.
@@ -27,15 +29,15 @@ pub(crate) const MAX_FRAME: usize = 16 * 1024 * 1024;
 /// Length of the header in front of each frame, in bytes.
 pub(crate) const HEADER_LEN: usize = 4;
 
-/// The header that ends a direction.
+/// The header that ends one direction of a stream.
 pub(crate) const END: [u8; HEADER_LEN] = [0; HEADER_LEN];
 
-/// Encodes a value of our own types as postcard.
+/// Encodes a value of one of this crate's own types as postcard.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodeError> {
     postcard::to_stdvec(value).map_err(EncodeError::Unsupported)
 }
 
-/// Appends a value, encoded. What was there is lost if it cannot be.
+/// Appends an encoded value. On error, the previous contents of `bytes` are lost.
 pub(crate) fn encode_onto<T: Serialize + ?Sized>(
     value: &T,
     bytes: &mut Vec<u8>,
@@ -45,7 +47,7 @@ pub(crate) fn encode_onto<T: Serialize + ?Sized>(
     Ok(())
 }
 
-/// Decodes a value that `bytes` begin with; says what follows it.
+/// Decodes a value from the start of `bytes`, and returns it with the remaining bytes.
 pub(crate) fn decode_first<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), DecodeError> {
@@ -72,8 +74,8 @@ pub(crate) fn encode_frame<T: Serialize + ?Sized>(
     Ok(frame)
 }
 
-/// Appends `value` as one frame, header included, refusing one larger than `limit` bytes. What was there is lost if it
-/// cannot be.
+/// Appends `value` as one frame, header included, refusing one larger than `limit` bytes. On error,
+/// the previous contents of `bytes` are lost.
 pub(crate) fn encode_frame_onto<T: Serialize + ?Sized>(
     value: &T,
     limit: usize,
@@ -93,7 +95,7 @@ pub(crate) fn encode_frame_onto<T: Serialize + ?Sized>(
     Ok(())
 }
 
-/// Reads a frame's header: its length, or `None` for the end of the direction.
+/// Parses a frame header. Returns the frame's length, or `None` for the end marker.
 pub(crate) fn frame_len(
     header: [u8; HEADER_LEN],
     limit: usize,
@@ -117,13 +119,13 @@ pub(crate) enum EncodeError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// Use types that postcard carries: no `untagged`, `flatten` or sequences of unknown length.
+    /// Use types that postcard supports: no `untagged`, `flatten` or sequences of unknown length.
     #[error("value cannot be encoded: {0}")]
     Unsupported(#[source] postcard::Error),
-    /// Change the type as the text says.
+    /// Change the type as the error message describes.
     #[error("value cannot be encoded: {0}")]
     Unwritable(#[from] Unwritable),
-    /// Give the message at least one byte of content: an empty frame ends the direction.
+    /// Give the message at least one byte of content, because an empty frame is the end marker.
     #[error("value has no bytes, which a frame cannot carry")]
     Empty,
 }
@@ -144,13 +146,12 @@ pub(crate) enum DecodeError {
     #[error("malformed value: {0}")]
     Malformed(#[source] postcard::Error),
     /// The sender is faulty or of another version; the connection is closed.
-    #[error("{value} is a number that cannot be")]
+    #[error("number {value} is out of range")]
     OutOfRange {
-        /// The number.
         value: u64,
     },
     /// The sender is faulty or of another version; the connection is closed.
-    #[error("{extra} bytes left over behind a value")]
+    #[error("{extra} bytes left over after a value")]
     Trailing {
         /// Number of bytes left over.
         extra: usize,

@@ -1,4 +1,4 @@
-//! Reads a value back after it was written, for types of which too little is known to write them by [`Rules`] alone.
+//! A round-trip check of encoded values, for types that [`Rules`] alone cannot be shown to cover.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -8,16 +8,16 @@ use super::{
     rules::{Field, Rules, Unwritable},
 };
 
-/// Fails if a value is not read as it was written.
+/// Fails if the bytes do not decode to the value that was encoded.
 pub(crate) type ReadBack = fn(&[u8], &Rules) -> Result<(), Unwritable>;
 
-/// How often a value is written that seems to be another each time.
+/// Number of times a value is re-encoded to detect a non-deterministic encoding.
 const TIMES: usize = 8;
 
 /// Reads a value of type `T`, writes it again, and compares the bytes.
 ///
 /// # Errors
-/// When readers would get another value, or none.
+/// Fails if readers would decode a different value, or could not decode it.
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     written: &[u8],
     rules: &Rules,
@@ -32,7 +32,7 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     if written == again || is_reordered(written, &read, &again) {
         return Ok(());
     }
-    // Nothing can be said of a value that is written in another way each time, as the time since then is.
+    // A value that encodes differently each time, such as an elapsed time, cannot be checked.
     if (0..TIMES).any(|_| write_again(&read).as_ref() != Ok(&again)) {
         return Ok(());
     }
@@ -43,12 +43,12 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     ))
 }
 
-/// Whether two encodings are the same but for the order of entries: a `HashMap` has another order each time.
+/// Whether two encodings differ only in the order of entries, as two equal `HashMap`s do.
 fn is_reordered<T: Serialize + DeserializeOwned>(written: &[u8], read: &T, again: &[u8]) -> bool {
     if sorted(written) != sorted(again) {
         return false;
     }
-    // Fields that get each other's values do so each time.
+    // Swapped fields also only reorder bytes, but they swap again on every round trip.
     let reread = decode::<T>(again).ok();
     let reread = reread.and_then(|reread| fields(&reread));
     reread.is_some() && reread == fields(read)
@@ -60,7 +60,7 @@ fn sorted(bytes: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// All fields of a value, each with what it holds, in any order.
+/// All fields of a value with their contents, sorted so that comparisons ignore order.
 fn fields<T: Serialize>(value: &T) -> Option<Vec<(Field, Vec<u8>)>> {
     let parts = Written::new(value).ok()?.parts;
     let values = parts.values.iter().map(|value| sorted(value));
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads its fields in another order than it writes them.
+    /// Deserializes its fields in a different order than it serializes them.
     #[derive(Clone, Serialize, Deserialize)]
     #[serde(from = "Raw")]
     struct Order {

@@ -1,28 +1,32 @@
-//! Where the derives of serde disagree about a type, and what is written there for readers.
+//! Encoding rules for types whose derived `Serialize` and `Deserialize` disagree.
 //!
-//! `Serialize` numbers all variants of an enum, `Deserialize` only those that are not skipped: postcard writes the first
-//! number, and reads it as the second. `Serialize` may leave a field out, and postcard reads every field. [`Rules`] know
-//! these places. They are found when the schema of a type is traced. Where samples do not show that the rules suffice,
-//! values are read back: see [`read_back`](super::read_back).
+//! `Serialize` numbers all variants of an enum, but `Deserialize` numbers only the variants that
+//! are not skipped. So postcard writes an index in one numbering and reads it in the other. Also,
+//! `Serialize` may omit a field, but postcard reads every field.
+//!
+//! [`Rules`] record these mismatches, which are found when a type's schema is traced. If the
+//! samples do not prove that the rules suffice, values are also read back: see
+//! [`read_back`](super::read_back).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::read_back::ReadBack;
 
-/// A field with a name: the name of its type, that of the variant or nothing, and its own.
+/// A named field: (type name, variant name or `""`, field name).
 pub(crate) type Field = (&'static str, &'static str, &'static str);
 
-/// A tuple struct or a tuple variant: the name of the type, that of the variant or nothing, and the number of fields.
+/// A tuple struct or tuple variant: (type name, variant name or `""`, number of fields).
 pub(crate) type Tuple = (&'static str, &'static str, usize);
 
-/// Places of names. Names that share one are looked up, which takes longer.
+/// Number of hash buckets for names. Names that collide may need a slower lookup.
 const PLACES: usize = 64;
-/// Tuples may have any number of fields.
+/// Marks a bucket whose tuples may have any number of fields.
 const ANY: u32 = u32::MAX;
-/// The number of fields has to be looked up.
+/// Marks a bucket in which the number of fields must be looked up.
 const MIXED: u32 = u32::MAX - 1;
 
-/// The place of a name. Compilers find it out beforehand, as derived code has names as literals.
+/// Hashes a name to its bucket. Derived code passes literal names, so the compiler computes this at
+/// compile time.
 #[inline]
 fn place(name: &str) -> usize {
     match name.as_bytes() {
@@ -34,51 +38,53 @@ fn place(name: &str) -> usize {
     }
 }
 
-/// The place of a tuple struct, or of a tuple variant.
 #[inline]
 fn place_of_tuple((name, variant, _): &Tuple) -> usize {
     (place(name) + place(variant)) % PLACES
 }
 
-/// What has to be heeded when values of some types are written. The default heeds nothing, as postcard does.
+/// Corrections and checks for encoding a set of types. The default makes no corrections, like plain
+/// postcard.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    /// Below this index, readers know every variant by the index that `Serialize` gives: by the [place] of the enum.
+    /// For each [`bucket`] of enum names, the variant index below which `Serialize` and readers
+    /// agree.
     plain: [u32; PLACES],
-    /// The number of fields of the tuples at each [place]; [`ANY`] if there are none, [`MIXED`] if they differ.
+    /// The field count of the tuples in each [`bucket`]; [`ANY`] if there are no tuples, [`MIXED`]
+    /// if the counts differ.
     arity: [u32; PLACES],
     enums: Vec<Numbering>,
     tuples: Vec<Tuple>,
-    /// Fields that are left out when they are empty.
+    /// Fields that are omitted when they are empty.
     omissible: BTreeSet<Field>,
-    /// Fields that may be left out for another reason, and so never may be.
+    /// Fields that `Serialize` may omit even if they are not empty. Omitting them is an error.
     required: BTreeSet<Field>,
-    /// Whether samples do not show that readers get what is written by these rules.
+    /// Whether the samples fail to prove that values round-trip under these rules.
     partial: bool,
     /// Enums of types with partial rules: they may have variants that are not listed.
     open: BTreeSet<&'static str>,
-    /// Whether a field that is left out has no bytes, as in the released version.
+    /// Whether an omitted field is encoded as no bytes, as in the released version.
     omits: bool,
-    /// How values are read back that have to be, by a number that the user of these rules gives to their type.
+    /// The round-trip checks, keyed by a number that the caller assigns to each type that needs
+    /// one.
     read_back: BTreeMap<u64, ReadBack>,
 }
 
 /// How readers number the variants of an enum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Numbering {
-    /// The enum's name.
     pub(crate) name: &'static str,
-    /// Variants of which a sample was written: the index and the name that `Serialize` gives, and the index that readers
-    /// use.
+    /// The sampled variants, as (index from `Serialize`, name from `Serialize`, index that readers
+    /// use).
     pub(crate) sampled: Vec<(u32, &'static str, u32)>,
     /// The names that `Deserialize` accepts, in the order of their indices.
     pub(crate) accepted: &'static [&'static str],
-    /// Whether some of these names are aliases, so that their places are not the indices.
+    /// Whether `accepted` contains aliases, so that positions in it are not variant indices.
     pub(crate) aliased: bool,
 }
 
 impl Rules {
-    /// The rules for the types with these enums, tuples, and fields that are only left out when they are empty.
+    /// Creates rules from enums, tuples, and the fields that are omitted only when empty.
     pub(crate) fn new(enums: Vec<Numbering>, tuples: Vec<Tuple>, omissible: Vec<Field>) -> Self {
         let mut rules = Self {
             enums,
@@ -90,7 +96,7 @@ impl Rules {
         rules
     }
 
-    /// Rules that look at every variant and every tuple.
+    /// Rules without a fast path, so that every variant and tuple is checked.
     pub(super) const fn strict() -> Self {
         Self {
             plain: [0; PLACES],
@@ -106,7 +112,7 @@ impl Rules {
         }
     }
 
-    /// No rules at all: values are written as postcard does it, which readers may take for others.
+    /// Rules that encode exactly like plain postcard. Readers may decode a different value.
     pub(super) const fn none() -> Self {
         let mut none = Self::strict();
         none.plain = [u32::MAX; PLACES];
@@ -115,25 +121,25 @@ impl Rules {
         none
     }
 
-    /// The same rules, by which these fields may not be left out.
+    /// Makes it an error to omit any of `fields`.
     pub(crate) fn requiring(mut self, fields: impl IntoIterator<Item = Field>) -> Self {
         self.required.extend(fields);
         self
     }
 
-    /// The same rules for a type of which too little is known: its values have to be read back.
+    /// Marks the rules as incomplete, so that values of the type must be read back.
     pub(crate) fn partial(mut self) -> Self {
         self.partial = true;
         self.open.extend(self.enums.iter().map(|known| known.name));
         self
     }
 
-    /// Whether values of the type that these rules are for have to be read back.
+    /// Whether values of the type must be read back.
     pub(crate) fn is_partial(&self) -> bool {
         self.partial
     }
 
-    /// Adds the rules for further types. Whether values of one have to be read back is not taken over.
+    /// Merges the rules for further types. The `partial` flag of `other` is not copied.
     pub(crate) fn add(&mut self, other: Self) {
         add_new(&mut self.enums, other.enums);
         add_new(&mut self.tuples, other.tuples);
@@ -144,7 +150,7 @@ impl Rules {
         self.summarize();
     }
 
-    /// Has values of a type read back, which have this number.
+    /// Registers a round-trip check for the type with this number.
     pub(crate) fn add_read_back(&mut self, number: u64, read_back: ReadBack) {
         self.read_back.insert(number, read_back);
     }
@@ -154,18 +160,18 @@ impl Rules {
         !self.read_back.is_empty()
     }
 
-    /// Whether values of this number are read back.
+    /// Whether values of the type with this number are read back.
     pub(crate) fn reads_back_those_of(&self, number: u64) -> bool {
         self.read_back.contains_key(&number)
     }
 
-    /// Checks that a value which was written is read as it was, if values of this number are read back.
+    /// Runs the round-trip check on `bytes`, if one is registered for this type number.
     pub(crate) fn check_written(&self, number: u64, bytes: &[u8]) -> Result<(), Unwritable> {
         let read_back = self.read_back.get(&number);
         read_back.map_or(Ok(()), |read_back| read_back(bytes, self))
     }
 
-    /// Notes what most variants and tuples need not be looked up for.
+    /// Rebuilds the bucket tables that let most variants and tuples skip the lookup.
     fn summarize(&mut self) {
         self.plain = [u32::MAX; PLACES];
         for known in &self.enums {
@@ -184,20 +190,20 @@ impl Rules {
         }
     }
 
-    /// Whether readers know a variant by the index that `Serialize` gives. May be `false` where they do.
+    /// Fast check that readers use the same variant index as `Serialize`. May give false negatives.
     #[inline]
     pub(super) fn is_plain(&self, name: &str, index: u32) -> bool {
         index < self.plain[place(name)]
     }
 
-    /// Whether a tuple has all its fields. May be `false` where it has.
+    /// Fast check that a tuple has all its fields. May give false negatives.
     #[inline]
     pub(super) fn is_whole(&self, tuple: &Tuple) -> bool {
         let arity = self.arity[place_of_tuple(tuple)];
         arity == ANY || arity as usize == tuple.2
     }
 
-    /// The index by which readers know a variant, of which `Serialize` gives the index and the name.
+    /// Maps a variant's index and name from `Serialize` to the index that readers expect.
     pub(super) fn index(&self, name: &str, index: u32, variant: &str) -> Result<u32, Unwritable> {
         if self.is_plain(name, index) {
             return Ok(index);
@@ -241,7 +247,8 @@ impl Rules {
         )))
     }
 
-    /// Checks that a field which is left out is empty. Returns whether it is written all the same.
+    /// Checks that an omitted field is known to be empty. Returns whether to write an empty value
+    /// for it.
     pub(super) fn check_omitted(&self, field: Field) -> Result<bool, Unwritable> {
         if self.omits || (self.omissible.contains(&field) && !self.required.contains(&field)) {
             return Ok(!self.omits);
@@ -262,7 +269,7 @@ impl Default for Rules {
 }
 
 impl Numbering {
-    /// Number of variants, from the first on, whose indices are the same for `Serialize` and for readers.
+    /// Number of leading variants that have the same index for `Serialize` and for readers.
     fn plain(&self) -> u32 {
         let is_plain = |index: &u32| {
             let mut sampled = self.sampled.iter();
@@ -277,16 +284,17 @@ impl Numbering {
         found.map(|(.., read)| *read)
     }
 
-    /// The index of a variant by its name: for variants without a sample.
+    /// Finds a variant's index by name. Used for variants without a sample.
     fn named(&self, index: u32, variant: &str) -> Option<u32> {
-        let place = self.accepted.iter().position(|name| *name == variant)?;
-        // Skipped variants make the index of readers smaller, never larger: a larger one counts aliases.
-        let place = u32::try_from(place).ok().filter(|place| *place <= index);
-        Some(place.filter(|_| !self.aliased).unwrap_or(index))
+        let position = self.accepted.iter().position(|name| *name == variant)?;
+        // Skipped variants only lower the readers' index, so a higher position must include
+        // aliases.
+        let position = u32::try_from(position).ok().filter(|position| *position <= index);
+        Some(position.filter(|_| !self.aliased).unwrap_or(index))
     }
 }
 
-/// Adds those that are not there yet.
+/// Appends the elements of `others` that `all` does not contain yet.
 fn add_new<T: PartialEq>(all: &mut Vec<T>, others: Vec<T>) {
     for other in others {
         if !all.contains(&other) {
@@ -295,13 +303,13 @@ fn add_new<T: PartialEq>(all: &mut Vec<T>, others: Vec<T>) {
     }
 }
 
-/// What all of them are, `Some(None)` if they differ, and `None` if there are none.
+/// Returns the common index, `Some(None)` if the indices differ, or `None` if there are none.
 fn agreed(mut indices: impl Iterator<Item = u32>) -> Option<Option<u32>> {
     let first = indices.next()?;
     Some(indices.all(|index| index == first).then_some(first))
 }
 
-/// Why a value cannot be written, in words that say what to do.
+/// An encoding error whose message says how to fix the type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Unwritable(Box<str>);
@@ -376,7 +384,7 @@ mod tests {
         };
         let rules = Rules::new(vec![side(), large], vec![], vec![]);
         let plain = |name| (0..4).filter(|index| rules.is_plain(name, *index)).count();
-        // No longer enum makes a shorter one slow, nor the other way round.
+        // Enums of different lengths do not push each other off the fast path.
         assert_eq!([plain("Large"), plain("Side"), plain("Other")], [3, 1, 4]);
         let partial = Rules::new(vec![side()], vec![], vec![]).partial();
         assert_eq!(partial.index("Side", 1, "Internal"), Ok(1));
@@ -391,7 +399,7 @@ mod tests {
             (3, "Hold"),
             Err("`Side::Hold`"),
         );
-        // Of aliases it is not known which variant they are of.
+        // An alias cannot be mapped to its variant.
         check(&[unsampled(accepted, true)], (3, "Sell"), Ok(3));
         check(&[unsampled(accepted, false)], (0, "Sell"), Ok(0));
     }
