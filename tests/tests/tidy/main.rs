@@ -1,6 +1,7 @@
-//! The rules of the source tree that no compiler holds: documentation, direction, size, words.
+//! Source tree rules that the compiler does not enforce: docs, dependency direction, size, banned
+//! words.
 //!
-//! Each test lists every violation with its place. The rules themselves are the tables at the top.
+//! Each test lists all violations with file and line. The tables at the top define the rules.
 
 mod scanner;
 
@@ -14,9 +15,9 @@ use std::{
 
 use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 
-/// Which modules of `mosaik/src` a module may use. What a lower module offers, higher ones may use:
-/// `id, wire ← rt ← transport ← discovery ← tickets ← declare ← {streams, groups}`, `groups ← collections`,
-/// `network` on top. `id` uses `wire` for the encoding of tickets.
+/// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
+/// `id, wire ← rt ← transport ← discovery ← tickets ← declare ← {streams, groups}`,
+/// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets.
 const DIRECTION: [(&str, &str); 16] = [
     ("wire", ""),
     ("id", "wire"),
@@ -51,14 +52,14 @@ const DIRECTION: [(&str, &str); 16] = [
     ("__private", "tickets declare groups collections"),
 ];
 
-/// What a `proto` may use besides its sibling protos and std.
+/// Modules that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 2] = ["id", "wire"];
 const PROTO_CRATES: [&str; 3] = ["bytes", "serde", "thiserror"];
-/// Words that a `proto` has no use for: it neither waits nor reads a clock.
+/// Words banned in a `proto`, which must not wait or read a clock.
 const PROTO_WORDS: [&str; 4] = ["async", "await", "Instant", "SystemTime"];
 
-/// Generators whose state lives in the process. After a fork, or in a restored machine image, two peers would draw the
-/// same keys and boot numbers from them.
+/// Random generators that keep their state in the process. After a fork or the restore of a machine
+/// image, two peers would draw the same keys and incarnations.
 const COPIED_GENERATORS: [&[&str]; 3] = [
     &["rand", "::", "rng"],
     &["rand", "::", "random"],
@@ -68,11 +69,11 @@ const COPIED_GENERATORS: [&[&str]; 3] = [
 const MAX_FILE_LINES: usize = 800;
 const MAX_FN_LINES: usize = 70;
 
-/// Folders whose sources are held to the rules; the programs that must fail to compile are not.
+/// Folders that the rules apply to. The compile-fail tests are exempt.
 const SOURCES: [&str; 5] = ["mosaik", "mosaik-macros", "examples", "tests", "ui-tests"];
 const EXEMPT: &str = "ui-tests/fail";
 
-/// Lints that the workspace asks for.
+/// Lints that the workspace must enable.
 const LINTS: [&str; 5] = [
     "unsafe_code = \"forbid\"",
     "missing_docs = \"warn\"",
@@ -81,7 +82,7 @@ const LINTS: [&str; 5] = [
     "unused_qualifications = \"warn\"",
 ];
 
-/// Where every package in `Cargo.lock` comes from.
+/// The only package source allowed in `Cargo.lock`.
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 #[test]
@@ -107,7 +108,7 @@ fn modules_use_only_what_is_below_them() {
             continue;
         };
         let Some(allowed) = direction.get(top.as_str()) else {
-            wrong.add(&file, 1, "this module has no place in `DIRECTION` yet");
+            wrong.add(&file, 1, "this module is not listed in `DIRECTION`");
             continue;
         };
         for used in paths(&shipped(&read(&file)), &module) {
@@ -115,7 +116,7 @@ fn modules_use_only_what_is_below_them() {
                 continue;
             };
             let Some(first) = path.first() else {
-                wrong.add(&file, used.line, "takes everything from the crate's root");
+                wrong.add(&file, used.line, "imports the whole crate root");
                 continue;
             };
             let target = if known.contains(first) {
@@ -153,7 +154,7 @@ fn no_command_is_called_like_a_method_of_its_handle() {
     ] {
         let file = root().join(file);
         let source = read(&file);
-        let (_, common) = source.split_once(handle).expect("the handle");
+        let (_, common) = source.split_once(handle).expect("the handle's impl block");
         let mut methods = 0;
         for (at, line) in common.lines().enumerate() {
             let public = line.strip_prefix("    pub fn ");
@@ -214,7 +215,7 @@ fn files_and_functions_stay_small() {
             let what = format!("{lines} lines, at most {MAX_FILE_LINES}");
             wrong.add(&file, lines, &what);
         }
-        // Tests may tell a long story.
+        // Test scenarios are exempt from the function length limit.
         let stories = ["tests/tests", "tests/simulations"];
         if stories.iter().any(|dir| file.starts_with(root().join(dir))) {
             continue;
@@ -242,11 +243,11 @@ fn every_channel_is_bounded() {
     wrong.check();
 }
 
-/// Which branch of a `select!` that is ready goes first must not be left to a lot that no seed decides. The
-/// command line is not simulated.
+/// An unbiased `select!` picks among ready branches with randomness that the simulation seed does
+/// not control. The CLI is exempt because it is not simulated.
 #[test]
 fn every_select_has_an_order() {
-    let mut wrong = Violations::new("write `biased;`, and what is rare first");
+    let mut wrong = Violations::new("write `biased;` and put the rarely ready branches first");
     for file in rust_files(&["mosaik/src"]) {
         if file.starts_with(root().join("mosaik/src/cli")) {
             continue;
@@ -280,7 +281,7 @@ fn random_numbers_come_from_the_operating_system() {
 
 #[test]
 fn nothing_names_the_machine_it_was_written_on() {
-    // In two parts, so that this file does not find itself.
+    // Each word is split so that this file does not match.
     let words = [
         concat!("/wo", "rk/"),
         concat!("/ro", "ot/"),
@@ -289,9 +290,9 @@ fn nothing_names_the_machine_it_was_written_on() {
         concat!("index.", "crates.io"),
         concat!("static.", "crates.io"),
     ];
-    let mut wrong = Violations::new("say it without naming a place that readers do not have");
+    let mut wrong = Violations::new("remove the reference to your local environment");
     for file in tracked() {
-        // A file that is gone or not text has nothing to say.
+        // Skip deleted and binary files.
         let Ok(text) = fs::read_to_string(&file) else {
             continue;
         };
@@ -301,7 +302,7 @@ fn nothing_names_the_machine_it_was_written_on() {
             }
             let source = line.strip_prefix("source = ").map(|s| s.trim_matches('"'));
             if file.ends_with("Cargo.lock") && source.is_some_and(|source| source != REGISTRY) {
-                wrong.add(&file, n + 1, "comes from another registry than everybody's");
+                wrong.add(&file, n + 1, "does not come from the default registry");
             }
         }
     }
@@ -341,7 +342,7 @@ fn every_feature_is_explained_in_the_crate_documentation() {
         };
         let quoted = format!("`{}`", feature.trim());
         if feature.trim() != "default" && !docs.iter().any(|line| line.contains(&quoted)) {
-            wrong.add(&lib, 1, &format!("no word about the feature {quoted}"));
+            wrong.add(&lib, 1, &format!("the feature {quoted} is not documented"));
         }
     }
     wrong.check();
@@ -369,7 +370,7 @@ fn every_page_of_the_book_is_listed_and_compiled() {
     wrong.check();
 }
 
-/// Collects what is wrong, and fails with all of it.
+/// Collects rule violations so that one test failure reports all of them.
 struct Violations {
     remedy: &'static str,
     text: String,
@@ -385,7 +386,7 @@ impl Violations {
 
     fn add(&mut self, file: &Path, line: usize, what: &str) {
         let file = file.strip_prefix(root()).unwrap_or(file).display();
-        writeln!(self.text, "  {file}:{line}: {what}").expect("a string takes everything");
+        writeln!(self.text, "  {file}:{line}: {what}").expect("writing to a string succeeds");
     }
 
     #[track_caller]
@@ -394,7 +395,7 @@ impl Violations {
     }
 }
 
-/// The workspace.
+/// The workspace root.
 fn root() -> PathBuf {
     let member = Path::new(env!("CARGO_MANIFEST_DIR"));
     member.parent().expect("a member is in a workspace").into()
@@ -406,7 +407,7 @@ fn read(path: &Path) -> String {
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
 }
 
-/// The `.rs` files in these folders, but for those that are exempt.
+/// The `.rs` files in `folders`, excluding `EXEMPT`.
 fn rust_files(folders: &[&str]) -> Vec<PathBuf> {
     let exempt = root().join(EXEMPT);
     let files = folders
@@ -417,7 +418,7 @@ fn rust_files(folders: &[&str]) -> Vec<PathBuf> {
     files
 }
 
-/// All files of an extension in a folder and what is below it, in order.
+/// Recursively lists the files with `extension`, sorted by path.
 fn files_below(folder: &Path, extension: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
@@ -473,7 +474,7 @@ fn section(manifest: &str, name: &str) -> Vec<String> {
     lines.map(|line| line.trim().to_owned()).collect()
 }
 
-/// The crates that `mosaik` depends on, as Rust spells them.
+/// The dependencies of `mosaik`, with `-` replaced by `_`.
 fn dependencies() -> BTreeSet<String> {
     let manifest = read(&root().join("mosaik/Cargo.toml"));
     let lines = section(&manifest, "dependencies");
@@ -492,10 +493,10 @@ fn top_modules() -> BTreeSet<String> {
     tops.collect()
 }
 
-/// Stands for another crate among the root's exports.
+/// Placeholder module name for root re-exports from other crates.
 const EXTERNAL: &str = "another crate";
 
-/// What the root exports, and the module that each comes from.
+/// Maps each name exported at the crate root to its source module.
 fn root_exports(known: &BTreeSet<String>) -> BTreeMap<String, String> {
     let lib = shipped(&read(&root().join("mosaik/src/lib.rs")));
     let mut exports = BTreeMap::new();

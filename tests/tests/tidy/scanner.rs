@@ -1,4 +1,5 @@
-//! Reads Rust as far as the rules need: paths, functions, words, without comments, literals and tests.
+//! A minimal Rust scanner that finds paths, functions and words, skipping comments, literals and
+//! tests.
 
 use std::fmt;
 
@@ -9,9 +10,9 @@ pub(crate) struct Used {
 }
 
 pub(crate) enum Target {
-    /// In this crate, from its root.
+    /// An absolute path within this crate.
     Crate(Vec<String>),
-    /// Of this name, which may be a crate.
+    /// The first segment of any other path, possibly a crate name.
     Other(String),
 }
 
@@ -24,7 +25,7 @@ impl fmt::Display for Used {
     }
 }
 
-/// A word or sign of source code.
+/// A word or punctuation mark in source code.
 #[derive(Clone, Debug)]
 pub(crate) struct Token {
     pub(crate) text: String,
@@ -87,7 +88,7 @@ pub(crate) fn paths(tokens: &[Token], module: &[String]) -> Vec<Used> {
     found
 }
 
-/// Parses the tree behind `use` into its paths, and moves behind it.
+/// Parses the tree after `use` into its paths, and advances `i` past the tree.
 pub(crate) fn use_tree(
     tokens: &[Token],
     i: &mut usize,
@@ -129,7 +130,7 @@ pub(crate) fn use_tree(
     }
 }
 
-/// What a path means in `module`.
+/// Resolves `path` relative to `module`.
 fn resolve(path: &[String], module: &[String]) -> Target {
     let mut base = match path.first().map(String::as_str) {
         Some("crate") => Vec::new(),
@@ -142,7 +143,7 @@ fn resolve(path: &[String], module: &[String]) -> Target {
         if part == "super" {
             base.pop();
         }
-        // `b::self` in a tree means `b` itself and stays; only leading ones are steps.
+        // Only leading keywords are resolved. In a use tree, `b::self` means `b` and is kept.
     }
     base.extend(rest.cloned());
     Target::Crate(base)
@@ -167,7 +168,7 @@ pub(crate) fn functions(tokens: &[Token]) -> Vec<(String, usize, usize)> {
     found
 }
 
-/// The `{` or `;` that ends an item's head which begins at `start`.
+/// The index of the `{` or `;` that ends the item header beginning at `start`.
 fn end_of_head(tokens: &[Token], start: usize) -> Option<usize> {
     let mut i = start;
     while let Some(token) = tokens.get(i) {
@@ -181,7 +182,7 @@ fn end_of_head(tokens: &[Token], start: usize) -> Option<usize> {
     None
 }
 
-/// The bracket that closes the one at `open`, or the last token.
+/// The index of the bracket matching `open`, or of the last token if there is no match.
 fn closing(tokens: &[Token], open: usize) -> usize {
     let mut depth = 0;
     for (i, token) in tokens.iter().enumerate().skip(open) {
@@ -197,7 +198,7 @@ fn closing(tokens: &[Token], open: usize) -> usize {
     tokens.len() - 1
 }
 
-/// The tokens of a source but for what only tests have.
+/// The tokens of `source`, excluding `#[cfg(test)]` items.
 pub(crate) fn shipped(source: &str) -> Vec<Token> {
     let all = tokens(&code(source));
     let is = |at: usize, words: &[&str]| {
@@ -229,7 +230,7 @@ pub(crate) fn shipped(source: &str) -> Vec<Token> {
     kept
 }
 
-/// Words and signs of a code without comments and literals.
+/// Tokenizes `code`, which must already be free of comments and literals.
 pub(crate) fn tokens(code: &str) -> Vec<Token> {
     let mut found: Vec<Token> = Vec::new();
     for (n, line) in code.lines().enumerate() {
@@ -254,7 +255,7 @@ pub(crate) fn tokens(code: &str) -> Vec<Token> {
     found
 }
 
-/// A source with spaces in place of its comments and of its string and character literals.
+/// Replaces comments, string literals and character literals with spaces.
 pub(crate) fn code(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
@@ -273,7 +274,7 @@ pub(crate) fn code(source: &str) -> String {
     out
 }
 
-/// Where the comment or literal that begins at `i` ends; `i` itself if none does.
+/// The end of the comment or literal that begins at `i`, or `i` if none begins there.
 fn literal_end(chars: &[char], i: usize) -> usize {
     let at = |i: usize| chars.get(i).copied().unwrap_or('\0');
     let find = |from: usize, wanted: &[char]| {
