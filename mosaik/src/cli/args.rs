@@ -696,12 +696,12 @@ mod tests {
     use crate::id::PeerAddr;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn topics_that_no_peer_could_announce_are_not_understood() {
+    fn invalid_topic_names_are_rejected() {
         let long = "x".repeat(257);
         for topic in ["", "a\nb", &long] {
             for command in ["pub", "sub"] {
@@ -714,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_have_no_encoding_and_are_no_json() {
+    fn bytes_conflicts_with_encoding_and_json() {
         let parse = |args: &[&str]| Cli::try_parse_from([&["mosaik"], args].concat());
         for wrong in [
             &["pub", "logs", "--bytes", "--encoding", "utf-8"][..],
@@ -765,7 +765,7 @@ mod tests {
     }
 
     #[test]
-    fn commas_separate_peers_and_the_addresses_of_one() {
+    fn commas_separate_peers_and_addresses() {
         let (a, b) = (SecretKey::generate().peer(), SecretKey::generate().peer());
         let first = PeerAddr::new(a)
             .with_ip("127.0.0.1:1".parse().unwrap())

@@ -16,7 +16,7 @@ use super::{
 use crate::{id::Ticket, network::Network, rt};
 
 /// How often to check whether the node has an address yet.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Instructions for using the output of [`invitation`].
 const JOIN: &str = "paste these lines into a terminal on another machine, and `mosaik` commands there, such as `mosaik \
                     peers`, join this network; a program gives the id to `Network::builder`";
@@ -49,7 +49,7 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
     }
     let mut lines = Vec::new();
     for (name, network) in names.iter().zip(&*networks) {
-        addressed(network).await;
+        wait_for_address(network).await;
         let ticket = network.local().ticket();
         lines.push(match &args.served {
             Served::New => invitation(name, &ticket),
@@ -84,10 +84,10 @@ fn folder(name: &str) -> String {
 }
 
 /// Waits until the node knows at least one of its own addresses.
-async fn addressed(network: &Network) {
+async fn wait_for_address(network: &Network) {
     let known = async {
         while network.local().addr().is_empty() {
-            rt::sleep(LOOK).await;
+            rt::sleep(POLL_INTERVAL).await;
         }
     };
     node::wait(network, "an address of this node", known).await;

@@ -28,7 +28,7 @@ pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ende
     }
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        let charter = found(&network, &args.group, &args.charter).await?;
+        let charter = matching(&network, &args.group, &args.charter).await?;
         let key = args.key.key.as_deref();
         let ended = network.groups().end_charter(&args.group, charter, key);
         ended.await.context("the charter did not end")?;
@@ -45,7 +45,7 @@ pub(super) async fn end(args: End, interrupt: &Interrupt) -> anyhow::Result<Ende
 pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Result<Ended> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        let charter = found(&network, &args.group, &args.charter).await?;
+        let charter = matching(&network, &args.group, &args.charter).await?;
         let key = args.key.key.as_deref();
         let resumed = network.groups().resume_charter(&args.group, charter, key);
         resumed.await.context("the charter does not go on")?;
@@ -60,22 +60,22 @@ pub(super) async fn resume(args: Resume, interrupt: &Interrupt) -> anyhow::Resul
 }
 
 /// Finds the charter with this id prefix. Fails unless exactly one matches.
-async fn found(network: &Network, group: &str, beginning: &str) -> anyhow::Result<[u8; 16]> {
+async fn matching(network: &Network, group: &str, prefix: &str) -> anyhow::Result<[u8; 16]> {
     settled(network).await;
     let report = network.groups().report(group).await?;
-    let found = beginning_with(&report, beginning);
-    let mut found = found.into_iter();
-    match (found.next(), found.next()) {
+    let matching = charters_with_prefix(&report, prefix);
+    let mut matching = matching.into_iter();
+    match (matching.next(), matching.next()) {
         (Some(charter), None) => Ok(charter),
-        (None, _) => bail!("no member of `{group}` holds a charter that begins with {beginning}"),
-        (Some(_), Some(_)) => bail!("several charters of `{group}` begin with {beginning}"),
+        (None, _) => bail!("no member of `{group}` holds a charter that begins with {prefix}"),
+        (Some(_), Some(_)) => bail!("several charters of `{group}` begin with {prefix}"),
     }
 }
 
-fn beginning_with(report: &GroupReport, beginning: &str) -> BTreeSet<[u8; 16]> {
-    let beginning = beginning.to_ascii_lowercase();
-    let charters = report.answers().filter_map(|said| said.charter);
+fn charters_with_prefix(report: &GroupReport, prefix: &str) -> BTreeSet<[u8; 16]> {
+    let prefix = prefix.to_ascii_lowercase();
+    let charters = report.answers().filter_map(|reported| reported.charter);
     charters
-        .filter(|charter| HEXLOWER.encode(charter).starts_with(&beginning))
+        .filter(|charter| HEXLOWER.encode(charter).starts_with(&prefix))
         .collect()
 }

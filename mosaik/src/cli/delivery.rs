@@ -1,6 +1,6 @@
 //! Tracks which published lines reached enough consumers and which are lost.
 
-use crate::streams::Place;
+use crate::streams::ReceivedRange;
 
 /// The delivery state of a sequence of lines. Each line must reach `needed` consumers.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Delivery {
 
     /// Updates the state of the first `sent` lines from the consumers' positions. Returns the newly
     /// lost lines as inclusive ranges, numbered from one.
-    pub(super) fn settle(&mut self, sent: u64, places: &[Place]) -> Vec<(u64, u64)> {
+    pub(super) fn settle(&mut self, sent: u64, places: &[ReceivedRange]) -> Vec<(u64, u64)> {
         let mut lost: Vec<(u64, u64)> = Vec::new();
         while self.settled < sent {
             let line = self.settled;
@@ -69,8 +69,8 @@ impl Delivery {
 mod tests {
     use super::*;
 
-    fn place(first: u64, received: u64, open: bool) -> Place {
-        Place {
+    fn place(first: u64, received: u64, open: bool) -> ReceivedRange {
+        ReceivedRange {
             first,
             received,
             open,
@@ -78,7 +78,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(needed: usize, sent: u64, places: &[Place], settled: u64, lost: &[(u64, u64)]) {
+    fn check(
+        needed: usize,
+        sent: u64,
+        places: &[ReceivedRange],
+        settled: u64,
+        lost: &[(u64, u64)],
+    ) {
         let mut delivery = Delivery::new(needed);
         assert_eq!(delivery.settle(sent, places), lost);
         assert_eq!(delivery.settled(), settled);
@@ -87,21 +93,21 @@ mod tests {
     }
 
     #[test]
-    fn an_open_consumer_may_still_receive() {
+    fn open_consumer_may_still_receive() {
         check(1, 10, &[place(0, 4, true)], 4, &[]);
         check(1, 10, &[place(0, 10, true)], 10, &[]);
         check(2, 10, &[place(0, 10, true), place(0, 3, true)], 3, &[]);
     }
 
     #[test]
-    fn one_that_left_counts_as_far_as_it_came() {
+    fn closed_consumer_counts_for_received_lines() {
         check(1, 10, &[place(0, 10, false)], 10, &[]);
         check(1, 10, &[place(0, 4, false)], 10, &[(5, 10)]);
         check(1, 10, &[], 10, &[(1, 10)]);
     }
 
     #[test]
-    fn consumers_stand_in_for_each_other() {
+    fn any_consumer_counts_toward_delivery() {
         let spectator = place(0, 3, false);
         check(1, 10, &[place(0, 10, true), spectator], 10, &[]);
         check(1, 10, &[place(0, 4, false), place(4, 9, true)], 9, &[]);

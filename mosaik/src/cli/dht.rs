@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{
     args::Dht,
     output::{Output, Reader, note},
-    peers::places,
+    peers::address_strings,
     run::End,
     signal::Interrupt,
 };
@@ -48,7 +48,7 @@ pub(super) async fn run(args: Dht, interrupt: &Interrupt) -> anyhow::Result<End>
     let minute = rt::unix_millis() / 60_000;
     for record in published.records.values() {
         let (peer, age) = (record.addr.peer, minute.saturating_sub(record.renewed));
-        let (addresses, expired) = (places(&record.addr), !record.is_fresh(minute));
+        let (addresses, expired) = (address_strings(&record.addr), !record.is_fresh(minute));
         let text = if args.json {
             let peer = peer.to_string();
             json!({ "peer": peer, "addresses": addresses, "age_min": age, "expired": expired })

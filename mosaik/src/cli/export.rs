@@ -96,7 +96,7 @@ impl Draft {
     fn create(path: &Path, header: ExportHeader) -> io::Result<Self> {
         let at = header.encode([0; 32])?.len() as u64;
         let hasher = header.hasher()?;
-        let (partial, file) = beside(path)?;
+        let (partial, file) = temp_sibling(path)?;
         Ok(Self {
             at,
             hasher,
@@ -129,13 +129,13 @@ impl Draft {
 }
 
 /// Creates a file with an unused name next to `path`.
-fn beside(path: &Path) -> io::Result<(PathBuf, File)> {
+fn temp_sibling(path: &Path) -> io::Result<(PathBuf, File)> {
     loop {
-        let beside = path.with_added_extension(format!("{:016x}.new", rt::random_u64()));
-        match File::create_new_private(&beside) {
+        let temp_sibling = path.with_added_extension(format!("{:016x}.new", rt::random_u64()));
+        match File::create_new_private(&temp_sibling) {
             // The random name is taken; try another.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            created => return created.map(|file| (beside, file)),
+            created => return created.map(|file| (temp_sibling, file)),
         }
     }
 }

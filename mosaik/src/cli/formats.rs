@@ -47,21 +47,21 @@ impl Format {
 /// discovered, because the producer may leave before its datums are read.
 #[derive(Clone, Debug)]
 pub(super) struct Formats {
-    shared: Arc<Shared>,
+    shared: Arc<FormatCache>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct FormatCache {
     network: Network,
     topic: String,
     /// The formats of `mosaik pub`, whose process may end before it can be asked.
     own: Vec<(Fingerprint, Arc<Format>)>,
-    known: Mutex<BTreeMap<PeerId, Known>>,
+    known: Mutex<BTreeMap<PeerId, ProducerFormat>>,
     changes: watch::Sender<()>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct ProducerFormat {
     fingerprint: Option<Fingerprint>,
     /// `None` while the request is in flight.
     format: Option<Arc<Format>>,
@@ -74,7 +74,7 @@ impl Formats {
         let text = text.map(|schema| (schema.fingerprint(), Arc::new(Format::Text)));
         let bytes = Schema::trace::<Vec<u8>>();
         let bytes = bytes.map(|schema| (schema.fingerprint(), Arc::new(Format::Schema(schema))));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(FormatCache {
             network: network.clone(),
             topic: topic.to_owned(),
             // If tracing fails, the schema is requested from the producer instead.
@@ -109,7 +109,7 @@ impl Formats {
 }
 
 /// Requests the schema of each producer that appears in the catalog.
-async fn follow(shared: Arc<Shared>, tasks: Tasks) {
+async fn follow(shared: Arc<FormatCache>, tasks: Tasks) {
     let topic = TopicId::from_name(&shared.topic);
     let mut snapshots = shared.network.discovery().watch();
     while let Some(catalog) = snapshots.next().await {
@@ -126,7 +126,7 @@ async fn follow(shared: Arc<Shared>, tasks: Tasks) {
     }
 }
 
-async fn ask(shared: Arc<Shared>, peer: PeerId, fingerprint: Option<Fingerprint>) {
+async fn ask(shared: Arc<FormatCache>, peer: PeerId, fingerprint: Option<Fingerprint>) {
     let mut tries = 0;
     let format = loop {
         tries += 1;
@@ -143,7 +143,7 @@ async fn ask(shared: Arc<Shared>, peer: PeerId, fingerprint: Option<Fingerprint>
     shared.set(peer, fingerprint, Arc::new(format));
 }
 
-impl Shared {
+impl FormatCache {
     /// Records a producer's fingerprint. Returns whether its schema must be requested.
     fn begin(&self, peer: PeerId, fingerprint: Option<Fingerprint>) -> bool {
         let mut known = self.known();
@@ -170,7 +170,7 @@ impl Shared {
         let unknown = format.is_none();
         known.insert(
             peer,
-            Known {
+            ProducerFormat {
                 fingerprint,
                 format,
             },
@@ -196,7 +196,7 @@ impl Shared {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<PeerId, Known>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<PeerId, ProducerFormat>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

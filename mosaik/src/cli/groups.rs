@@ -160,18 +160,18 @@ fn members(report: &GroupReport) -> String {
 /// Formats the status line of one member.
 fn member(report: &GroupReport, part: &Part) -> String {
     let mut text = part.peer.to_string();
-    let said = match &part.answer {
-        Ok(said) => said,
+    let reported = match &part.answer {
+        Ok(reported) => reported,
         Err(why) => {
             let _ = write!(text, " does not answer: {why}");
             return text;
         }
     };
-    let _ = write!(text, " {}", said.role);
-    if said.leads() {
+    let _ = write!(text, " {}", reported.role);
+    if reported.leads() {
         text.push_str(", leads");
     }
-    if let Some(charter) = report.charter_of(said) {
+    if let Some(charter) = report.charter_of(reported) {
         let _ = write!(text, ", charter {charter}");
     } else if let Some(behind) = report.behind(&part.peer) {
         let _ = write!(text, ", {behind} behind");
@@ -220,17 +220,17 @@ fn voters(best: Option<&MemberReport>) -> Vec<String> {
 }
 
 fn part_as_json(report: &GroupReport, part: &Part) -> Value {
-    let said = part.answer.as_ref().ok();
+    let reported = part.answer.as_ref().ok();
     json!({
         "peer": part.peer.to_string(),
         "writer": part.writer,
-        "role": said.map(|said| said.role.to_string()),
-        "leads": said.is_some_and(MemberReport::leads),
-        "online": said.map(|said| said.online),
-        "version": said.and_then(|said| said.version),
+        "role": reported.map(|reported| reported.role.to_string()),
+        "leads": reported.is_some_and(MemberReport::leads),
+        "online": reported.map(|reported| reported.online),
+        "version": reported.and_then(|reported| reported.version),
         "behind": report.behind(&part.peer),
-        "charter": said.and_then(|said| said.charter).map(hex),
-        "notes": said.map(|said| &said.notes),
+        "charter": reported.and_then(|reported| reported.charter).map(hex),
+        "notes": reported.map(|reported| &reported.notes),
         "error": part.answer.as_ref().err().map(ToString::to_string),
     })
 }

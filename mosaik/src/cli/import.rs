@@ -73,8 +73,8 @@ async fn import(network: &Network, args: &Import, export: Export) -> anyhow::Res
     let mut version = None;
     while let Some(step) = importing.next().await.with_context(failed)? {
         match step {
-            ImportStep::Sent(bytes) => shows(&bar, "sent", bytes),
-            ImportStep::Replicated(bytes) => shows(&bar, "replicated", bytes),
+            ImportStep::Sent(bytes) => show_progress(&bar, "sent", bytes),
+            ImportStep::Replicated(bytes) => show_progress(&bar, "replicated", bytes),
             ImportStep::Imported(at) => version = Some(at),
         }
     }
@@ -112,7 +112,7 @@ fn bar(header: &ExportHeader) -> anyhow::Result<ProgressBar> {
     Ok(bar)
 }
 
-fn shows(bar: &ProgressBar, what: &'static str, bytes: u64) {
+fn show_progress(bar: &ProgressBar, what: &'static str, bytes: u64) {
     if bar.message() != what {
         bar.set_message(what);
         bar.reset();

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_without_their_ends_however_they_are_read() {
+    fn lines_split_alike_for_any_buffer_size() {
         let input = "one\n\ntwo \r\nthree äöü\nno end".as_bytes();
         for capacity in 1..=input.len() {
             let (lines, error) = split(input, capacity);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_text_is_named_after_the_lines_before_it() {
+    fn invalid_text_fails_after_earlier_lines() {
         for capacity in [1, 64] {
             let (lines, error) = split(b"one\ntwo\n\xff\nfour\n", capacity);
             assert_eq!(lines, ["one", "two"]);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_by_its_mark_or_else_by_the_given_encoding() {
+    fn byte_order_mark_overrides_encoding() {
         // The text includes adjacent characters whose UTF-16 bytes look like a newline.
         let text = "caf\u{e9}\n\u{a05}\u{100}\u{a0a}\n\n\u{1f600}";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_character_is_not_text() {
+    fn incomplete_utf16_character_is_rejected() {
         // Half of a surrogate pair, and half of a unit.
         for wrong in [&b"\x3d\xd8\n\0"[..], b"a"] {
             let input = [&b"o\0k\0\n\0"[..], wrong].concat();
@@ -293,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_taken_as_they_are() {
+    fn bytes_pass_through_unchanged() {
         let (lines, error) = all(Splitter::of_bytes(&b"\xff\xfe\0\n\n\x80"[..]));
         assert_eq!(lines, [&b"\xff\xfe\0"[..], b"", b"\x80"]);
         assert_eq!(error, None);
     }
 
     #[test]
-    fn the_longest_line_passes_and_one_byte_more_does_not() {
+    fn longest_line_passes_and_longer_fails() {
         let mut input = b"short\n".to_vec();
         input.resize(input.len() + MAX_LINE, b'x');
         let (lines, error) = split(&input, READ_SIZE);

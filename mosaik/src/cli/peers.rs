@@ -25,7 +25,7 @@ use crate::{
 /// The catalog counts as complete after this long without a change.
 const QUIET: Duration = Duration::from_secs(1);
 /// The maximum time to wait for discovery.
-const LOOK: Duration = Duration::from_secs(5);
+const MAX_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(args: Peers, interrupt: &Interrupt) -> anyhow::Result<End> {
     let builder = node::builder(&args.network.name, &args.node, 0)?;
@@ -84,7 +84,7 @@ pub(super) async fn settled(network: &Network) {
         }
     };
     // On timeout, the caller uses the peers found so far.
-    let _ = rt::timeout(LOOK, quiet).await;
+    let _ = rt::timeout(MAX_WAIT, quiet).await;
 }
 
 async fn watch(network: &Network, args: &Peers) -> anyhow::Result<()> {
@@ -188,11 +188,11 @@ fn found_by(network: &Network, entry: &Entry) -> String {
 }
 
 fn addresses(entry: &Entry) -> Vec<String> {
-    places(entry.addr())
+    address_strings(entry.addr())
 }
 
 /// The addresses of a peer, as text.
-pub(super) fn places(addr: &PeerAddr) -> Vec<String> {
+pub(super) fn address_strings(addr: &PeerAddr) -> Vec<String> {
     let ips = addr.ips.iter().map(ToString::to_string);
     ips.chain(addr.relays.iter().cloned()).collect()
 }

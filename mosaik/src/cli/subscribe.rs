@@ -97,7 +97,7 @@ impl Printer {
             Some((current, format)) if *current == peer => format.clone(),
             _ => self.formats.of(peer).await,
         };
-        let reason = match self.known(&format, datum)? {
+        let reason = match self.print_decoded(&format, datum)? {
             Ok(reader) => {
                 self.current = Some((peer, format));
                 return Ok(reader);
@@ -114,7 +114,11 @@ impl Printer {
     }
 
     /// Decodes and prints a datum. The inner error is the reason why decoding failed.
-    fn known(&mut self, format: &Format, datum: &[u8]) -> anyhow::Result<Result<Reader, String>> {
+    fn print_decoded(
+        &mut self,
+        format: &Format,
+        datum: &[u8],
+    ) -> anyhow::Result<Result<Reader, String>> {
         if self.bytes && format.is_bytes() {
             return match wire::decode::<&[u8]>(datum) {
                 Ok(bytes) => self.out.line(bytes).map(Ok),

@@ -21,7 +21,7 @@ use crate::{
     rt,
 };
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Progress templates for members with and without a state.
 const BAR: &str = "{spinner} {prefix} {wide_bar} {pos} of {len} entries, {eta} left";
 const SPINNER: &str = "{spinner} {prefix} {msg}";
@@ -66,7 +66,7 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
 
 /// Waits until discovery has found the peers. A time-out names the members that are known by then.
 async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow::Result<()> {
-    let looking = async {
+    let polling = async {
         wait(network, group, catch_up).await?;
         // An undiscovered member may still be behind.
         future::pending::<anyhow::Result<()>>().await
@@ -74,7 +74,7 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     tokio::select! {
         biased;
         () = settled(network) => Ok(()),
-        failed = looking => failed,
+        failed = polling => failed,
     }
 }
 
@@ -94,14 +94,14 @@ async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow:
     loop {
         // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
-            catch_up.look(&report);
+            catch_up.update(&report);
             bars.show(catch_up)?;
             if let Some(version) = catch_up.reached() {
                 bars.clear();
                 return Ok(version);
             }
         }
-        rt::sleep(LOOK).await;
+        rt::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -113,7 +113,7 @@ struct CatchUp {
     goal: Option<Goal>,
     /// The version of each member when it was first seen.
     from: BTreeMap<PeerId, u64>,
-    members: BTreeMap<PeerId, Standing>,
+    members: BTreeMap<PeerId, MemberProgress>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +123,7 @@ struct Goal {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
+enum MemberProgress {
     /// The member is online and has reached the goal.
     Reached,
     /// The member has applied `done` of the `all` entries that it lacked.
@@ -139,7 +139,7 @@ impl CatchUp {
         self.from.clear();
     }
 
-    fn look(&mut self, report: &GroupReport) {
+    fn update(&mut self, report: &GroupReport) {
         let best = report.best().filter(|best| best.online);
         let goal = best.and_then(|best| {
             let (charter, version) = (best.charter?, best.version?);
@@ -156,36 +156,38 @@ impl CatchUp {
         }
         self.members.clear();
         for part in &report.parts {
-            let standing = match &part.answer {
-                Ok(said) if said.role == MemberRole::Ended => continue,
-                Ok(said) => self.standing(said),
-                Err(why) => Standing::Waits(format!("does not answer: {why}")),
+            let progress = match &part.answer {
+                Ok(reported) if reported.role == MemberRole::Ended => continue,
+                Ok(reported) => self.progress(reported),
+                Err(why) => MemberProgress::Waits(format!("does not answer: {why}")),
             };
-            self.members.insert(part.peer, standing);
+            self.members.insert(part.peer, progress);
         }
         // A missing voter is treated like a voter that does not answer.
         let places = best.map(|best| best.members.as_slice()).unwrap_or_default();
         for place in places.iter().filter(|place| place.voter) {
-            let gone = || Standing::Waits("is not there".into());
+            let gone = || MemberProgress::Waits("is not there".into());
             self.members.entry(place.peer).or_insert_with(gone);
         }
     }
 
-    fn standing(&mut self, said: &MemberReport) -> Standing {
+    fn progress(&mut self, reported: &MemberReport) -> MemberProgress {
         let Some(goal) = self.goal else {
-            return Standing::Waits(format!("is {}; the group is not online", said.role));
+            return MemberProgress::Waits(format!("is {}; the group is not online", reported.role));
         };
-        let version = said.version.filter(|_| said.charter == Some(goal.charter));
+        let version = reported
+            .version
+            .filter(|_| reported.charter == Some(goal.charter));
         let Some(version) = version else {
-            return Standing::Waits(format!("is {}", said.role));
+            return MemberProgress::Waits(format!("is {}", reported.role));
         };
-        let from = *self.from.entry(said.peer).or_insert(version);
-        if version >= goal.version && said.online {
-            Standing::Reached
+        let from = *self.from.entry(reported.peer).or_insert(version);
+        if version >= goal.version && reported.online {
+            MemberProgress::Reached
         } else if version >= goal.version {
-            Standing::Waits(format!("is {}, not online", said.role))
+            MemberProgress::Waits(format!("is {}, not online", reported.role))
         } else {
-            Standing::Behind {
+            MemberProgress::Behind {
                 done: version.saturating_sub(from),
                 all: goal.version.saturating_sub(from),
             }
@@ -197,22 +199,22 @@ impl CatchUp {
         let mut members = self.members.values();
         let goal = self.goal.filter(|_| !self.members.is_empty())?;
         members
-            .all(|member| *member == Standing::Reached)
+            .all(|member| *member == MemberProgress::Reached)
             .then_some(goal.version)
     }
 
     /// Describes the members that have not caught up.
     fn missing(&self) -> String {
         let mut text = String::new();
-        for (peer, standing) in &self.members {
+        for (peer, progress) in &self.members {
             let gap = if text.is_empty() { "" } else { "; " };
             // Writing to a `String` cannot fail.
-            let _ = match standing {
-                Standing::Reached => Ok(()),
-                Standing::Behind { done, all } => {
+            let _ = match progress {
+                MemberProgress::Reached => Ok(()),
+                MemberProgress::Behind { done, all } => {
                     write!(text, "{gap}{} has {done} of {all} entries", peer.short())
                 }
-                Standing::Waits(why) => write!(text, "{gap}{} {why}", peer.short()),
+                MemberProgress::Waits(why) => write!(text, "{gap}{} {why}", peer.short()),
             };
         }
         if text.is_empty() {
@@ -231,21 +233,21 @@ struct Bars {
 
 impl Bars {
     fn show(&mut self, catch_up: &CatchUp) -> anyhow::Result<()> {
-        for (peer, standing) in &catch_up.members {
+        for (peer, progress) in &catch_up.members {
             let bar = self.bars.entry(*peer).or_insert_with(|| {
                 let bar = self.all.add(ProgressBar::new(0));
                 bar.with_prefix(peer.short())
             });
-            match standing {
-                Standing::Reached => {
+            match progress {
+                MemberProgress::Reached => {
                     bar.set_style(ProgressStyle::with_template(SPINNER)?);
                     bar.set_message("has caught up");
                 }
-                Standing::Waits(why) => {
+                MemberProgress::Waits(why) => {
                     bar.set_style(ProgressStyle::with_template(SPINNER)?);
                     bar.set_message(why.clone());
                 }
-                Standing::Behind { done, all } => {
+                MemberProgress::Behind { done, all } => {
                     bar.set_style(ProgressStyle::with_template(BAR)?);
                     bar.set_length(*all);
                     bar.set_position(*done);
@@ -283,7 +285,7 @@ mod tests {
     }
 
     /// The report of online voter `n` in a group of three, in which peer 1 leads.
-    fn says(n: u8, charter: [u8; 16], version: u64) -> MemberReport {
+    fn voter_report(n: u8, charter: [u8; 16], version: u64) -> MemberReport {
         let place = |n| Place {
             peer: peer(n),
             boot: 7,
@@ -308,13 +310,13 @@ mod tests {
         }
     }
 
-    fn look(catch_up: &mut CatchUp, said: Vec<MemberReport>) {
-        let parts = said.into_iter().map(|said| Part {
-            peer: said.peer,
+    fn update(catch_up: &mut CatchUp, reported: Vec<MemberReport>) {
+        let parts = reported.into_iter().map(|reported| Part {
+            peer: reported.peer,
             writer: true,
-            answer: Ok(said),
+            answer: Ok(reported),
         });
-        catch_up.look(&GroupReport {
+        catch_up.update(&GroupReport {
             name: "g".into(),
             id: GroupId::from_name("g"),
             parts: parts.collect(),
@@ -322,47 +324,62 @@ mod tests {
     }
 
     #[test]
-    fn the_goal_is_what_was_there_at_first() {
+    fn goal_is_fixed_at_first_poll() {
         let mut catch_up = CatchUp::default();
-        look(
+        update(
             &mut catch_up,
-            vec![says(1, C, 100), says(2, C, 40), says(3, C, 100)],
+            vec![
+                voter_report(1, C, 100),
+                voter_report(2, C, 40),
+                voter_report(3, C, 100),
+            ],
         );
         assert_eq!(
             catch_up.members[&peer(2)],
-            Standing::Behind { done: 0, all: 60 }
+            MemberProgress::Behind { done: 0, all: 60 }
         );
         assert_eq!(catch_up.reached(), None);
-        look(
+        update(
             &mut catch_up,
-            vec![says(1, C, 500), says(2, C, 70), says(3, C, 500)],
+            vec![
+                voter_report(1, C, 500),
+                voter_report(2, C, 70),
+                voter_report(3, C, 500),
+            ],
         );
         assert_eq!(
             catch_up.members[&peer(2)],
-            Standing::Behind { done: 30, all: 60 }
+            MemberProgress::Behind { done: 30, all: 60 }
         );
         assert_eq!(
             catch_up.missing(),
             format!("{} has 30 of 60 entries", peer(2).short())
         );
-        look(
+        update(
             &mut catch_up,
-            vec![says(1, C, 900), says(2, C, 100), says(3, C, 900)],
+            vec![
+                voter_report(1, C, 900),
+                voter_report(2, C, 100),
+                voter_report(3, C, 900),
+            ],
         );
         assert_eq!(catch_up.reached(), Some(100));
     }
 
     #[test]
-    fn whoever_is_away_or_not_online_is_waited_for() {
+    fn missing_or_offline_member_is_awaited() {
         let mut catch_up = CatchUp::default();
         assert_eq!(catch_up.missing(), "no node that takes part is known");
-        look(&mut catch_up, Vec::new());
+        update(&mut catch_up, Vec::new());
         assert_eq!(catch_up.reached(), None);
         // A voter that is not even in the catalog.
-        look(&mut catch_up, vec![says(1, C, 9), says(2, C, 9)]);
+        update(
+            &mut catch_up,
+            vec![voter_report(1, C, 9), voter_report(2, C, 9)],
+        );
         assert_eq!(
             catch_up.members[&peer(3)],
-            Standing::Waits("is not there".into())
+            MemberProgress::Waits("is not there".into())
         );
         assert_eq!(catch_up.reached(), None);
         let opening = MemberReport {
@@ -370,46 +387,57 @@ mod tests {
             charter: None,
             version: None,
             online: false,
-            ..says(3, C, 0)
+            ..voter_report(3, C, 0)
         };
-        look(&mut catch_up, vec![says(1, C, 9), says(2, C, 9), opening]);
+        update(
+            &mut catch_up,
+            vec![voter_report(1, C, 9), voter_report(2, C, 9), opening],
+        );
         assert_eq!(
             catch_up.members[&peer(3)],
-            Standing::Waits("is opening".into())
+            MemberProgress::Waits("is opening".into())
         );
         let cut_off = MemberReport {
             online: false,
-            ..says(3, C, 9)
+            ..voter_report(3, C, 9)
         };
-        look(&mut catch_up, vec![says(1, C, 9), says(2, C, 9), cut_off]);
+        update(
+            &mut catch_up,
+            vec![voter_report(1, C, 9), voter_report(2, C, 9), cut_off],
+        );
         assert_eq!(catch_up.reached(), None);
         let ended = MemberReport {
             role: MemberRole::Ended,
-            ..says(4, C, 0)
+            ..voter_report(4, C, 0)
         };
-        let all = vec![says(1, C, 9), says(2, C, 9), says(3, C, 9), ended];
-        look(&mut catch_up, all);
+        let all = vec![
+            voter_report(1, C, 9),
+            voter_report(2, C, 9),
+            voter_report(3, C, 9),
+            ended,
+        ];
+        update(&mut catch_up, all);
         assert_eq!(catch_up.reached(), Some(9));
     }
 
     #[test]
-    fn a_group_that_is_not_online_has_no_goal_and_another_charter_sets_another() {
+    fn goal_needs_online_group_and_follows_charter() {
         let mut catch_up = CatchUp::default();
         let alone = MemberReport {
             online: false,
             leader: None,
-            ..says(1, C, 50)
+            ..voter_report(1, C, 50)
         };
-        look(&mut catch_up, vec![alone]);
+        update(&mut catch_up, vec![alone]);
         assert_eq!(catch_up.goal, None);
         assert_eq!(
             catch_up.members[&peer(1)],
-            Standing::Waits("is voter; the group is not online".into())
+            MemberProgress::Waits("is voter; the group is not online".into())
         );
-        let all = |charter, version| (1..4).map(|n| says(n, charter, version)).collect();
-        look(&mut catch_up, all(C, 50));
+        let all = |charter, version| (1..4).map(|n| voter_report(n, charter, version)).collect();
+        update(&mut catch_up, all(C, 50));
         assert_eq!(catch_up.reached(), Some(50));
-        look(&mut catch_up, all(D, 7));
+        update(&mut catch_up, all(D, 7));
         assert_eq!(catch_up.reached(), Some(7));
     }
 }

@@ -76,12 +76,12 @@ pub(super) fn enter<L: Layout>(
         true => builder.join(),
         false => builder.observe(),
     };
-    let shown = group.beside(Replica::shown);
-    let store = Store::new(group.without_state(), shown.place().clone());
-    if writer && shown.place().keep() {
+    let publisher = group.beside(Replica::publisher);
+    let store = Store::new(group.without_state(), publisher.published().clone());
+    if writer && publisher.published().keep() {
         ttl_task::start(store.clone());
     }
-    (store, shown)
+    (store, publisher)
 }
 
 /// Like `enter`, for a store with the single collection `C`.
@@ -90,8 +90,8 @@ pub(super) fn enter_alone<C: Stored, L: Layout<States = (DoubleBuffer<C::State>,
     options: Options,
     writer: bool,
 ) -> C::Reader {
-    let (store, shown) = enter(builder, options, writer);
-    let (reader, ()) = <(C, ()) as StoredList>::readers(&store, 0, L::WRITES, &shown.feeds);
+    let (store, publisher) = enter(builder, options, writer);
+    let (reader, ()) = <(C, ()) as StoredList>::readers(&store, 0, L::WRITES, &publisher.feeds);
     reader
 }
 
@@ -153,8 +153,8 @@ pub struct Entered<D: DeclaredCollections> {
 impl<D: DeclaredStore> Entered<D> {
     fn enter(groups: &Groups, name: String, options: Options, writer: bool) -> Self {
         let builder = register::<D, Several<D>>(groups.of(name));
-        let (store, shown) = enter(builder, options, writer);
-        let readers = D::Collections::readers(&store, 0, D::WRITES, &shown.feeds);
+        let (store, publisher) = enter(builder, options, writer);
+        let readers = D::Collections::readers(&store, 0, D::WRITES, &publisher.feeds);
         Self { store, readers }
     }
 
@@ -200,8 +200,11 @@ type Transactions<D> = <<D as DeclaredCollections>::Collections as CollectionLis
 pub fn views_of<D: Replicated>(
     store: &Store,
 ) -> (Version, <D::Collections as CollectionList>::Views) {
-    let shot = store.place().load();
-    (Version(shot.version), D::Collections::views(&shot, 0))
+    let snapshot = store.published().load();
+    (
+        Version(snapshot.version),
+        D::Collections::views(&snapshot, 0),
+    )
 }
 
 /// Runs a transaction on the store that `D` declares. `body` must return its argument along with
@@ -218,10 +221,10 @@ where
 {
     let store = store.clone();
     async move {
-        transact(&store, |shot| {
-            let begun = D::Collections::begin(&store, shot, 0, D::WRITES);
+        transact(&store, |snapshot| {
+            let begun = D::Collections::begin(&store, snapshot, 0, D::WRITES);
             let (outcome, transactions) = body(begun);
-            let mut proposal = Proposal::new(shot);
+            let mut proposal = Proposal::new(snapshot);
             D::Collections::end(transactions, &mut proposal);
             (outcome.value(), proposal)
         })

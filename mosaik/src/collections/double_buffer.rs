@@ -21,7 +21,7 @@ use super::state::State;
 /// An old copy that still has readers is kept only if it lags by at most this many writes. Such a
 /// copy holds removed values in memory until the next write. The limit is low in tests so that they
 /// reach it.
-const FEW_STEPS: usize = if cfg!(test) { 4 } else { 64 };
+const MAX_RETAINED_LAG: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The current state and the older copy that it was derived from.
 pub struct DoubleBuffer<S> {
@@ -52,7 +52,7 @@ impl<S: State> DoubleBuffer<S> {
 
     /// Updates the old copy as soon as it is no longer published, so that it releases removed
     /// values.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn reconcile(&mut self) {
         if let Some(next) = self.caught_up() {
             self.before = Some(mem::replace(&mut self.now, next));
         }
@@ -61,13 +61,13 @@ impl<S: State> DoubleBuffer<S> {
     /// Takes the old copy and brings it up to date, unless it is still shared.
     fn caught_up(&mut self) -> Option<Arc<S>> {
         let mut before = self.before.take()?;
-        let steps = self.now.ahead()?;
+        let steps = self.now.journal_len()?;
         match Arc::get_mut(&mut before) {
             Some(behind) => {
                 behind.catch_up(&self.now);
                 return Some(before);
             }
-            None if steps <= FEW_STEPS => self.before = Some(before),
+            None if steps <= MAX_RETAINED_LAG => self.before = Some(before),
             None => {}
         }
         None
@@ -152,23 +152,23 @@ mod tests {
 
     /// A double buffer and its published state.
     #[derive(Default)]
-    struct Shown {
-        twin: DoubleBuffer<Map>,
+    struct Fixture {
+        buffer: DoubleBuffer<Map>,
         stamps: Stamps,
-        shown: Arc<Map>,
+        published: Arc<Map>,
     }
 
-    impl Shown {
+    impl Fixture {
         fn write(&mut self, writes: impl IntoIterator<Item = Write>) {
             for write in writes {
                 let ignored = &mut Changes::ignored();
-                self.twin.write().write(write, &mut self.stamps, ignored);
+                self.buffer.write().write(write, &mut self.stamps, ignored);
             }
         }
 
-        fn show(&mut self) {
-            self.shown = self.twin.share();
-            self.twin.settle();
+        fn publish(&mut self) {
+            self.published = self.buffer.share();
+            self.buffer.reconcile();
         }
 
         /// Writes and publishes each key in turn. Returns the average number of key clones per
@@ -177,7 +177,7 @@ mod tests {
             let (before, count) = (CLONED.get(), keys.len());
             for key in keys {
                 self.write([MapWrite::Insert(Counted(key), Held::default())]);
-                self.show();
+                self.publish();
             }
             (CLONED.get() - before) / count
         }
@@ -187,29 +187,29 @@ mod tests {
     const EACH: usize = 2;
 
     #[test]
-    fn two_copies_take_turns_and_no_node_is_copied() {
-        let mut state = Shown::default();
+    fn alternating_buffers_copy_no_nodes() {
+        let mut state = Fixture::default();
         state.clones(0..1000);
         assert_eq!(state.clones(1000..2000), EACH);
         // A long-lived reader causes each node that is written later to be copied once.
-        let read = state.shown.clone();
+        let read = state.published.clone();
         let copied = state.clones(0..100);
         assert!(copied > EACH, "{copied}");
         state.clones(0..2000);
         assert_eq!(state.clones(2000..3000), EACH);
-        assert_eq!((read.len(), state.shown.len()), (2000, 3000));
+        assert_eq!((read.len(), state.published.len()), (2000, 3000));
     }
 
     #[test]
-    fn who_reads_for_a_moment_costs_no_copy() {
-        let mut state = Shown::default();
+    fn brief_reader_causes_no_copy() {
+        let mut state = Fixture::default();
         state.clones(0..1000);
         let before = CLONED.get();
         for key in 0..1000 {
             // Like a `get` that overlaps with the next publication.
-            let read = state.shown.clone();
+            let read = state.published.clone();
             state.write([MapWrite::Insert(Counted(key), Held::default())]);
-            state.show();
+            state.publish();
             drop(read);
         }
         let cloned = CLONED.get() - before;
@@ -217,38 +217,38 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_not_kept() {
+    fn removed_values_are_freed() {
         let held = Held::default();
         let insert = |key| MapWrite::Insert(Counted(key), held.clone());
         let remove = |key| MapWrite::Remove(Counted(key));
-        let mut state = Shown::default();
-        let counts = |state: &Shown| (state.shown.len(), Arc::strong_count(&held.0) - 1);
+        let mut state = Fixture::default();
+        let counts = |state: &Fixture| (state.published.len(), Arc::strong_count(&held.0) - 1);
         // Sizes below and above the journal limit.
         for many in [1, 2, 3, 4, 5, 8, 9, 1000] {
             state.write((0..many).map(insert));
             // Overwritten values are freed even before publication.
             state.write(std::iter::repeat_n(0, 100).map(insert));
             assert_eq!(Arc::strong_count(&held.0) - 1, usize::from(many));
-            state.show();
+            state.publish();
             assert_eq!(counts(&state), (usize::from(many), usize::from(many)));
             state.write((1..many).map(remove));
-            state.show();
+            state.publish();
             assert_eq!(counts(&state), (1, 1));
             state.write([MapWrite::Clear]);
-            state.show();
+            state.publish();
             assert_eq!(counts(&state), (0, 0));
             // The values are inserted and removed between two publications.
             state.write((0..many).map(insert));
             state.write((0..many).map(remove));
-            state.show();
+            state.publish();
             assert_eq!(counts(&state), (0, 0));
         }
         // A reader holds a state while many of its values are removed.
         state.write((0..1000).map(insert));
-        state.show();
-        let read = state.shown.clone();
+        state.publish();
+        let read = state.published.clone();
         state.write((0..1000).map(remove));
-        state.show();
+        state.publish();
         assert_eq!(counts(&state), (0, 1000));
         drop(read);
         assert_eq!(counts(&state), (0, 0));

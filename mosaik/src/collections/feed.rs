@@ -82,14 +82,14 @@ impl<C> Ring<C> {
 
     /// Returns the position after the changes made so far up to `version`, or `None` if a later
     /// change is missing.
-    fn place_behind(&self, version: u64) -> Option<u64> {
+    fn position_after(&self, version: u64) -> Option<u64> {
         let is_held = self.since <= version;
         is_held.then(|| self.first + self.held.partition_point(|(at, _)| *at <= version) as u64)
     }
 
     /// Returns the change at a position, or `None` if the change has not happened yet.
-    fn at(&self, place: u64) -> Result<Option<&(u64, C)>, Missing> {
-        let index = place.checked_sub(self.first).ok_or(Missing)?;
+    fn at(&self, position: u64) -> Result<Option<&(u64, C)>, Missing> {
+        let index = position.checked_sub(self.first).ok_or(Missing)?;
         Ok(usize::try_from(index)
             .ok()
             .and_then(|index| self.held.get(index)))
@@ -101,16 +101,16 @@ impl<C> Ring<C> {
 struct Missing;
 
 /// The source of a collection's change feeds. Clones share the same ring.
-pub struct Feed<S, C>(Arc<Told<S, C>>);
+pub struct Feed<S, C>(Arc<FeedInner<S, C>>);
 
-struct Told<S, C> {
-    last: Mutex<Last<S, C>>,
+struct FeedInner<S, C> {
+    last: Mutex<FeedState<S, C>>,
     /// Whether a feed was ever opened. Until then, changes are not recorded.
     wanted: AtomicBool,
 }
 
 /// The latest changes of a collection and the resulting state.
-struct Last<S, C> {
+struct FeedState<S, C> {
     ring: Ring<C>,
     state: Arc<S>,
 }
@@ -127,7 +127,7 @@ impl<S, C> Feed<S, C> {
 
     /// Stores `state` at `version`, along with the changes that produced it if they were recorded.
     pub(super) fn add(&self, version: u64, state: Arc<S>, changes: &mut Changes<C>) {
-        let made = changes.are_kept().then(|| changes.take());
+        let made = changes.is_recording().then(|| changes.take());
         let mut last = lock(&self.0.last);
         last.ring.add(version, made);
         last.state = state;
@@ -142,11 +142,11 @@ impl<S, C> Clone for Feed<S, C> {
 
 impl<S: Default, C> Default for Feed<S, C> {
     fn default() -> Self {
-        let last = Last {
+        let last = FeedState {
             ring: Ring::default(),
             state: Arc::default(),
         };
-        Self(Arc::new(Told {
+        Self(Arc::new(FeedInner {
             last: Mutex::new(last),
             wanted: AtomicBool::new(false),
         }))
@@ -167,12 +167,12 @@ pub(super) fn feed<C: Stored>(
 ) -> BoxStream<'static, (Version, C::Change)> {
     handle.feed().want();
     let since = since.map(|Version(since)| since);
-    let place = since.and_then(|since| {
+    let position = since.and_then(|since| {
         let last = lock(&handle.feed().0.last);
-        last.ring.place_behind(since)
+        last.ring.position_after(since)
     });
-    let reader = Reader {
-        place,
+    let reader = FeedCursor {
+        position,
         known: since.unwrap_or(0),
     };
     let changes = stream::unfold((handle, reader), |(handle, mut reader)| async move {
@@ -181,16 +181,16 @@ pub(super) fn feed<C: Stored>(
         let next = handle.until(|| reader.next(&feed)).await.ok()?;
         Some((next, (handle, reader)))
     });
-    let told = changes.map(|(version, next)| match next {
+    let converted = changes.map(|(version, next)| match next {
         Next::Change(made) => (Version(version), C::change(made)),
         Next::Reset(state) => (Version(version), C::reset(C::view(state))),
     });
-    told.boxed()
+    converted.boxed()
 }
 
-struct Reader {
+struct FeedCursor {
     /// The position in the ring, or `None` before the initial reset.
-    place: Option<u64>,
+    position: Option<u64>,
     /// The consumer has all changes up to this version, which may be ahead of this node.
     known: u64,
 }
@@ -200,26 +200,26 @@ enum Next<S: State> {
     Reset(Arc<S>),
 }
 
-impl Reader {
+impl FeedCursor {
     fn next<S: State>(&mut self, feed: &Feed<S, S::Change>) -> Option<(u64, Next<S>)> {
         let last = lock(&feed.0.last);
         let ring = &last.ring;
-        let mut place = self.place;
-        while let Some(at) = place {
+        let mut position = self.position;
+        while let Some(at) = position {
             match ring.at(at) {
                 Ok(Some((version, change))) => {
-                    self.place = Some(at + 1);
+                    self.position = Some(at + 1);
                     if *version > self.known {
                         return Some((*version, Next::Change(change.clone())));
                     }
-                    place = self.place;
+                    position = self.position;
                 }
                 Ok(None) => return None,
-                Err(Missing) => place = None,
+                Err(Missing) => position = None,
             }
         }
         let (end, version) = ring.end();
-        (self.place, self.known) = (Some(end), version);
+        (self.position, self.known) = (Some(end), version);
         Some((version, Next::Reset(last.state.clone())))
     }
 }
@@ -228,26 +228,26 @@ impl Reader {
 mod tests {
     use super::*;
 
-    fn numbers(ring: &Ring<u64>, mut place: u64) -> Result<Vec<(u64, u64)>, Missing> {
+    fn numbers(ring: &Ring<u64>, mut position: u64) -> Result<Vec<(u64, u64)>, Missing> {
         let mut found = Vec::new();
-        while let Some(change) = ring.at(place)? {
+        while let Some(change) = ring.at(position)? {
             found.push(*change);
-            place += 1;
+            position += 1;
         }
         Ok(found)
     }
 
     #[test]
-    fn who_falls_out_or_misses_something_is_told() {
+    fn gap_in_ring_is_reported_as_missing() {
         let mut ring = Ring::default();
         ring.add(7, None);
-        let (place, version) = ring.end();
-        assert_eq!((numbers(&ring, place), version), (Ok(vec![]), 7));
-        assert_eq!(ring.at(place - 1), Err(Missing));
+        let (position, version) = ring.end();
+        assert_eq!((numbers(&ring, position), version), (Ok(vec![]), 7));
+        assert_eq!(ring.at(position - 1), Err(Missing));
         ring.add(8, Some(vec![1, 2]));
         ring.add(9, Some(vec![]));
         ring.add(10, Some(vec![3]));
-        assert_eq!(numbers(&ring, place), Ok(vec![(8, 1), (8, 2), (10, 3)]));
+        assert_eq!(numbers(&ring, position), Ok(vec![(8, 1), (8, 2), (10, 3)]));
         // Resume after each version, including versions without changes.
         for (version, found) in [
             (6, None),
@@ -257,24 +257,24 @@ mod tests {
             (10, Some(vec![])),
             (11, Some(vec![])),
         ] {
-            let place = ring.place_behind(version);
-            let numbers = place.map(|place| numbers(&ring, place).unwrap());
+            let position = ring.position_after(version);
+            let numbers = position.map(|position| numbers(&ring, position).unwrap());
             assert_eq!(numbers, found, "{version}");
         }
         let end = ring.end().0;
         ring.add(11, None);
-        assert_eq!(ring.at(place), Err(Missing));
+        assert_eq!(ring.at(position), Err(Missing));
         assert_eq!(
             ring.at(end),
             Err(Missing),
             "a feed that was up to date must see the gap too"
         );
-        assert_eq!(ring.place_behind(10), None);
-        assert_eq!(ring.place_behind(11), Some(ring.end().0));
+        assert_eq!(ring.position_after(10), None);
+        assert_eq!(ring.position_after(11), Some(ring.end().0));
     }
 
     #[test]
-    fn no_more_is_held_than_there_may_be() {
+    fn full_ring_drops_oldest_changes() {
         let mut ring = Ring::default();
         let all = 0..MAX_HELD as u64 + 10;
         for version in all.clone() {
@@ -283,11 +283,11 @@ mod tests {
         assert_eq!(ring.at(9), Err(Missing));
         let found = numbers(&ring, 10).unwrap();
         assert!(found.into_iter().eq(all.skip(10).map(|n| (n, n))));
-        assert_eq!(ring.place_behind(8), None);
-        assert_eq!(ring.place_behind(9), Some(10));
+        assert_eq!(ring.position_after(8), None);
+        assert_eq!(ring.position_after(9), Some(10));
         // A single log entry can overflow the ring.
         ring.add(5000, Some(vec![0; MAX_HELD + 1]));
         assert_eq!(ring.held.len(), MAX_HELD);
-        assert_eq!(ring.place_behind(4999), None);
+        assert_eq!(ring.position_after(4999), None);
     }
 }

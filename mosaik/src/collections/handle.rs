@@ -7,7 +7,7 @@ use super::{
     published::Published,
     state::{
         State,
-        exchange::{Exchanged, Settled, settle},
+        exchange::{ExchangeStep, Exchanged, reconcile},
         stamp::{Mark, Origin},
     },
     store::Store,
@@ -49,18 +49,18 @@ impl<S: State> Handle<S, S::Change> {
 
     /// Calls `look` on the published state of the collection, without waiting.
     pub(super) fn look<T>(&self, look: impl FnOnce(&S) -> T) -> T {
-        look(self.place().load().state(self.index))
+        look(self.published().load().state(self.index))
     }
 
     /// Like `look`, but also passes the origin of the state's version stamps.
-    pub(super) fn look_at<T>(&self, look: impl FnOnce(&S, Origin) -> T) -> T {
-        let shot = self.place().load();
-        look(shot.state(self.index), shot.origin)
+    pub(super) fn read_with_origin<T>(&self, look: impl FnOnce(&S, Origin) -> T) -> T {
+        let snapshot = self.published().load();
+        look(snapshot.state(self.index), snapshot.origin)
     }
 
     /// Returns an owned reference to the published state.
     pub(super) fn view(&self) -> Arc<S> {
-        self.place().load().keep(self.index)
+        self.published().load().keep(self.index)
     }
 
     /// Calls `look` now and after each publication, until it returns `Some`.
@@ -75,20 +75,20 @@ impl<S: State> Handle<S, S::Change> {
         if let Some(found) = look() {
             return Ok(found);
         }
-        let mut news = self.place().news();
+        let mut updates = self.published().updates();
         let mut closed = pin!(self.store.when().closed());
         loop {
-            news.mark_unchanged();
+            updates.mark_unchanged();
             if let Some(found) = look() {
                 return Ok(found);
             }
             tokio::select! {
                 biased;
-                Ok(()) = news.changed() => {}
+                Ok(()) = updates.changed() => {}
                 _ = &mut closed => {
                     // Any call on a closed store fails with the reason for closing.
-                    let told = self.store.refresh().await;
-                    return Err(told.err().unwrap_or(GroupError::Closed));
+                    let refreshed = self.store.refresh().await;
+                    return Err(refreshed.err().unwrap_or(GroupError::Closed));
                 }
             }
         }
@@ -100,7 +100,7 @@ impl<S: State> Handle<S, S::Change> {
         write: &S::Write,
         answer: fn(S::Answer) -> Option<T>,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<S, T> {
-        let may = |len| may_be_sent::<S>(write, len);
+        let may = |len| check_item_size::<S>(write, len);
         let finish = move |bytes: &[u8]| {
             let answered = answer(decode_all(bytes)?);
             answered
@@ -127,16 +127,16 @@ impl<S: State> Handle<S, S::Change> {
             let exchanged = match exchange(guess).await {
                 Ok(exchanged) => exchanged,
                 Err(error) => {
-                    let settle = move |exchanged| match settle(exchanged, current.as_ref()) {
-                        Settled::Done(outcome) => Ok(outcome),
-                        Settled::Again(_) => Err(GroupError::Contended),
+                    let reconcile = move |exchanged| match reconcile(exchanged, current.as_ref()) {
+                        ExchangeStep::Done(outcome) => Ok(outcome),
+                        ExchangeStep::Again(_) => Err(GroupError::Contended),
                     };
-                    return Err(error.then(self.store.group().tasks(), settle));
+                    return Err(error.then(self.store.group().tasks(), reconcile));
                 }
             };
-            match settle(exchanged, current.as_ref()) {
-                Settled::Done(outcome) => return Ok(outcome),
-                Settled::Again(mark) => guess = Some(mark),
+            match reconcile(exchanged, current.as_ref()) {
+                ExchangeStep::Done(outcome) => return Ok(outcome),
+                ExchangeStep::Again(mark) => guess = Some(mark),
             }
         }
     }
@@ -161,11 +161,11 @@ impl<S: State> Handle<S, S::Change> {
                     new = update(actual.as_ref().map(|(_, value)| value));
                 }
                 Err(error) => {
-                    let settle = move |exchanged: Exchanged<V>| match exchanged {
+                    let reconcile = move |exchanged: Exchanged<V>| match exchanged {
                         Ok(_) => Ok(new),
                         Err(_) => Err(GroupError::Contended),
                     };
-                    return Err(error.then(self.store.group().tasks(), settle));
+                    return Err(error.then(self.store.group().tasks(), reconcile));
                 }
             }
         }
@@ -177,8 +177,8 @@ impl<S, C> Handle<S, C> {
         &self.store
     }
 
-    fn place(&self) -> &Published {
-        self.store.place()
+    fn published(&self) -> &Published {
+        self.store.published()
     }
 }
 
@@ -205,7 +205,7 @@ const MAX_ITEM: usize = 4 * 1024 * 1024 - 1024;
 
 /// Checks a write of `len` bytes. Rejects items that could be inserted but are too large to be
 /// returned later.
-pub(super) fn may_be_sent<S: State>(write: &S::Write, len: usize) -> Result<(), GroupError> {
+pub(super) fn check_item_size<S: State>(write: &S::Write, len: usize) -> Result<(), GroupError> {
     if len <= MAX_ITEM {
         return Ok(());
     }

@@ -43,29 +43,29 @@ impl StoreSnapshot {
     /// Borrows the state of the collection at `index` in the store's layout.
     pub(super) fn state<S: State>(&self, index: usize) -> &S {
         let state = self.any(index).downcast_ref();
-        state.expect(KNOWN)
+        state.expect(LAYOUT_INVARIANT)
     }
 
     /// Like `state`, but returns an owned reference.
     pub(super) fn keep<S: State>(&self, index: usize) -> Arc<S> {
         let state = self.any(index).clone().downcast();
-        state.expect(KNOWN)
+        state.expect(LAYOUT_INVARIANT)
     }
 }
 
 /// The invariant that makes the downcasts succeed.
-const KNOWN: &str = "a handle's type and index come from the store's layout";
+const LAYOUT_INVARIANT: &str = "a handle's type and index come from the store's layout";
 
 /// The next expiry in the published state.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Due {
+pub(crate) struct NextExpiry {
     pub(super) expiry: Expiry,
     /// The group time of the last command, and when this node applied it. `None` if nothing
     /// expires.
     last: Option<(Moment, Instant)>,
 }
 
-impl Due {
+impl NextExpiry {
     fn new(expiry: Expiry, now: Moment) -> Self {
         let matters = expiry != Expiry::default();
         Self {
@@ -88,36 +88,36 @@ impl Due {
 
 /// The latest published snapshot of a store.
 pub(crate) struct Published {
-    shot: ArcSwap<StoreSnapshot>,
+    snapshot: ArcSwap<StoreSnapshot>,
     /// Notifies waiters of each new snapshot.
-    news: watch::Sender<()>,
-    expiry: watch::Sender<Due>,
+    updates: watch::Sender<()>,
+    expiry: watch::Sender<NextExpiry>,
     /// Whether the TTL task was started.
-    is_kept: AtomicBool,
+    has_ttl_task: AtomicBool,
 }
 
 impl Published {
     pub(super) fn load(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
-        self.shot.load()
+        self.snapshot.load()
     }
 
     pub(super) fn load_full(&self) -> Arc<StoreSnapshot> {
-        self.shot.load_full()
+        self.snapshot.load_full()
     }
 
     /// Subscribes to changes of the next expiry time.
-    pub(super) fn expiry(&self) -> watch::Receiver<Due> {
+    pub(super) fn expiry(&self) -> watch::Receiver<NextExpiry> {
         self.expiry.subscribe()
     }
 
     /// Returns `true` to the first caller only, which must start the TTL task.
     pub(super) fn keep(&self) -> bool {
-        !self.is_kept.swap(true, Ordering::Relaxed)
+        !self.has_ttl_task.swap(true, Ordering::Relaxed)
     }
 
     /// Subscribes to new snapshots.
-    pub(super) fn news(&self) -> watch::Receiver<()> {
-        self.news.subscribe()
+    pub(super) fn updates(&self) -> watch::Receiver<()> {
+        self.updates.subscribe()
     }
 }
 
@@ -129,47 +129,48 @@ impl fmt::Debug for Published {
 
 /// Publishes the snapshots and changes of one store. Clones publish to the same readers.
 pub(crate) struct Publisher<T: States> {
-    place: Arc<Published>,
+    published: Arc<Published>,
     pub(super) feeds: T::Feeds,
 }
 
 impl<T: States> Publisher<T> {
-    pub(super) fn place(&self) -> &Arc<Published> {
-        &self.place
+    pub(super) fn published(&self) -> &Arc<Published> {
+        &self.published
     }
 
     /// Publishes the states at `version`, then passes their changes to the feeds.
-    pub(super) fn show(
+    pub(super) fn publish(
         &self,
         states: &mut T,
         version: u64,
         stamps: &Stamps,
         pending: &mut T::Pending,
     ) {
-        let before = self.place.load_full();
-        let mut shown = Vec::with_capacity(before.states.len());
-        states.gather(pending, &before.states, &mut shown);
-        self.place.shot.store(Arc::new(StoreSnapshot {
+        let before = self.published.load_full();
+        let mut to_publish = Vec::with_capacity(before.states.len());
+        states.gather(pending, &before.states, &mut to_publish);
+        self.published.snapshot.store(Arc::new(StoreSnapshot {
             version,
             origin: stamps.origin(),
-            states: shown.into(),
+            states: to_publish.into(),
         }));
         // Feeds are updated second, so a consumer that receives a change also finds it in the
         // state.
-        T::tell(version, pending, &self.feeds);
-        self.place.news.send_replace(());
-        let due = Due::new(states.expiry(), stamps.now());
-        let is_other = |before: &mut Due| std::mem::replace(before, due).expiry != due.expiry;
-        self.place.expiry.send_if_modified(is_other);
+        T::notify_feeds(version, pending, &self.feeds);
+        self.published.updates.send_replace(());
+        let due = NextExpiry::new(states.expiry(), stamps.now());
+        let is_other =
+            |before: &mut NextExpiry| std::mem::replace(before, due).expiry != due.expiry;
+        self.published.expiry.send_if_modified(is_other);
         drop(before);
-        states.settle();
+        states.reconcile();
     }
 }
 
 impl<T: States> Clone for Publisher<T> {
     fn clone(&self) -> Self {
         Self {
-            place: self.place.clone(),
+            published: self.published.clone(),
             feeds: self.feeds.clone(),
         }
     }
@@ -179,19 +180,19 @@ impl<T: States> Default for Publisher<T> {
     fn default() -> Self {
         let mut states = Vec::new();
         T::default().gather(&mut T::Pending::default(), &[], &mut states);
-        let shot = StoreSnapshot {
+        let snapshot = StoreSnapshot {
             version: 0,
             origin: Origin::default(),
             states: states.into(),
         };
-        let place = Published {
-            shot: ArcSwap::from_pointee(shot),
-            news: watch::Sender::new(()),
+        let published = Published {
+            snapshot: ArcSwap::from_pointee(snapshot),
+            updates: watch::Sender::new(()),
             expiry: watch::Sender::default(),
-            is_kept: AtomicBool::new(false),
+            has_ttl_task: AtomicBool::new(false),
         };
         Self {
-            place: Arc::new(place),
+            published: Arc::new(published),
             feeds: T::Feeds::default(),
         }
     }
@@ -199,6 +200,6 @@ impl<T: States> Default for Publisher<T> {
 
 impl<T: States> fmt::Debug for Publisher<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.place.fmt(f)
+        self.published.fmt(f)
     }
 }

@@ -56,10 +56,10 @@ impl<S: State> Layout for Alone<S> {
 pub(crate) struct Replica<L: Layout> {
     states: L::States,
     stamps: Stamps,
-    shown: Publisher<L::States>,
+    publisher: Publisher<L::States>,
     pending: Pending<L>,
     /// Whether the state may have changed since it was last published.
-    is_news: bool,
+    is_dirty: bool,
 }
 
 type Pending<L> = <<L as Layout>::States as States>::Pending;
@@ -85,14 +85,14 @@ impl<L: Layout> Replica<L> {
         Self {
             states,
             stamps,
-            shown: Publisher::default(),
+            publisher: Publisher::default(),
             pending: Pending::<L>::default(),
-            is_news: true,
+            is_dirty: true,
         }
     }
 
-    pub(super) fn shown(&self) -> Publisher<L::States> {
-        self.shown.clone()
+    pub(super) fn publisher(&self) -> Publisher<L::States> {
+        self.publisher.clone()
     }
 
     /// Returns the index of the collection that the command with this number writes to.
@@ -144,19 +144,19 @@ impl<L: Layout> Replica<L> {
 
     /// The new origin must be published even if nothing is written. Otherwise transactions would
     /// keep retrying with the old origin.
-    fn go_on(&mut self, origin: Origin) {
-        self.stamps.go_on(origin);
-        self.is_news = true;
+    fn set_origin(&mut self, origin: Origin) {
+        self.stamps.set_origin(origin);
+        self.is_dirty = true;
     }
 
     /// Marks the state as changed and borrows the parts that a write needs.
     fn writing(&mut self) -> (&mut L::States, &mut Stamps, &mut Pending<L>, &Feeds<L>) {
-        self.is_news = true;
+        self.is_dirty = true;
         (
             &mut self.states,
             &mut self.stamps,
             &mut self.pending,
-            &self.shown.feeds,
+            &self.publisher.feeds,
         )
     }
 }
@@ -225,7 +225,7 @@ impl<L: Layout> Application for Replica<L> {
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
         if self.stamps.origin().epoch() != ctx.charter_id() {
-            self.go_on(Origin::of(ctx.charter_id()));
+            self.set_origin(Origin::of(ctx.charter_id()));
         }
         let expired = self.elapse(Moment {
             clock: ctx.now_millis(),
@@ -259,25 +259,26 @@ impl<L: Layout> Application for Replica<L> {
 
     fn mark(&self) -> Option<u64> {
         // Results cannot be compared: a `HashMap` in a value has a different order on each replica.
-        Some(self.stamps.given())
+        Some(self.stamps.issued())
     }
 
     fn succeed(&mut self, before: &mut Self) {
-        self.shown = before.shown.clone();
+        self.publisher = before.publisher.clone();
     }
 
     fn imported(&mut self, epoch: [u8; 16], index: u64) {
-        self.go_on(Origin::imported(epoch, index));
+        self.set_origin(Origin::imported(epoch, index));
     }
 
     fn has_news(&self) -> bool {
-        self.is_news
+        self.is_dirty
     }
 
     fn publish(&mut self, applied: u64) {
-        self.is_news = false;
+        self.is_dirty = false;
         let (states, pending) = (&mut self.states, &mut self.pending);
-        self.shown.show(states, applied, &self.stamps, pending);
+        self.publisher
+            .publish(states, applied, &self.stamps, pending);
     }
 }
 

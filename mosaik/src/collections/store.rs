@@ -17,12 +17,12 @@ use crate::{
 #[derive(Clone)]
 pub struct Store {
     group: Group<()>,
-    place: Arc<Published>,
+    published: Arc<Published>,
 }
 
 impl Store {
-    pub(super) fn new(group: Group<()>, place: Arc<Published>) -> Self {
-        Self { group, place }
+    pub(super) fn new(group: Group<()>, published: Arc<Published>) -> Self {
+        Self { group, published }
     }
 
     /// The name of the store.
@@ -115,8 +115,8 @@ impl Store {
         &self.group
     }
 
-    pub(super) fn place(&self) -> &Arc<Published> {
-        &self.place
+    pub(super) fn published(&self) -> &Arc<Published> {
+        &self.published
     }
 
     /// The encoding rules for the store's types.

@@ -124,12 +124,12 @@ pub trait StoredList: CollectionList + 'static {
     fn writers(readers: Self::Readers) -> Self::Writers;
 
     /// Returns views of the snapshot's collections from `index` on.
-    fn views(shot: &StoreSnapshot, index: usize) -> Self::Views;
+    fn views(snapshot: &StoreSnapshot, index: usize) -> Self::Views;
 
     /// Starts a transaction on the snapshot's collections from `index` on.
     fn begin(
         store: &Store,
-        shot: &StoreSnapshot,
+        snapshot: &StoreSnapshot,
         index: usize,
         names: &[&str],
     ) -> Self::Transactions;
@@ -173,19 +173,19 @@ impl<C: Stored, R: StoredList> StoredList for (C, R) {
         (C::writer(reader), R::writers(readers))
     }
 
-    fn views(shot: &StoreSnapshot, index: usize) -> Self::Views {
-        (C::view(shot.keep(index)), R::views(shot, index + 1))
+    fn views(snapshot: &StoreSnapshot, index: usize) -> Self::Views {
+        (C::view(snapshot.keep(index)), R::views(snapshot, index + 1))
     }
 
     fn begin(
         store: &Store,
-        shot: &StoreSnapshot,
+        snapshot: &StoreSnapshot,
         index: usize,
         names: &[&str],
     ) -> Self::Transactions {
         let rules = store.rules().clone();
-        let draft = Draft::new(index, number(names[index]), shot.keep(index), rules);
-        (C::begin(draft), R::begin(store, shot, index + 1, names))
+        let draft = Draft::new(index, number(names[index]), snapshot.keep(index), rules);
+        (C::begin(draft), R::begin(store, snapshot, index + 1, names))
     }
 
     fn end((first, rest): Self::Transactions, proposal: &mut Proposal) {

@@ -87,13 +87,18 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
 
     /// Collects the states to publish. Unchanged states are reused from `before`, the current
     /// snapshot.
-    fn gather(&self, pending: &mut Self::Pending, before: &[AnyState], shown: &mut Vec<AnyState>);
+    fn gather(
+        &self,
+        pending: &mut Self::Pending,
+        before: &[AnyState],
+        to_publish: &mut Vec<AnyState>,
+    );
 
     /// Passes the changes that were just published at `version` to the feeds.
-    fn tell(version: u64, pending: &mut Self::Pending, feeds: &Self::Feeds);
+    fn notify_feeds(version: u64, pending: &mut Self::Pending, feeds: &Self::Feeds);
 
     /// Lets the old copy of each state catch up after a publication.
-    fn settle(&mut self);
+    fn reconcile(&mut self);
 
     /// Whether `stamps` can have issued all stamps in the states.
     fn fit(&self, stamps: &Stamps) -> bool;
@@ -123,18 +128,18 @@ pub struct Part<R, W> {
 pub struct PendingChanges<S: State> {
     changes: Changes<S::Change>,
     /// Whether the collection may have changed.
-    is_there: bool,
+    is_dirty: bool,
     /// The state that was published but not yet passed to the feed.
-    shown: Option<Arc<S>>,
+    to_publish: Option<Arc<S>>,
 }
 
 impl<S: State> PendingChanges<S> {
     /// Returns the change recorder for a write. Recording starts only at the first write after a
     /// publication, so an entry is never recorded in part.
     fn begin(&mut self, feed: &Feed<S, S::Change>) -> &mut Changes<S::Change> {
-        let is_first = !std::mem::replace(&mut self.is_there, true);
-        if is_first && !self.changes.are_kept() && feed.is_wanted() {
-            self.changes = Changes::kept();
+        let is_first = !std::mem::replace(&mut self.is_dirty, true);
+        if is_first && !self.changes.is_recording() && feed.is_wanted() {
+            self.changes = Changes::recording();
         }
         &mut self.changes
     }
@@ -144,8 +149,8 @@ impl<S: State> Default for PendingChanges<S> {
     fn default() -> Self {
         Self {
             changes: Changes::default(),
-            is_there: true,
-            shown: None,
+            is_dirty: true,
+            to_publish: None,
         }
     }
 }
@@ -207,9 +212,9 @@ impl States for () {
 
     fn gather(&self, (): &mut (), _: &[AnyState], _: &mut Vec<AnyState>) {}
 
-    fn tell(_: u64, (): &mut (), (): &()) {}
+    fn notify_feeds(_: u64, (): &mut (), (): &()) {}
 
-    fn settle(&mut self) {}
+    fn reconcile(&mut self) {}
 
     fn fit(&self, _: &Stamps) -> bool {
         true
@@ -253,13 +258,13 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
         &mut self,
         write: Self::Write,
         stamps: &mut Stamps,
-        (news, pending): &mut Self::Pending,
+        (unpublished, pending): &mut Self::Pending,
         (feed, feeds): &Self::Feeds,
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
         match write {
             Either::First(write) => {
-                reply.put(&self.0.write().write(write, stamps, news.begin(feed)))
+                reply.put(&self.0.write().write(write, stamps, unpublished.begin(feed)))
             }
             Either::Rest(write) => self.1.write(write, stamps, pending, feeds, reply),
         }
@@ -272,11 +277,11 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
     fn expire(
         &mut self,
         stamps: &mut Stamps,
-        (news, pending): &mut Self::Pending,
+        (unpublished, pending): &mut Self::Pending,
         (feed, feeds): &Self::Feeds,
     ) -> usize {
         let expired = match self.0.get().expiry().is_due(stamps.now()) {
-            true => self.0.write().expire(stamps, news.begin(feed)),
+            true => self.0.write().expire(stamps, unpublished.begin(feed)),
             false => 0,
         };
         expired + self.1.expire(stamps, pending, feeds)
@@ -300,13 +305,13 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
         &mut self,
         part: Self::Part,
         stamps: &mut Stamps,
-        (news, pending): &mut Self::Pending,
+        (unpublished, pending): &mut Self::Pending,
         (feed, feeds): &Self::Feeds,
     ) {
         match part {
             Either::First(part) => {
                 for write in part.writes {
-                    self.0.write().write(write, stamps, news.begin(feed));
+                    self.0.write().write(write, stamps, unpublished.begin(feed));
                 }
             }
             Either::Rest(part) => self.1.write_part(part, stamps, pending, feeds),
@@ -315,33 +320,37 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
 
     fn gather(
         &self,
-        (news, pending): &mut Self::Pending,
+        (unpublished, pending): &mut Self::Pending,
         before: &[AnyState],
-        shown: &mut Vec<AnyState>,
+        to_publish: &mut Vec<AnyState>,
     ) {
-        let state = match before.get(shown.len()) {
-            Some(before) if !news.is_there => before.clone(),
+        let state = match before.get(to_publish.len()) {
+            Some(before) if !unpublished.is_dirty => before.clone(),
             _ => {
                 let state = self.0.share();
-                news.shown = Some(state.clone());
-                news.is_there = false;
+                unpublished.to_publish = Some(state.clone());
+                unpublished.is_dirty = false;
                 state as Arc<dyn Any + Send + Sync>
             }
         };
-        shown.push(state);
-        self.1.gather(pending, before, shown);
+        to_publish.push(state);
+        self.1.gather(pending, before, to_publish);
     }
 
-    fn tell(version: u64, (news, pending): &mut Self::Pending, (feed, feeds): &Self::Feeds) {
-        if let Some(state) = news.shown.take() {
-            feed.add(version, state, &mut news.changes);
+    fn notify_feeds(
+        version: u64,
+        (unpublished, pending): &mut Self::Pending,
+        (feed, feeds): &Self::Feeds,
+    ) {
+        if let Some(state) = unpublished.to_publish.take() {
+            feed.add(version, state, &mut unpublished.changes);
         }
-        R::tell(version, pending, feeds);
+        R::notify_feeds(version, pending, feeds);
     }
 
-    fn settle(&mut self) {
-        self.0.settle();
-        self.1.settle();
+    fn reconcile(&mut self) {
+        self.0.reconcile();
+        self.1.reconcile();
     }
 
     fn fit(&self, stamps: &Stamps) -> bool {

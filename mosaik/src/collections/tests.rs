@@ -13,7 +13,7 @@ use super::{
         State,
         changes::Changes,
         stamp::{Origin, Stamps},
-        ttl::MOST_EXPIRED,
+        ttl::MAX_EXPIRED,
     },
     transaction::{Draft, Proposal},
     vec::state::{VecState, VecWrite},
@@ -69,26 +69,26 @@ fn insert<L: Layout>(store: &mut Replica<L>, ctx: &Ctx, key: &str, price: u64) {
     apply(store, ctx, L::WRITES[0], &write);
 }
 
-fn price(place: &Published, key: &str) -> Option<u64> {
-    let shot = place.load();
-    let price = shot.state::<Prices>(0).get(&key.to_owned());
+fn price(published: &Published, key: &str) -> Option<u64> {
+    let snapshot = published.load();
+    let price = snapshot.state::<Prices>(0).get(&key.to_owned());
     price.map(|price| *price.value())
 }
 
 #[test]
-fn a_state_is_shown_when_its_entry_is_applied_and_whatever_takes_its_place() {
+fn applied_and_restored_states_are_published() {
     let ctx = Ctx::example();
     let mut store = PriceStore::default();
-    let shown = store.shown();
-    let place = shown.place();
+    let publisher = store.publisher();
+    let published = publisher.published();
     insert(&mut store, &ctx, "a", 1);
-    assert_eq!(price(place, "a"), None, "the entry is not applied yet");
+    assert_eq!(price(published, "a"), None, "the entry is not applied yet");
     store.publish(1);
-    let held: Arc<Prices> = place.load().keep(0);
+    let held: Arc<Prices> = published.load().keep(0);
     insert(&mut store, &ctx, "a", 2);
     insert(&mut store, &ctx, "b", 3);
     store.publish(2);
-    assert_eq!(price(place, "a"), Some(2));
+    assert_eq!(price(published, "a"), Some(2));
     assert_eq!(*held.get(&"a".to_owned()).unwrap().value(), 1, "a snapshot");
 
     // Restore a different state that has issued the same number of stamps.
@@ -100,32 +100,35 @@ fn a_state_is_shown_when_its_entry_is_applied_and_whatever_takes_its_place() {
     let mut restored = PriceStore::from_image(wire::decode(&encoded).unwrap());
     restored.succeed(&mut store);
     drop(store);
-    assert_eq!(price(place, "a"), Some(2), "not published yet");
+    assert_eq!(price(published, "a"), Some(2), "not published yet");
     restored.publish(3);
-    assert_eq!((price(place, "a"), price(place, "c")), (None, Some(4)));
+    assert_eq!(
+        (price(published, "a"), price(published, "c")),
+        (None, Some(4))
+    );
 }
 
 #[test]
-fn what_was_not_written_is_shown_as_it_was() {
+fn unchanged_collection_reuses_published_state() {
     let ctx = Ctx::example();
     let mut store = Replica::<Market>::default();
-    let place = store.shown().place().clone();
+    let published = store.publisher().published().clone();
     let trade = wire::encode(&VecWrite::PushBack(7_u64)).unwrap();
     apply(&mut store, &ctx, "trades.write", &trade);
     insert(&mut store, &ctx, "a", 1);
     store.publish(1);
-    let before = place.load_full();
+    let before = published.load_full();
     insert(&mut store, &ctx, "a", 2);
     store.publish(2);
-    let after = place.load_full();
+    let after = published.load_full();
     assert_eq!((before.version, after.version), (1, 2));
-    let trades = |shot: &super::published::StoreSnapshot| shot.keep::<VecState<u64>>(1);
+    let trades = |snapshot: &super::published::StoreSnapshot| snapshot.keep::<VecState<u64>>(1);
     assert!(Arc::ptr_eq(&trades(&before), &trades(&after)));
     assert_eq!(trades(&after).len(), 1);
 }
 
 #[test]
-fn a_state_with_stamps_that_were_never_given_out_is_refused() {
+fn snapshot_with_unissued_stamps_is_rejected() {
     let mut stamps = Stamps::default();
     let before = stamps.clone();
     let mut prices = Prices::default();
@@ -138,7 +141,7 @@ fn a_state_with_stamps_that_were_never_given_out_is_refused() {
 }
 
 #[test]
-fn a_snapshot_holds_keys_and_values_as_they_were_written() {
+fn snapshot_preserves_keys_and_values() {
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     enum Side {
         Buy,
@@ -165,9 +168,10 @@ fn a_snapshot_holds_keys_and_values_as_they_were_written() {
     wire::write(&store.image(), &rules, &mut snapshot).unwrap();
     let mut restored = SideStore::from_image(wire::decode(&snapshot).unwrap());
     restored.publish(1);
-    let shot = restored.shown().place().load_full();
+    let snapshot = restored.publisher().published().load_full();
     let value = |key| {
-        shot.state::<Sides>(0)
+        snapshot
+            .state::<Sides>(0)
             .get(key)
             .map(|side| side.value().clone())
     };
@@ -176,7 +180,7 @@ fn a_snapshot_holds_keys_and_values_as_they_were_written() {
 }
 
 #[test]
-fn a_store_has_the_interface_of_its_collections() {
+fn store_interface_depends_on_collections() {
     let print = |interface: crate::groups::Interface| interface.fingerprint().unwrap();
     let prices = print(PriceStore::interface());
     assert_eq!(prices, print(PriceStore::interface()));
@@ -195,13 +199,13 @@ fn a_store_has_the_interface_of_its_collections() {
 }
 
 /// Encodes a transaction that reads the price of `reads`, sets it to 10 and appends a trade.
-fn propose(place: &Published, reads: &str) -> Vec<u8> {
-    let shot = place.load();
-    let mut proposal = Proposal::new(&shot);
+fn propose(published: &Published, reads: &str) -> Vec<u8> {
+    let snapshot = published.load();
+    let mut proposal = Proposal::new(&snapshot);
     let mut prices = super::map::transaction::MapTransaction::new(Draft::new(
         0,
         number("prices.write"),
-        shot.keep(0),
+        snapshot.keep(0),
         Arc::default(),
     ));
     prices.get(&reads.to_owned());
@@ -209,7 +213,7 @@ fn propose(place: &Published, reads: &str) -> Vec<u8> {
     let mut trades = super::vec::transaction::VecTransaction::new(Draft::new(
         1,
         number("trades.write"),
-        shot.keep(1),
+        snapshot.keep(1),
         Arc::default(),
     ));
     trades.push_back(10_u64);
@@ -219,56 +223,56 @@ fn propose(place: &Published, reads: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_transaction_is_applied_whole_if_what_it_read_is_still_there() {
+fn transaction_with_valid_reads_applies_atomically() {
     let ctx = Ctx::example();
     let mut store = Replica::<Market>::default();
-    let place = store.shown().place().clone();
+    let published = store.publisher().published().clone();
     insert(&mut store, &ctx, "a", 1);
     store.publish(1);
-    let first = propose(&place, "a");
+    let first = propose(&published, "a");
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     let trades = |store: &mut Replica<Market>| {
         store.publish(9);
-        place.load().state::<VecState<u64>>(1).len()
+        published.load().state::<VecState<u64>>(1).len()
     };
     // A write to a key that the transaction did not read is no conflict.
     insert(&mut store, &ctx, "b", 1);
     assert_eq!(apply(&mut store, &ctx, TRANSACTION, &first), applied);
-    assert_eq!(price_after(&mut store, &place, "a"), Some(10));
+    assert_eq!(price_after(&mut store, &published, "a"), Some(10));
     assert_eq!(trades(&mut store), 1);
     // On a second run, the transaction's read is stale.
     assert_eq!(apply(&mut store, &ctx, TRANSACTION, &first), refused);
-    assert_eq!(price_after(&mut store, &place, "a"), Some(10));
+    assert_eq!(price_after(&mut store, &published, "a"), Some(10));
     assert_eq!(trades(&mut store), 1);
 }
 
-fn price_after(store: &mut Replica<Market>, place: &Published, key: &str) -> Option<u64> {
+fn price_after(store: &mut Replica<Market>, published: &Published, key: &str) -> Option<u64> {
     store.publish(9);
-    price(place, key)
+    price(published, key)
 }
 
 #[test]
-fn a_transaction_of_another_charter_is_refused_and_can_be_tried_again() {
+fn transaction_from_other_charter_must_retry() {
     let (ctx, other) = (Ctx::example(), Ctx::example_of([8; 16]));
     let mut store = Replica::<Market>::default();
-    let place = store.shown().place().clone();
+    let published = store.publisher().published().clone();
     insert(&mut store, &ctx, "a", 1);
     store.publish(1);
-    let first = propose(&place, "a");
+    let first = propose(&published, "a");
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut store, &other, TRANSACTION, &first), refused);
     store.publish(2);
     assert_eq!(
-        place.load().origin,
+        published.load().origin,
         Origin::of([8; 16]),
         "the new origin must be published for the retry"
     );
-    let again = propose(&place, "a");
+    let again = propose(&published, "a");
     assert_eq!(apply(&mut store, &other, TRANSACTION, &again), applied);
     // The charter does not matter for a transaction without reads.
-    let shot = place.load();
-    let mut proposal = Proposal::new(&shot);
-    let draft = Draft::new(1, number("trades.write"), shot.keep(1), Arc::default());
+    let snapshot = published.load();
+    let mut proposal = Proposal::new(&snapshot);
+    let draft = Draft::new(1, number("trades.write"), snapshot.keep(1), Arc::default());
     let mut trades = super::vec::transaction::VecTransaction::new(draft);
     trades.push_back(10_u64);
     trades.draft.put(&mut proposal);
@@ -278,14 +282,14 @@ fn a_transaction_of_another_charter_is_refused_and_can_be_tried_again() {
 }
 
 #[test]
-fn a_transaction_of_before_an_import_is_refused() {
+fn transaction_from_before_import_is_rejected() {
     let ctx = Ctx::example();
     let (mut store, mut other) = (Replica::<Market>::default(), Replica::<Market>::default());
     insert(&mut store, &ctx, "a", 1);
     insert(&mut other, &ctx, "a", 2);
-    let place = store.shown().place().clone();
+    let published = store.publisher().published().clone();
     store.publish(1);
-    let before = propose(&place, "a");
+    let before = propose(&published, "a");
     // The imported state has the same stamps, whichever charter it comes from.
     let image = wire::encode(&other.image()).unwrap();
     let mut imported = Replica::<Market>::from_image(wire::decode(&image).unwrap());
@@ -294,23 +298,23 @@ fn a_transaction_of_before_an_import_is_refused() {
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &before), refused);
     imported.publish(3);
-    let after = propose(&place, "a");
+    let after = propose(&published, "a");
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &after), applied);
     // The same holds after a snapshot of the imported state is restored.
     let image = wire::encode(&imported.image()).unwrap();
     let mut restored = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     restored.succeed(&mut imported);
     restored.publish(3);
-    let again = propose(&place, "a");
+    let again = propose(&published, "a");
     assert_eq!(apply(&mut restored, &ctx, TRANSACTION, &before), refused);
     assert_eq!(apply(&mut restored, &ctx, TRANSACTION, &again), applied);
 }
 
 #[test]
-fn what_has_come_to_its_end_is_gone_before_a_command_begins() {
+fn expired_keys_are_removed_before_command() {
     let mut store = Replica::<Market>::default();
-    let place = store.shown().place().clone();
-    let expiry = place.expiry();
+    let published = store.publisher().published().clone();
+    let expiry = published.expiry();
     let at = Ctx::example_at;
     let insert_for = |key: &str, millis| {
         wire::encode(&MapWrite::InsertFor(key.to_owned(), 1_u64, millis)).unwrap()
@@ -319,8 +323,8 @@ fn what_has_come_to_its_end_is_gone_before_a_command_begins() {
     apply(&mut store, &at(1000), "prices.write", &insert_for("b", 20));
     store.publish(1);
     assert_eq!(expiry.borrow().expiry.clock, Some(1010));
-    let reads_a = propose(&place, "a");
-    let reads_b = propose(&place, "b");
+    let reads_a = propose(&published, "a");
+    let reads_b = propose(&published, "b");
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut store, &at(1010), TRANSACTION, &reads_a), refused);
     assert_eq!(
@@ -329,7 +333,10 @@ fn what_has_come_to_its_end_is_gone_before_a_command_begins() {
         "the key has not expired yet"
     );
     store.publish(2);
-    assert_eq!((price(&place, "a"), price(&place, "b")), (None, Some(10)));
+    assert_eq!(
+        (price(&published, "a"), price(&published, "b")),
+        (None, Some(10))
+    );
     assert_eq!(expiry.borrow().left(), None);
     apply(&mut store, &at(1020), "prices.write", &insert_for("c", 5));
     let expire = |store: &mut Replica<Market>, now| apply(store, &at(now), EXPIRE, &[]);
@@ -337,13 +344,16 @@ fn what_has_come_to_its_end_is_gone_before_a_command_begins() {
     assert_eq!(expire(&mut store, 1024), count(0));
     assert_eq!(expire(&mut store, 1025), count(1));
     store.publish(3);
-    assert_eq!((price(&place, "b"), price(&place, "c")), (Some(10), None));
+    assert_eq!(
+        (price(&published, "b"), price(&published, "c")),
+        (Some(10), None)
+    );
 }
 
 #[test]
-fn no_more_ends_with_one_command_than_may() {
+fn expiry_per_command_is_limited() {
     let mut store = PriceStore::default();
-    let many = MOST_EXPIRED + 10;
+    let many = MAX_EXPIRED + 10;
     for key in 0..many {
         let write = MapWrite::InsertFor(key.to_string(), 1_u64, 0);
         apply(
@@ -372,16 +382,16 @@ fn no_more_ends_with_one_command_than_may() {
     for left in [10, 0] {
         apply(&mut store, &ctx, EXPIRE, &[]);
         store.publish(1);
-        let shot = store.shown().place().load_full();
-        assert_eq!(shot.state::<Prices>(0).len(), left);
+        let snapshot = store.publisher().published().load_full();
+        assert_eq!(snapshot.state::<Prices>(0).len(), left);
     }
 }
 
 #[test]
-fn a_transaction_that_is_cut_or_of_unknown_collections_is_no_command() {
+fn malformed_transaction_fails_to_decode() {
     let store = Replica::<Market>::default();
-    let place = store.shown().place().clone();
-    let arguments = propose(&place, "a");
+    let published = store.publisher().published().clone();
+    let arguments = propose(&published, "a");
     let command = [&number(TRANSACTION).to_le_bytes(), arguments.as_slice()].concat();
     assert!(Replica::<Market>::decode(&command).is_ok());
     for len in 0..command.len() {

@@ -14,7 +14,7 @@ use super::{replica::EXPIRE, store::Store};
 use crate::{groups::number, rt};
 
 /// Minimum and maximum interval at which a follower checks whether it has become the leader.
-const WATCH: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(5)];
+const LEADER_POLL: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(5)];
 /// The leader's retry delay if the command failed or the group's clock lags behind the leader's
 /// clock.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -22,13 +22,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Spawns the task, which runs while this node takes part in the store.
 pub(super) fn start(store: Store) {
     let tasks = store.group().tasks().clone();
-    tasks.spawn(keep(store));
+    tasks.spawn(run(store));
 }
 
-async fn keep(store: Store) {
-    let mut expiry = store.place().expiry();
+async fn run(store: Store) {
+    let mut expiry = store.published().expiry();
     let closed = store.when().closed();
-    let keep = async {
+    let run = async {
         // Whether this node is the leader and has learned the group's time from its own command.
         let mut knows_time = false;
         loop {
@@ -40,7 +40,7 @@ async fn keep(store: Store) {
                 }
                 continue;
             };
-            let [shortest, longest] = WATCH;
+            let [shortest, longest] = LEADER_POLL;
             if !store.is_leader() {
                 knows_time = false;
                 // Wake up early if the next expiry changes.
@@ -59,7 +59,7 @@ async fn keep(store: Store) {
     tokio::select! {
         biased;
         _ = pin!(closed) => {}
-        () = keep => {}
+        () = run => {}
     }
 }
 

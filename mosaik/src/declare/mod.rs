@@ -18,7 +18,7 @@ pub use topic::{
     TopicOptions, default_topic_name,
 };
 
-pub(crate) use once::{Known, once};
+pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
 
 #[doc(hidden)]

@@ -4,10 +4,10 @@ use std::{any::TypeId, collections::HashMap, sync::Mutex};
 
 use crate::rt::lock;
 
-pub(crate) type Known<V> = Mutex<HashMap<TypeId, V>>;
+pub(crate) type TypeCache<V> = Mutex<HashMap<TypeId, V>>;
 
 /// Returns the result for a type from the cache. `find` computes it the first time.
-pub(crate) fn once<V: Clone>(known: &Known<V>, ty: TypeId, find: impl FnOnce() -> V) -> V {
+pub(crate) fn once<V: Clone>(known: &TypeCache<V>, ty: TypeId, find: impl FnOnce() -> V) -> V {
     let found = lock(known).get(&ty).cloned();
     found.unwrap_or_else(|| {
         let found = find();

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_and_a_store_have_no_name_in_common() {
+    fn group_and_store_with_same_name_conflict() {
         let group = Declaration::Group(declared("Book", "1"));
         let store = Declaration::Store(declared("Orders", "1"));
         assert_eq!(name(&group), name(&store));

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_announced_at_once_and_then_at_a_steady_rate() {
+    fn pace_allows_burst_then_steady_rate() {
         for (peers, steady) in [
             (1, COALESCE),
             (20, INTERVAL_PEER * 20),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_refresh_interval_grows_and_stays_below_expiry() {
+    fn refresh_interval_grows_but_stays_below_expiry() {
         assert_eq!(refresh_interval(0), REFRESH);
         assert_eq!(refresh_interval(20), 2 * REFRESH);
         assert_eq!(refresh_interval(usize::MAX), MAX_REFRESH);

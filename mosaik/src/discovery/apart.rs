@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn pair_without_relay_and_public_address_is_named() {
+    fn pair_without_relay_or_public_address_gets_hint() {
         let check = |me: &[&str], peer: &[&str], is_apart: bool| {
             let (me, peer) = (addr(1, me), addr(2, peer));
             let text = explain(&me, &peer, false, &ConnectError::TimedOut);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn pair_with_a_relay_or_an_answer_is_not_apart() {
+    fn pair_with_relay_or_answer_gets_no_hint() {
         let (mut me, peer) = (addr(1, &["10.0.0.1:1"]), addr(2, &["10.0.0.2:1"]));
         let silent = ConnectError::TimedOut;
         assert_ne!(explain(&me, &peer, false, &silent), silent.to_string());

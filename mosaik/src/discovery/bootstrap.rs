@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{shared::Shared, status::BootstrapStatus};
+use super::{shared::DiscoveryInner, status::BootstrapStatus};
 use crate::{
     id::{PeerAddr, PeerId},
     rt,
@@ -17,13 +17,13 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 ///
 /// The redials reconnect a network after a partition. The peer's status is registered before the
 /// future is first polled.
-pub(super) fn keep(shared: Arc<Shared>, addr: PeerAddr) -> impl Future<Output = ()> {
+pub(super) fn keep(shared: Arc<DiscoveryInner>, addr: PeerAddr) -> impl Future<Output = ()> {
     let status = BootstrapStatus::default();
     shared.status().bootstrap.insert(addr.peer, status);
     dial(shared, addr)
 }
 
-async fn dial(shared: Arc<Shared>, addr: PeerAddr) {
+async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let peer = addr.peer;
     let mut snapshots = shared.snapshots.clone();
     let mut backoff = FIRST_BACKOFF;
@@ -68,7 +68,7 @@ fn reached(status: &mut BootstrapStatus) {
     status.last_error = None;
 }
 
-fn update(shared: &Shared, peer: &PeerId, update: impl FnOnce(&mut BootstrapStatus)) {
+fn update(shared: &DiscoveryInner, peer: &PeerId, update: impl FnOnce(&mut BootstrapStatus)) {
     if let Some(status) = shared.status().bootstrap.get_mut(peer) {
         update(status);
     }

@@ -11,7 +11,7 @@ use super::{
         entry::{Record, SignedEntry},
         sync::{Aged, Exchange, Holdings, Input as In, Message, Output as Out},
     },
-    shared::{Input, Shared},
+    shared::{DiscoveryInner, Input},
 };
 use crate::{
     id::PeerId,
@@ -23,7 +23,10 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of signatures that are verified before the task yields.
 const VERIFY_BATCH: usize = 32;
 
-pub(super) async fn begin(shared: &Arc<Shared>, connection: &Connection) -> Result<(), SyncError> {
+pub(super) async fn begin(
+    shared: &Arc<DiscoveryInner>,
+    connection: &Connection,
+) -> Result<(), SyncError> {
     let exchange = async {
         let link = FrameLink::open(connection, MAX_FRAME).await?;
         run(shared, connection.peer(), link, In::Begin).await
@@ -34,7 +37,7 @@ pub(super) async fn begin(shared: &Arc<Shared>, connection: &Connection) -> Resu
 
 /// Answers an exchange whose first message has arrived.
 pub(super) async fn answer(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     peer: PeerId,
     link: FrameLink,
     first: Message,
@@ -45,13 +48,13 @@ pub(super) async fn answer(
 }
 
 async fn run(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     peer: PeerId,
     link: FrameLink,
     first: In,
 ) -> Result<(), SyncError> {
     let (reply, holdings) = oneshot::channel();
-    shared.tell(Input::Holdings(peer, reply)).await;
+    shared.send_input(Input::Holdings(peer, reply)).await;
     let holdings = holdings.await.map_err(|_| SyncError::ShutDown)?;
     let FrameLink { mut tx, mut rx } = link;
     let (mut exchange, mut out) = (Exchange::new(), Vec::new());
@@ -98,7 +101,7 @@ async fn run(
                     Out::Merge(entries) => merge(shared, peer, entries, &holdings).await,
                     Out::Finished => finished = true,
                     Out::Abort(why) => return Err(SyncError::Broken(why.into())),
-                    Out::Suspect(gone) => shared.tell(Input::Gone(gone)).await,
+                    Out::Suspect(gone) => shared.send_input(Input::Gone(gone)).await,
                     Out::Send(_) | Out::Stream { .. } | Out::Refute(_) => {}
                 }
             }
@@ -110,7 +113,7 @@ async fn run(
     };
     tokio::try_join!(write, read)?;
     let (reply, merged) = oneshot::channel();
-    shared.tell(Input::Flush(reply)).await;
+    shared.send_input(Input::Flush(reply)).await;
     merged.await.map_err(|_| SyncError::ShutDown)
 }
 
@@ -126,25 +129,30 @@ async fn receive(rx: &mut LinkReceiver<Frame>) -> Result<Message, SyncError> {
 ///
 /// Only entries with our own signature are refuted, because a forged version could be too high to
 /// supersede.
-async fn refute(shared: &Arc<Shared>, from: PeerId, entry: SignedEntry) {
+async fn refute(shared: &Arc<DiscoveryInner>, from: PeerId, entry: SignedEntry) {
     match shared.verify(entry) {
         Ok(record) if record.peer() == shared.me() => {
-            shared.tell(Input::Refute(record.version())).await;
+            shared.send_input(Input::Refute(record.version())).await;
         }
         Ok(_) => {
             let refusal = Refusal::Malformed("another's entry in place of ours".into());
-            shared.tell(Input::Refused(from, refusal)).await;
+            shared.send_input(Input::Refused(from, refusal)).await;
         }
         Err(error) => {
             let refusal = Refusal::Entry(error);
-            shared.tell(Input::Refused(from, refusal)).await;
+            shared.send_input(Input::Refused(from, refusal)).await;
         }
     }
 }
 
 /// Verifies entries and passes them to the driver. Entries that we already hold byte for byte are
 /// not verified again.
-async fn merge(shared: &Arc<Shared>, from: PeerId, entries: Vec<Aged>, holdings: &Holdings) {
+async fn merge(
+    shared: &Arc<DiscoveryInner>,
+    from: PeerId,
+    entries: Vec<Aged>,
+    holdings: &Holdings,
+) {
     let mut verified = Vec::with_capacity(entries.len());
     for (i, aged) in entries.into_iter().enumerate() {
         // Verifying a full batch is slow, so let other tasks run.
@@ -156,15 +164,15 @@ async fn merge(shared: &Arc<Shared>, from: PeerId, entries: Vec<Aged>, holdings:
             Ok(record) => verified.push((record, age)),
             Err(error) => {
                 let refusal = Refusal::Entry(error);
-                shared.tell(Input::Refused(from, refusal)).await;
+                shared.send_input(Input::Refused(from, refusal)).await;
             }
         }
     }
-    shared.tell(Input::Merge(verified, Some(from))).await;
+    shared.send_input(Input::Merge(verified, Some(from))).await;
 }
 
 fn known_or_verified(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     aged: Aged,
     holdings: &Holdings,
 ) -> Result<Arc<Record>, super::EntryError> {

@@ -27,8 +27,8 @@ use crate::{
     id::{NetworkId, PeerAddr, PeerId},
     metrics as names, rt, wire,
 };
-use memory_budget::Memory;
-use message_limits::Shape;
+use memory_budget::MemoryBudget;
+use message_limits::MessageSummary;
 
 /// Target number of neighbours (HyParView's active view).
 const ACTIVE_VIEW: usize = 5;
@@ -59,7 +59,7 @@ const MAX_HOPS: u16 = 4096;
 pub(super) struct Timer {
     /// The generation of the state machine that set the timer. Timers of earlier generations are
     /// ignored.
-    life: u64,
+    generation: u64,
     timer: proto::Timer<PeerId>,
 }
 
@@ -84,8 +84,8 @@ pub(super) enum Output {
 pub(super) struct Gossip {
     state: State<PeerId, StdRng>,
     /// Number of times that the state machine was restarted.
-    life: u64,
-    memory: Memory,
+    generation: u64,
+    memory: MemoryBudget,
     me: PeerAddr,
     topic: TopicId,
     neighbours: BTreeSet<PeerId>,
@@ -97,8 +97,8 @@ impl Gossip {
         let topic = blake3::derive_key("mosaik/discovery/gossip/1", network.as_bytes());
         let mut gossip = Self {
             state: state(me),
-            life: 0,
-            memory: Memory::new(rt::now()),
+            generation: 0,
+            memory: MemoryBudget::new(rt::now()),
             me: me.clone(),
             topic: TopicId::from_bytes(topic),
             neighbours: BTreeSet::new(),
@@ -135,32 +135,32 @@ impl Gossip {
             return Err(ReceiveError::TooLarge { len: bytes.len() });
         }
         let message: Message<PeerId> = wire::decode(bytes)?;
-        let shape = Shape::of(bytes);
-        check(&shape, bytes.len())?;
-        if shape.hops.is_some_and(|hops| hops > MAX_HOPS) {
+        let summary = MessageSummary::of(bytes);
+        check(&summary, bytes.len())?;
+        if summary.hops.is_some_and(|hops| hops > MAX_HOPS) {
             tracing::debug!("gossip message with an absurd number of hops ignored");
             return Ok(());
         }
         // If this node joined itself, it would wait for its own answer.
-        if shape.joins == Some(*self.me.peer.as_bytes()) {
+        if summary.joins == Some(*self.me.peer.as_bytes()) {
             return Ok(());
         }
-        if !self.has_room(from, &shape) {
+        if !self.has_room(from, &summary) {
             // Treat the message as lost. Exchanges repair the loss.
             counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
             return Ok(());
         }
-        self.memory.heard_of(&from);
+        self.memory.count_sender(&from);
         self.handle(InEvent::RecvMessage(from, message), out);
         Ok(())
     }
 
     /// Charges the message to the memory budget. Returns false if it does not fit.
-    fn has_room(&mut self, from: PeerId, shape: &Shape) -> bool {
+    fn has_room(&mut self, from: PeerId, summary: &MessageSummary) -> bool {
         let now = rt::now();
-        (!shape.payload || self.memory.takes_payload(now))
-            && self.memory.introduce(&shape.peers)
-            && (shape.promises.is_empty() || self.memory.promise(from, &shape.promises, now))
+        (!summary.payload || self.memory.takes_payload(now))
+            && self.memory.introduce(&summary.peers)
+            && (summary.promises.is_empty() || self.memory.promise(from, &summary.promises, now))
     }
 
     /// Frees expired state. `live` is the number of live peers. Call periodically.
@@ -172,22 +172,22 @@ impl Gossip {
             self.handle(InEvent::PeerDisconnected(self.me.peer), out);
         }
         if self.memory.is_full(now) {
-            self.begin_anew(out);
+            self.restart(out);
             self.memory.live(live);
         }
     }
 
     /// Resets the state machine and rejoins the current neighbours.
-    fn begin_anew(&mut self, out: &mut Vec<Output>) {
+    fn restart(&mut self, out: &mut Vec<Output>) {
         tracing::debug!("restarting gossip: its state holds too many departed peers");
         // The neighbours must forget us first, or they would treat the join as already answered.
         // The links stay open, so the quit arrives before the join.
         let mut parting = Vec::new();
         self.command(Command::Quit, &mut parting);
         out.extend(parting.extract_if(.., |output| !matches!(output, Output::Release(_))));
-        self.life += 1;
+        self.generation += 1;
         self.state = state(&self.me);
-        self.memory = Memory::new(rt::now());
+        self.memory = MemoryBudget::new(rt::now());
         let neighbours = std::mem::take(&mut self.neighbours);
         out.extend(neighbours.iter().copied().map(Output::NeighbourDown));
         self.join(neighbours.into_iter().collect(), out);
@@ -199,7 +199,7 @@ impl Gossip {
     }
 
     pub(super) fn timer_fired(&mut self, timer: Timer, out: &mut Vec<Output>) {
-        if timer.life == self.life {
+        if timer.generation == self.generation {
             self.handle(InEvent::TimerExpired(timer.timer), out);
         }
     }
@@ -229,8 +229,8 @@ impl Gossip {
                     Err(error) => tracing::warn!(%error, "gossip message not encoded"),
                 },
                 OutEvent::ScheduleTimer(delay, timer) => {
-                    let life = self.life;
-                    out.push(Output::SetTimer(delay, Timer { life, timer }));
+                    let generation = self.generation;
+                    out.push(Output::SetTimer(delay, Timer { generation, timer }));
                 }
                 OutEvent::DisconnectPeer(peer) => out.push(Output::Release(peer)),
                 OutEvent::PeerData(peer, data) => {
@@ -263,9 +263,7 @@ pub(super) enum ReceiveError {
     Decode(#[from] wire::DecodeError),
     /// The peer is faulty.
     #[error("a gossip message of {len} bytes is over the limit")]
-    TooLarge {
-        len: usize,
-    },
+    TooLarge { len: usize },
     /// The peer is faulty.
     #[error("{count} {what} in a gossip message are over the limit of {limit}")]
     TooMany {
@@ -275,9 +273,7 @@ pub(super) enum ReceiveError {
     },
     /// The peer is faulty.
     #[error("a walk of {ttl} steps through the network is over the limit of {MAX_TTL}")]
-    TooFar {
-        ttl: u16,
-    },
+    TooFar { ttl: u16 },
 }
 
 /// Creates the initial protocol state.
@@ -298,24 +294,24 @@ fn state(me: &PeerAddr) -> State<PeerId, StdRng> {
 }
 
 /// Checks that a message carries no more than this node would send.
-fn check(shape: &Shape, len: usize) -> Result<(), ReceiveError> {
-    if (shape.payload || !shape.promises.is_empty()) && len > MAX_MESSAGE {
+fn check(summary: &MessageSummary, len: usize) -> Result<(), ReceiveError> {
+    if (summary.payload || !summary.promises.is_empty()) && len > MAX_MESSAGE {
         return Err(ReceiveError::TooLarge { len });
     }
     for (what, count, limit) in [
-        ("introductions", shape.peers.len(), MAX_PEERS),
+        ("introductions", summary.peers.len(), MAX_PEERS),
         (
             "bytes of one introduction",
-            shape.introduction,
+            summary.introduction,
             MAX_INTRODUCTION,
         ),
-        ("promises", shape.promises.len(), MAX_PROMISES),
+        ("promises", summary.promises.len(), MAX_PROMISES),
     ] {
         if count > limit {
             return Err(ReceiveError::TooMany { what, count, limit });
         }
     }
-    match shape.ttl {
+    match summary.ttl {
         Some(ttl) if ttl > MAX_TTL => Err(ReceiveError::TooFar { ttl }),
         _ => Ok(()),
     }

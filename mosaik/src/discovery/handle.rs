@@ -17,7 +17,7 @@ use super::{
     },
     remembered,
     rendezvous::{self, Finder},
-    shared::{INPUT_BACKLOG, Input, Shared, empty_snapshot},
+    shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
     snapshot::Rtts,
 };
 use crate::{
@@ -32,7 +32,7 @@ const FAREWELL: Duration = Duration::from_millis(250);
 /// A handle to the catalog of a network and to this node's own entry. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Discovery {
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
 }
 
 /// Whether we refused a connection because of the peer's identity or behaviour. Duplicate
@@ -76,7 +76,7 @@ impl Discovery {
         let (snapshot_sender, snapshots) = watch::channel(empty_snapshot(&rtts));
         let (event_sender, _) = broadcast::channel(EVENT_BACKLOG);
         let events = event_sender.downgrade();
-        let shared = Arc::new(Shared::new(
+        let shared = Arc::new(DiscoveryInner::new(
             endpoint,
             pool,
             tasks.clone(),
@@ -210,7 +210,9 @@ impl Discovery {
     /// Fails if the peer is unreachable or does not complete the exchange.
     pub async fn sync_with(&self, addr: impl Into<PeerAddr>) -> Result<(), SyncError> {
         let (reply, outcome) = oneshot::channel();
-        self.shared.tell(Input::SyncWith(addr.into(), reply)).await;
+        self.shared
+            .send_input(Input::SyncWith(addr.into(), reply))
+            .await;
         outcome.await.unwrap_or(Err(SyncError::ShutDown))
     }
 
@@ -222,9 +224,9 @@ impl Discovery {
     pub async fn feed(&self, entry: &[u8]) -> Result<(), EntryError> {
         let record = self.shared.verify(SignedEntry::from_bytes(entry)?)?;
         let merge = Input::Merge(vec![(record, Duration::ZERO)], None);
-        self.shared.tell(merge).await;
+        self.shared.send_input(merge).await;
         let (reply, merged) = oneshot::channel();
-        self.shared.tell(Input::Flush(reply)).await;
+        self.shared.send_input(Input::Flush(reply)).await;
         merged.await.map_err(|_| EntryError::ShutDown)
     }
 
@@ -306,7 +308,7 @@ impl Discovery {
             && is_refusal(&error)
         {
             let refusal = Refusal::Incoming(error.into());
-            self.shared.tell(Input::Refused(peer, refusal)).await;
+            self.shared.send_input(Input::Refused(peer, refusal)).await;
         }
     }
 
@@ -315,7 +317,7 @@ impl Discovery {
         self.shared.leaving.cancel();
         let (reply, left) = oneshot::channel();
         let farewell = async {
-            self.shared.tell(Input::Depart(reply)).await;
+            self.shared.send_input(Input::Depart(reply)).await;
             left.await
         };
         match rt::timeout(FAREWELL, farewell).await {
@@ -332,8 +334,8 @@ impl Discovery {
     }
 
     #[cfg(test)]
-    pub(super) fn meter(&self, peer: PeerId) -> Arc<super::rate_limit::Meter> {
-        self.shared.meters.of(peer)
+    pub(super) fn limiter(&self, peer: PeerId) -> Arc<super::rate_limit::PeerLimiter> {
+        self.shared.rate_limits.of(peer)
     }
 
     fn edit(&self, edit: impl FnOnce(&mut Body)) -> Result<(), EntryError> {

@@ -24,7 +24,7 @@ use tokio::{
 pub(crate) use question::Key;
 use question::{Answer, Question};
 
-use super::{proto::candidates::Source, rendezvous::Finder, shared::Shared};
+use super::{proto::candidates::Source, rendezvous::Finder, shared::DiscoveryInner};
 use crate::{
     id::{PeerAddr, PeerId},
     rt,
@@ -56,7 +56,7 @@ pub(crate) struct Config {
 
 /// Spawns the tasks that query the configured hosts and answer questions. The tasks run until this
 /// node leaves.
-pub(super) fn start(shared: &Arc<Shared>, config: Option<Config>) {
+pub(super) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
     let Some(Config {
         key,
         also_answered,
@@ -68,7 +68,7 @@ pub(super) fn start(shared: &Arc<Shared>, config: Option<Config>) {
     };
     if !names.is_empty() {
         let finder = Finder::new(shared.clone(), Source::Bootstrap);
-        shared.leaving.spawn(look(finder, key.clone(), names));
+        shared.leaving.spawn(look_up(finder, key.clone(), names));
     }
     if answers {
         let keys = std::iter::once(key).chain(also_answered).collect();
@@ -77,7 +77,7 @@ pub(super) fn start(shared: &Arc<Shared>, config: Option<Config>) {
 }
 
 /// Periodically reports the peers at these hosts, until dropped.
-async fn look(finder: Finder, key: Key, names: Vec<String>) {
+async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
     let (mut wait, mut is_first) = (FIRST_WAIT, true);
     loop {
         let mut failed = None;
@@ -108,7 +108,7 @@ async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
         host.to_socket_addrs()
             .map(|addrs| addrs.collect::<BTreeSet<_>>())
     };
-    let addrs = rt::timeout(LIMIT, rt::aside(resolve)).await;
+    let addrs = rt::timeout(LIMIT, rt::run_on_thread(resolve)).await;
     let addrs = addrs.map_err(|_| silent("the DNS does not answer"))?;
     let addrs = addrs.flatten()?.into_iter().take(MAX_ADDRS);
     let asked = addrs.map(|addr| async move {
@@ -148,7 +148,7 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
 }
 
 /// Answers questions on the TCP ports that match this node's UDP ports, until dropped.
-async fn answer(shared: Arc<Shared>, keys: Arc<[Key]>) {
+async fn answer(shared: Arc<DiscoveryInner>, keys: Arc<[Key]>) {
     let mut sockets = shared.endpoint.sockets();
     // On most machines an IPv6 wildcard socket also accepts IPv4.
     sockets.sort_by_key(SocketAddr::is_ipv4);
@@ -174,7 +174,7 @@ async fn answer(shared: Arc<Shared>, keys: Arc<[Key]>) {
     .await;
 }
 
-async fn serve(shared: &Shared, keys: &Arc<[Key]>, listener: &TcpListener) {
+async fn serve(shared: &DiscoveryInner, keys: &Arc<[Key]>, listener: &TcpListener) {
     let places = Arc::new(Semaphore::new(MAX_QUESTIONS));
     while let Ok(place) = places.clone().acquire_owned().await {
         let stream = match listener.accept().await {
@@ -191,9 +191,7 @@ async fn serve(shared: &Shared, keys: &Arc<[Key]>, listener: &TcpListener) {
                 rt::timeout(LIMIT, reply(stream, &keys, me)).await,
                 Ok(Ok(()))
             ) {
-                tracing::debug!(
-                    "peer id request failed or timed out"
-                );
+                tracing::debug!("peer id request failed or timed out");
             }
             drop(place);
         });

@@ -14,7 +14,7 @@ use mdns_sd::{ResolvedService, ScopedIp, ServiceDaemon, ServiceEvent, ServiceInf
 use seal::Listed;
 pub(crate) use seal::{Key, Keys};
 
-use super::{introducers::Introducers, rendezvous::Finder, shared::Shared};
+use super::{introducers::Introducers, rendezvous::Finder, shared::DiscoveryInner};
 use crate::{
     id::{PeerAddr, PeerId},
     rt,
@@ -25,9 +25,9 @@ const SERVICE: &str = "_mosaik._udp.local.";
 /// The service property that holds the sealed announcement.
 const PROPERTY: &str = "m";
 /// Duration of the first lookup. Nodes on the LAN answer within 200 ms.
-const FIRST_LOOK: Duration = Duration::from_secs(1);
+const FIRST_LOOKUP: Duration = Duration::from_secs(1);
 /// Polling interval while unknown peers are announced.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time without any answer, the source reports a failure and queries the LAN again.
 const SILENCE: Duration = Duration::from_secs(60);
 /// Time from a failure to the next attempt.
@@ -35,10 +35,10 @@ const RETRY: Duration = Duration::from_secs(30);
 /// How long the announcement of a crashed node stays valid, in seconds.
 const TTL: u32 = 120;
 /// Maximum number of LAN peers that are remembered.
-const MAX_HEARD: usize = 1024;
+const MAX_LAN_PEERS: usize = 1024;
 
 /// Announces this node on the LAN and reports the peers announced there, until dropped.
-pub(super) async fn run(shared: Arc<Shared>, finder: Finder, keys: Keys) {
+pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
     loop {
         if let Err(error) = listen(&shared, &finder, &keys).await {
             finder.failed(error);
@@ -47,7 +47,7 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, keys: Keys) {
     }
 }
 
-async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Result<()> {
+async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_sd::Result<()> {
     // The guard is created inside the closure, so that the daemon stops even if this future is
     // dropped.
     let daemon = rt::blocking(|| ServiceDaemon::new().map(Daemon)).await?;
@@ -56,19 +56,19 @@ async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Resul
     let sealed = keys.own.seal(&listed, rt::random_bytes());
     daemon.0.register(service(&sealed)?)?;
     let mut events = daemon.0.browse(SERVICE)?;
-    let mut heard = Heard::default();
+    let mut lan_peers = LanPeers::default();
     let mut introducers = Introducers::default();
     let mut snapshots = shared.snapshots.clone();
-    let (mut first_look, mut silent) = (Some(rt::now() + FIRST_LOOK), rt::now());
+    let (mut first_lookup, mut silent) = (Some(rt::now() + FIRST_LOOKUP), rt::now());
     loop {
         let (catalog, now) = (snapshots.borrow_and_update().clone(), rt::now());
-        let strangers = heard.strangers(|peer| catalog.contains(peer));
-        let is_busy = first_look.is_some() || !strangers.is_empty();
+        let strangers = lan_peers.strangers(|peer| catalog.contains(peer));
+        let is_busy = first_lookup.is_some() || !strangers.is_empty();
         for addr in introducers.choose(strangers, catalog.is_empty(), now) {
             finder.found(addr);
         }
-        let has_looked = first_look.take_if(|end| now >= *end).is_some();
-        if !heard.0.is_empty() {
+        let has_looked = first_lookup.take_if(|end| now >= *end).is_some();
+        if !lan_peers.0.is_empty() {
             silent = now;
             finder.looked();
         } else if has_looked {
@@ -79,11 +79,11 @@ async fn listen(shared: &Shared, finder: &Finder, keys: &Keys) -> mdns_sd::Resul
             // Otherwise the daemon would back off to one query per hour.
             events = daemon.0.browse(SERVICE)?;
         }
-        let wait = if is_busy { LOOK } else { SILENCE };
+        let wait = if is_busy { POLL_INTERVAL } else { SILENCE };
         tokio::select! {
             biased;
             event = events.recv_async() => match event {
-                Ok(event) => heard.on_event(event, keys, shared.me()),
+                Ok(event) => lan_peers.on_event(event, keys, shared.me()),
                 Err(_) => return Err(mdns_sd::Error::DaemonShutdown),
             },
             Ok(()) = snapshots.changed() => {}
@@ -118,15 +118,15 @@ impl Drop for Daemon {
 
 /// The peers that are announced on the LAN now, by the names of their services.
 #[derive(Debug, Default)]
-struct Heard(BTreeMap<String, PeerAddr>);
+struct LanPeers(BTreeMap<String, PeerAddr>);
 
-impl Heard {
+impl LanPeers {
     fn on_event(&mut self, event: ServiceEvent, keys: &Keys, me: PeerId) {
         match event {
             ServiceEvent::ServiceResolved(service) => {
                 let addr = addr(&service, keys).filter(|addr| addr.peer != me);
                 if let Some(addr) = addr
-                    && (self.0.len() < MAX_HEARD || self.0.contains_key(&service.fullname))
+                    && (self.0.len() < MAX_LAN_PEERS || self.0.contains_key(&service.fullname))
                 {
                     self.0.insert(service.fullname, addr);
                 }

@@ -16,11 +16,11 @@ mod tests;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use places::{Looked, Places};
+use places::{RendezvousDirs, ScanResult};
 
 use super::{
-    introducers::Introducers, proto::entry::SignedEntry, rendezvous::Finder, shared::Shared,
-    status::RendezvousStatus,
+    introducers::Introducers, proto::entry::SignedEntry, rendezvous::Finder,
+    shared::DiscoveryInner, status::RendezvousStatus,
 };
 use crate::{id::PeerId, rt};
 
@@ -35,9 +35,9 @@ const ALONE_POLL: Duration = Duration::from_secs(1);
 const MAX_POLL: Duration = Duration::from_secs(2);
 
 /// Posts our address and reports the addresses that other processes post, until dropped.
-pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: Option<PathBuf>) {
+pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option<PathBuf>) {
     let network = data_encoding::HEXLOWER.encode(&shared.network[..16]);
-    let mut places = Places::new(dir, &network);
+    let mut places = RendezvousDirs::new(dir, &network);
     let _taken_down = places.take_down();
     let mut introducers = Introducers::default();
     let (began, mut poll, mut met) = (rt::now(), EAGER_POLL, rt::now());
@@ -45,7 +45,7 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: Option<PathBuf
         let looking = shared.clone();
         let looked;
         (places, looked) = rt::blocking(move || {
-            let looked = look(&mut places, &looking);
+            let looked = scan(&mut places, &looking);
             (places, looked)
         })
         .await;
@@ -77,7 +77,7 @@ pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: Option<PathBuf
 
 /// Posts our entry and returns the unknown peers that are posted. The files of known peers are not
 /// read.
-fn look(places: &mut Places, shared: &Shared) -> Looked {
+fn scan(places: &mut RendezvousDirs, shared: &DiscoveryInner) -> ScanResult {
     let own = shared.own().record().clone();
     let known = shared.snapshots.borrow().clone();
     let me = shared.me();
@@ -89,5 +89,5 @@ fn look(places: &mut Places, shared: &Shared) -> Looked {
             None
         }
     };
-    places.look(&own, skip, verify)
+    places.scan(&own, skip, verify)
 }

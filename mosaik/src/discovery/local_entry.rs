@@ -88,7 +88,10 @@ impl LocalEntry {
             return Ok(false);
         }
         if version.started > MAX_VERSION || version.update > MAX_VERSION {
-            tracing::warn!(?version, "ignoring an implausibly high version of the local entry");
+            tracing::warn!(
+                ?version,
+                "ignoring an implausibly high version of the local entry"
+            );
             return Ok(false);
         }
         let version = if version.started == self.record.version().started {
@@ -188,7 +191,7 @@ mod tests {
     use crate::id::{NetworkId, SecretKey};
 
     #[test]
-    fn more_addresses_than_an_entry_holds_are_no_error() {
+    fn excess_addresses_are_truncated() {
         let many = |peer| {
             let mut addr = PeerAddr::new(peer);
             for n in 0..100u16 {
@@ -250,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn every_signature_is_newer_and_no_change_is_none() {
+    fn version_increases_only_on_change() {
         let mut own = own();
         let first = own.record().version();
         assert_eq!(own.edit(|_| {}), Ok(false));
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_hold_of_us_is_outbid() {
+    fn conflicting_versions_are_superseded() {
         let mut own = own();
         let mine = own.record().version();
         assert_eq!(own.supersede(Version::default()), Ok(false));
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_versions_are_not_outbid() {
+    fn absurd_versions_are_not_superseded() {
         let mut own = own();
         let mine = own.record().version();
         let absurd = [

@@ -15,7 +15,7 @@ use super::{
         pages::PageId,
         sync::Aged,
     },
-    shared::{Input, Shared},
+    shared::{DiscoveryInner, Input},
 };
 use crate::{
     id::{PeerAddr, PeerId},
@@ -51,7 +51,7 @@ pub(super) struct Target {
 
 /// Sends gossip to one peer, dialing it if need be, until the queue is closed or the link breaks.
 pub(super) async fn gossip(
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
     addr: PeerAddr,
     number: u64,
     mut queue: mpsc::Receiver<Bytes>,
@@ -62,11 +62,13 @@ pub(super) async fn gossip(
         tracing::debug!(peer = %peer.short(), %error, "gossip link broke");
         refused = matches!(&error, SyncError::Dial(error) if proves_life(error));
     }
-    shared.tell(Input::LinkEnded(peer, number, refused)).await;
+    shared
+        .send_input(Input::LinkEnded(peer, number, refused))
+        .await;
 }
 
 async fn send_gossip(
-    shared: &Shared,
+    shared: &DiscoveryInner,
     addr: &PeerAddr,
     queue: &mut mpsc::Receiver<Bytes>,
 ) -> Result<(), SyncError> {
@@ -80,7 +82,11 @@ async fn send_gossip(
 
 /// Exchanges catalogs with a peer and reports the result to the driver. `due` is true if the driver
 /// scheduled the exchange.
-pub(super) async fn sync(shared: Arc<Shared>, target: Target, due: bool) -> Result<(), SyncError> {
+pub(super) async fn sync(
+    shared: Arc<DiscoveryInner>,
+    target: Target,
+    due: bool,
+) -> Result<(), SyncError> {
     let outcome = match shared.dial(&target.addr).await {
         Ok(connection) => exchange::begin(&shared, &connection).await,
         Err(error) => Err(error.into()),
@@ -91,7 +97,7 @@ pub(super) async fn sync(shared: Arc<Shared>, target: Target, due: bool) -> Resu
         due,
         result,
     };
-    shared.tell(synced).await;
+    shared.send_input(synced).await;
     outcome
 }
 
@@ -112,17 +118,17 @@ pub(super) fn proves_life(error: &DialError) -> bool {
 }
 
 /// Pings a neighbour, to detect a failure before the connection times out.
-pub(super) async fn heartbeat(shared: Arc<Shared>, connection: Connection) {
+pub(super) async fn heartbeat(shared: Arc<DiscoveryInner>, connection: Connection) {
     let answer = rt::timeout_awake(HEARTBEAT_TIMEOUT, ask(&connection, &Frame::Ping)).await;
     // A broken connection is reported separately, so only a timeout matters here.
     if answer.is_none() {
         let missed = Input::Missed(connection.peer(), connection.boot());
-        shared.tell(missed).await;
+        shared.send_input(missed).await;
     }
 }
 
 /// Pings a suspect and reports whether it is alive.
-pub(super) async fn probe(shared: Arc<Shared>, addr: PeerAddr, probe: Probe) {
+pub(super) async fn probe(shared: Arc<DiscoveryInner>, addr: PeerAddr, probe: Probe) {
     let ask = async {
         if let Some(open) = shared.pool.get(&addr.peer) {
             match ask(&open, &Frame::Ping).await {
@@ -145,11 +151,11 @@ pub(super) async fn probe(shared: Arc<Shared>, addr: PeerAddr, probe: Probe) {
         Some(Err(SyncError::Dial(error))) => proves_life(&error),
         Some(Err(_)) | None => false,
     };
-    shared.tell(Input::Probed(probe, alive)).await;
+    shared.send_input(Input::Probed(probe, alive)).await;
 }
 
 /// Dials a lost peer until it answers, at most for [`SHORT_BREAK`]. The driver exchanges catalogs with it then.
-pub(super) async fn redial(shared: Arc<Shared>, addr: PeerAddr) {
+pub(super) async fn redial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let peer = addr.peer;
     let dial = async {
         while let Err(error) = shared.pool.connect(&addr).await {
@@ -160,12 +166,17 @@ pub(super) async fn redial(shared: Arc<Shared>, addr: PeerAddr) {
     if rt::timeout(SHORT_BREAK, dial).await.is_err() {
         tracing::debug!(peer = %peer.short(), "a lost peer did not come back soon");
     }
-    shared.tell(Input::Redialed(peer)).await;
+    shared.send_input(Input::Redialed(peer)).await;
 }
 
 /// Fetches a peer's entry from `source`. Retries, because `source` may still be fetching the entry
 /// itself.
-pub(super) async fn fetch(shared: Arc<Shared>, wanted: PeerId, version: Version, source: PeerAddr) {
+pub(super) async fn fetch(
+    shared: Arc<DiscoveryInner>,
+    wanted: PeerId,
+    version: Version,
+    source: PeerAddr,
+) {
     for attempt in 0..FETCH_ATTEMPTS {
         if attempt > 0 {
             rt::sleep(rt::jitter(FETCH_RETRY * 2u32.pow(attempt - 1))).await;
@@ -186,23 +197,25 @@ pub(super) async fn fetch(shared: Arc<Shared>, wanted: PeerId, version: Version,
             Ok(record) if record.peer() == wanted && record.version() >= version => {
                 let age = Duration::from_millis(age_millis);
                 let merge = Input::Merge(vec![(record, age)], Some(source.peer));
-                shared.tell(merge).await;
+                shared.send_input(merge).await;
                 break;
             }
             Ok(_) => {}
             Err(error) => {
                 let refusal = Refusal::Entry(error);
-                shared.tell(Input::Refused(source.peer, refusal)).await;
+                shared
+                    .send_input(Input::Refused(source.peer, refusal))
+                    .await;
                 break;
             }
         }
     }
-    shared.tell(Input::Fetched(wanted)).await;
+    shared.send_input(Input::Fetched(wanted)).await;
 }
 
 /// Fetches pages of the entry of `peer`, each from the first of `sources` that has it.
 pub(super) async fn pages(
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
     wait: Duration,
     peer: PeerId,
     mut wanted: Vec<PageId>,
@@ -233,7 +246,7 @@ pub(super) async fn pages(
         pages.extend(found.await.into_iter().flatten());
         wanted.retain(|id| pages.iter().all(|page| page.id() != id));
     }
-    shared.tell(Input::Pages(peer, pages)).await;
+    shared.send_input(Input::Pages(peer, pages)).await;
 }
 
 /// Sends our tombstone on all `connections`. Completes when every peer has received it or
@@ -267,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_that_only_the_living_send_proves_life() {
+    fn authenticated_refusal_proves_peer_alive() {
         let refused = |code| {
             let reason = String::new();
             DialError::Connect(ConnectError::Refused { code, reason })

@@ -29,12 +29,12 @@ const EXCHANGE_BURST: u32 = 16;
 /// The rate limiters of all peers.
 #[derive(Debug, Default)]
 pub(super) struct RateLimits {
-    peers: Mutex<BTreeMap<PeerId, Arc<Meter>>>,
+    peers: Mutex<BTreeMap<PeerId, Arc<PeerLimiter>>>,
 }
 
 impl RateLimits {
     /// Returns the limiter that all connections of `peer` share.
-    pub(super) fn of(&self, peer: PeerId) -> Arc<Meter> {
+    pub(super) fn of(&self, peer: PeerId) -> Arc<PeerLimiter> {
         self.peers().entry(peer).or_default().clone()
     }
 
@@ -42,16 +42,16 @@ impl RateLimits {
     pub(super) fn sweep(&self) {
         let now = rt::now();
         self.peers()
-            .retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_full(now));
+            .retain(|_, limiter| Arc::strong_count(limiter) > 1 || !limiter.is_full(now));
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Arc<Meter>>> {
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Arc<PeerLimiter>>> {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Meter {
+pub(super) struct PeerLimiter {
     rates: Mutex<Rates>,
 }
 
@@ -62,7 +62,7 @@ struct Rates {
     exchanges: Rate,
 }
 
-impl Default for Meter {
+impl Default for PeerLimiter {
     fn default() -> Self {
         let now = rt::now();
         Self {
@@ -75,7 +75,7 @@ impl Default for Meter {
     }
 }
 
-impl Meter {
+impl PeerLimiter {
     /// Charges a gossip message of `len` bytes. Returns false if the message must be dropped.
     pub(super) fn admits_gossip(&self, len: usize) -> bool {
         let units = u32::try_from(len / GOSSIP_UNIT).unwrap_or(u32::MAX).max(1);
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_admitted_and_then_a_steady_rate() {
+    fn rate_admits_burst_then_steady_rate() {
         let now = rt::now();
         let mut rate = Rate::new(GOSSIP_INTERVAL, GOSSIP_BURST, now);
         let burst = (0..GOSSIP_BURST * 2).filter(|_| rate.admit(now, 1)).count();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_not_come_yet_waits_its_turn() {
+    fn reservation_beyond_burst_waits() {
         let now = rt::now();
         let mut rate = Rate::new(STREAM_INTERVAL, STREAM_BURST, now);
         assert!((0..STREAM_BURST).all(|_| rate.reserve(now).is_zero()));
@@ -167,24 +167,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_messages_count_for_several() {
-        let meter = Meter::default();
+        let limiter = PeerLimiter::default();
         let large = GOSSIP_UNIT * 16;
-        let admitted = (0..GOSSIP_BURST).filter(|_| meter.admits_gossip(large));
+        let admitted = (0..GOSSIP_BURST).filter(|_| limiter.admits_gossip(large));
         assert_eq!(admitted.count(), GOSSIP_BURST as usize / 16);
         rt::sleep(GOSSIP_INTERVAL).await;
-        assert!(meter.admits_gossip(usize::MAX));
-        assert!(!meter.admits_gossip(0));
+        assert!(limiter.admits_gossip(usize::MAX));
+        assert!(!limiter.admits_gossip(0));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_meter_outlives_connections_until_it_admits_everything() {
-        let meters = RateLimits::default();
+    async fn unused_limiter_is_kept_until_recovered() {
+        let rate_limits = RateLimits::default();
         let peer = PeerId::from_bytes([1; 32]);
-        while meters.of(peer).admits_gossip(0) {}
-        meters.sweep();
-        assert!(!meters.of(peer).admits_gossip(0));
+        while rate_limits.of(peer).admits_gossip(0) {}
+        rate_limits.sweep();
+        assert!(!rate_limits.of(peer).admits_gossip(0));
         rt::sleep(GOSSIP_INTERVAL * GOSSIP_BURST).await;
-        meters.sweep();
-        assert!(meters.peers().is_empty());
+        rate_limits.sweep();
+        assert!(rate_limits.peers().is_empty());
     }
 }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lasting_refusal_is_named_for_a_minute() {
+    async fn lasting_refusal_is_reported_for_a_minute() {
         let mut status = DiscoveryStatus::default();
         let peer = PeerId::from_bytes([1; 32]);
         assert!(status.alone().contains("start one"));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn unreachable_bootstrap_peer_is_named_with_its_error() {
+    fn unreachable_bootstrap_peer_is_reported() {
         let mut status = DiscoveryStatus::default();
         let peer = PeerId::from_bytes([1; 32]);
         status.bootstrap.entry(peer).or_default().last_error = Some("no answer".into());
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn unreachable_peer_that_a_source_found_is_named_with_its_error() {
+    fn unreachable_candidate_is_reported() {
         let mut status = DiscoveryStatus::default();
         let peer = PeerId::from_bytes([1; 32]);
         let error = "no relay".into();

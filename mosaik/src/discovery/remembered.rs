@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Catalog, rendezvous::Finder, shared::Shared};
+use super::{Catalog, rendezvous::Finder, shared::DiscoveryInner};
 use crate::{
     id::{PeerAddr, Ticket},
     rt::{self, fs},
@@ -29,7 +29,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Reports the peers of the file in `dir` while no peer is known, and keeps the file up to date, until dropped.
-pub(super) async fn run(shared: Arc<Shared>, finder: Finder, dir: PathBuf) {
+pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBuf) {
     let mut snapshots = shared.snapshots.clone();
     let reading = dir.clone();
     let mut remembered = match rt::blocking(move || read(&reading)).await {
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn file_holds_what_was_written() {
+    fn peer_file_round_trips() {
         let peers = peers(40);
         assert_eq!(parse(print(&peers).as_bytes()), peers[..MAX_REMEMBERED]);
         assert!(parse(b"").is_empty());
@@ -151,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damage_costs_only_the_lines_that_it_is_in(
+        fn corruption_loses_only_affected_lines(
             at: prop::sample::Index,
             damage in damage(),
         ) {
@@ -183,7 +183,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             prop_assert!(parse(&bytes).is_empty());
         }
     }

@@ -10,8 +10,8 @@ use super::{
     Refusal, exchange,
     frame::{Frame, FrameLink, MAX_FRAME},
     proto::sync::Message,
-    rate_limit::Meter,
-    shared::{Input, Shared},
+    rate_limit::PeerLimiter,
+    shared::{DiscoveryInner, Input},
 };
 use crate::{
     metrics as names, rt,
@@ -25,18 +25,18 @@ const MAX_SERVED: usize = 32;
 const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves a connection until it closes, then notifies the driver.
-pub(super) async fn connection(shared: Arc<Shared>, connection: Connection) {
+pub(super) async fn connection(shared: Arc<DiscoveryInner>, connection: Connection) {
     let permits = Arc::new(Semaphore::new(MAX_SERVED));
-    let meter = shared.meters.of(connection.peer());
+    let limiter = shared.rate_limits.of(connection.peer());
     while let Ok(permit) = permits.clone().acquire_owned().await {
         let Ok(halves) = connection.accept_bi().await else {
             break;
         };
-        meter.stream().await;
-        let (served, on, meter) = (shared.clone(), connection.clone(), meter.clone());
+        limiter.stream().await;
+        let (served, on, limiter) = (shared.clone(), connection.clone(), limiter.clone());
         shared.tasks.spawn(async move {
             let link = FrameLink::new(halves, MAX_FRAME);
-            if let Err(error) = stream(&served, &on, link, &meter).await {
+            if let Err(error) = stream(&served, &on, link, &limiter).await {
                 broke(&served, &on, &error).await;
             }
             drop(permit);
@@ -44,15 +44,15 @@ pub(super) async fn connection(shared: Arc<Shared>, connection: Connection) {
     }
     let closed = connection.closed().await;
     shared
-        .tell(Input::ConnectionEnded(connection, closed))
+        .send_input(Input::ConnectionEnded(connection, closed))
         .await;
 }
 
 async fn stream(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     connection: &Connection,
     mut link: FrameLink,
-    meter: &Meter,
+    limiter: &PeerLimiter,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
     let Ok(first) = rt::timeout(STREAM_TIMEOUT, link.rx.recv()).await else {
@@ -60,17 +60,19 @@ async fn stream(
         return Ok(());
     };
     let answer = match first? {
-        Some(Frame::Gossip(first)) => return gossip(shared, connection, link, meter, first).await,
+        Some(Frame::Gossip(first)) => {
+            return gossip(shared, connection, link, limiter, first).await;
+        }
         Some(Frame::Sync(first @ Message::Hello { .. })) => {
-            meter.exchange().await;
+            limiter.exchange().await;
             let outcome = exchange::answer(shared, peer, link, first).await;
-            shared.tell(Input::Answered(peer, outcome)).await;
+            shared.send_input(Input::Answered(peer, outcome)).await;
             return Ok(());
         }
         Some(Frame::Ping) => Frame::Pong,
         Some(Frame::Fetch(wanted)) => {
             let (reply, found) = oneshot::channel();
-            shared.tell(Input::Lookup(wanted, reply)).await;
+            shared.send_input(Input::Lookup(wanted, reply)).await;
             Frame::Fetched(found.await.unwrap_or_default())
         }
         Some(Frame::Departed(tombstone)) => {
@@ -92,15 +94,17 @@ async fn stream(
 }
 
 async fn gossip(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     connection: &Connection,
     mut link: FrameLink,
-    meter: &Meter,
+    limiter: &PeerLimiter,
     mut bytes: Bytes,
 ) -> Result<(), LinkError> {
     loop {
-        if meter.admits_gossip(bytes.len()) {
-            shared.tell(Input::Gossip(connection.peer(), bytes)).await;
+        if limiter.admits_gossip(bytes.len()) {
+            shared
+                .send_input(Input::Gossip(connection.peer(), bytes))
+                .await;
         } else {
             counter!(names::DISCOVERY_GOSSIP_DROPPED).increment(1);
         }
@@ -116,20 +120,20 @@ async fn gossip(
 }
 
 async fn farewell(
-    shared: &Arc<Shared>,
+    shared: &Arc<DiscoveryInner>,
     connection: &Connection,
     mut link: FrameLink,
     tombstone: super::proto::entry::SignedEntry,
 ) -> Result<(), LinkError> {
     match shared.verify(tombstone) {
         Ok(record) if record.peer() == connection.peer() && record.body().departed => {
-            shared.tell(Input::Farewell(record)).await;
+            shared.send_input(Input::Farewell(record)).await;
         }
         Ok(_) => malformed(shared, connection, "a farewell that is none").await,
         Err(error) => {
             let refusal = Refusal::Entry(error);
             shared
-                .tell(Input::Refused(connection.peer(), refusal))
+                .send_input(Input::Refused(connection.peer(), refusal))
                 .await;
         }
     }
@@ -141,7 +145,7 @@ async fn farewell(
 }
 
 /// Handles a stream error. Only a decoding error closes the connection.
-async fn broke(shared: &Arc<Shared>, connection: &Connection, error: &LinkError) {
+async fn broke(shared: &Arc<DiscoveryInner>, connection: &Connection, error: &LinkError) {
     match error {
         LinkError::Decode(error) => malformed(shared, connection, &error.to_string()).await,
         error => tracing::debug!(peer = %connection.peer().short(), %error, "stream ended"),
@@ -149,10 +153,10 @@ async fn broke(shared: &Arc<Shared>, connection: &Connection, error: &LinkError)
 }
 
 /// Closes the connection that delivered a malformed message. Other connections are not affected.
-async fn malformed(shared: &Arc<Shared>, connection: &Connection, what: &str) {
+async fn malformed(shared: &Arc<DiscoveryInner>, connection: &Connection, what: &str) {
     connection.close(CloseCode::Malformed, what);
     let refusal = Refusal::Malformed(what.into());
     shared
-        .tell(Input::Refused(connection.peer(), refusal))
+        .send_input(Input::Refused(connection.peer(), refusal))
         .await;
 }

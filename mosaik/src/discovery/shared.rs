@@ -85,7 +85,7 @@ pub(super) enum Input {
 }
 
 /// The state that the handle, the driver and its tasks share.
-pub(super) struct Shared {
+pub(super) struct DiscoveryInner {
     pub(super) endpoint: Endpoint,
     pub(super) pool: Pool,
     pub(super) tasks: Tasks,
@@ -99,7 +99,7 @@ pub(super) struct Shared {
     /// The driver holds the strong sender, so that event streams end when the driver stops.
     pub(super) events: broadcast::WeakSender<Event>,
     pub(super) rtts: Rtts,
-    pub(super) meters: RateLimits,
+    pub(super) rate_limits: RateLimits,
     /// Tasks that are cancelled when this node leaves, so that dialing and posting stop.
     pub(super) leaving: Tasks,
     /// The sources, and the peers that they have found.
@@ -109,7 +109,7 @@ pub(super) struct Shared {
     status: Mutex<DiscoveryStatus>,
 }
 
-impl Shared {
+impl DiscoveryInner {
     #[expect(
         clippy::too_many_arguments,
         reason = "called once; all of it is needed"
@@ -138,7 +138,7 @@ impl Shared {
             snapshots,
             events,
             rtts,
-            meters: RateLimits::default(),
+            rate_limits: RateLimits::default(),
             started: rt::now(),
             own: Mutex::new(own),
             status: Mutex::default(),
@@ -168,7 +168,7 @@ impl Shared {
     }
 
     /// Sends an input to the driver. After shutdown the input is dropped.
-    pub(super) async fn tell(&self, input: Input) {
+    pub(super) async fn send_input(&self, input: Input) {
         if self.inputs.send(input).await.is_err() {
             tracing::trace!("discovery is shut down");
         }
@@ -197,15 +197,15 @@ impl Shared {
         let outcome = self.pool.connect(addr).await;
         if let Err(error @ ConnectError::Refused { .. }) = &outcome {
             let refusal = Refusal::Dial(error.clone().into());
-            self.tell(Input::Refused(addr.peer, refusal)).await;
+            self.send_input(Input::Refused(addr.peer, refusal)).await;
         }
         outcome
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for DiscoveryInner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared")
+        f.debug_struct("DiscoveryInner")
             .field("me", &self.me())
             .finish_non_exhaustive()
     }

@@ -13,7 +13,7 @@ pub(crate) fn is_similar(one: &str, other: &str) -> bool {
         return false;
     }
     let same_word = word(one).next().is_some() && word(one).eq(word(other));
-    same_word || is_slip(one.as_bytes(), other.as_bytes())
+    same_word || is_typo(one.as_bytes(), other.as_bytes())
 }
 
 /// The letters and digits of the last part of a name, in lower case.
@@ -23,7 +23,7 @@ fn word(name: &str) -> impl Iterator<Item = char> + '_ {
     letters.flat_map(char::to_lowercase)
 }
 
-fn is_slip(one: &[u8], other: &[u8]) -> bool {
+fn is_typo(one: &[u8], other: &[u8]) -> bool {
     let shorter = one.len().min(other.len());
     if shorter < MIN_LEN {
         return false;
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn name_of_another_thing_is_not_similar() {
+    fn unrelated_name_is_not_similar() {
         check("prices", "prices", false);
         check("prices", "orders", false);
         check("trades-1", "trades-2", false);

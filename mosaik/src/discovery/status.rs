@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_remembered_once_each_and_the_latest_only() {
+    fn refusals_are_deduplicated_and_bounded() {
         let mut status = DiscoveryStatus::default();
         let peer = |n: usize| PeerId::from_bytes([u8::try_from(n).unwrap(); 32]);
         for n in 0..MAX_REFUSALS {

@@ -92,13 +92,13 @@ async fn node_as(carrier: &CarrierConfig, config: Config, key: SecretKey, networ
     let parts = (pool.clone(), connections);
     let discovery = Discovery::start(config, endpoint.clone(), parts, tasks.clone()).unwrap();
     let (accepting, accept_pool, accept_tasks) = (endpoint.clone(), pool.clone(), tasks.clone());
-    let told = discovery.clone();
+    let handle = discovery.clone();
     tasks.spawn(async move {
         while let Some(incoming) = accepting.accept().await {
-            let (pool, told) = (accept_pool.clone(), told.clone());
+            let (pool, handle) = (accept_pool.clone(), handle.clone());
             accept_tasks.spawn(async move {
                 if let Err(refused) = Pool::accept(&[pool], incoming).await {
-                    told.not_admitted(refused).await;
+                    handle.not_admitted(refused).await;
                 }
             });
         }
@@ -127,7 +127,9 @@ fn loopback() -> CarrierConfig {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("deadline exceeded")
+    rt::timeout(DEADLINE, future)
+        .await
+        .expect("deadline exceeded")
 }
 
 async fn event<T>(events: &mut Events, mut wanted: impl FnMut(Event) -> Option<T>) -> T {
@@ -260,7 +262,7 @@ async fn groups_are_carried_and_their_changes_seen() {
 }
 
 #[tokio::test]
-async fn a_graceful_departure_is_seen_as_one() {
+async fn graceful_departure_is_reported_as_left() {
     for carrier in carriers() {
         let nodes = network(&carrier, 4).await;
         let mut events = nodes[0].discovery.events();
@@ -283,7 +285,7 @@ async fn a_graceful_departure_is_seen_as_one() {
 }
 
 #[tokio::test]
-async fn a_crash_is_seen_by_all_and_a_restart_supersedes() {
+async fn crash_is_detected_and_restart_supersedes() {
     let fabric = Fabric::default();
     let carrier = CarrierConfig::memory(fabric.clone());
     let nodes = network(&carrier, 4).await;
@@ -310,7 +312,7 @@ async fn a_crash_is_seen_by_all_and_a_restart_supersedes() {
 }
 
 #[tokio::test]
-async fn a_peer_that_hangs_is_missed_within_seconds() {
+async fn hung_peer_is_detected_within_seconds() {
     let carrier = loopback();
     let nodes = network(&carrier, 4).await;
     let id = nodes[3].id();
@@ -326,7 +328,7 @@ async fn a_peer_that_hangs_is_missed_within_seconds() {
 }
 
 #[tokio::test]
-async fn a_peer_that_was_taken_for_dead_comes_back_by_itself() {
+async fn peer_declared_dead_returns_after_partition() {
     let fabric = Fabric::default();
     let carrier = CarrierConfig::memory(fabric.clone());
     let nodes = network(&carrier, 3).await;
@@ -334,9 +336,12 @@ async fn a_peer_that_was_taken_for_dead_comes_back_by_itself() {
     fabric.cut(ids[2], ids[0]);
     fabric.cut(ids[2], ids[1]);
     for node in &nodes[..2] {
-        node.until("the peer is gone", |c| !c.contains(&ids[2])).await;
+        node.until("the peer is gone", |c| !c.contains(&ids[2]))
+            .await;
     }
-    nodes[2].until("the catalog is empty", Catalog::is_empty).await;
+    nodes[2]
+        .until("the catalog is empty", Catalog::is_empty)
+        .await;
     fabric.heal(ids[2], ids[0]);
     fabric.heal(ids[2], ids[1]);
     for node in &nodes {
@@ -345,7 +350,7 @@ async fn a_peer_that_was_taken_for_dead_comes_back_by_itself() {
 }
 
 #[tokio::test]
-async fn a_large_entry_arrives_everywhere() {
+async fn large_entry_reaches_all_nodes() {
     for carrier in carriers() {
         let nodes = network(&carrier, 5).await;
         let tags = (0..100).map(|i| format!("{i:0100}"));
@@ -359,7 +364,7 @@ async fn a_large_entry_arrives_everywhere() {
 }
 
 #[tokio::test]
-async fn what_is_too_much_is_refused_and_changes_nothing() {
+async fn edit_over_limit_fails_and_changes_nothing() {
     let a = node(&memory(), quiet()).await;
     a.discovery.add_tags(["kept"]).unwrap();
     let long = "x".repeat(600);
@@ -376,7 +381,7 @@ async fn what_is_too_much_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn fed_entries_are_verified_and_refusals_named() {
+async fn fed_entries_are_verified() {
     let (a, b) = (
         node(&memory(), quiet()).await,
         node(&memory(), quiet()).await,
@@ -398,7 +403,7 @@ async fn fed_entries_are_verified_and_refusals_named() {
 }
 
 #[tokio::test]
-async fn a_date_in_the_future_is_reported_and_tolerated() {
+async fn future_start_time_is_reported_and_tolerated() {
     let a = node(&memory(), quiet()).await;
     let mut events = a.discovery.events();
     let key = SecretKey::generate();
@@ -416,7 +421,7 @@ async fn a_date_in_the_future_is_reported_and_tolerated() {
 }
 
 #[tokio::test]
-async fn another_network_is_a_readable_refusal() {
+async fn network_mismatch_yields_readable_refusal() {
     for carrier in carriers() {
         let a = node(&carrier, quiet()).await;
         let stranger = node_as(&carrier, quiet(), SecretKey::generate(), "other").await;
@@ -452,7 +457,7 @@ async fn catalogs_are_exchanged_on_demand() {
 }
 
 #[tokio::test]
-async fn an_unreachable_bootstrap_peer_is_retried_and_explained() {
+async fn unreachable_bootstrap_is_retried_and_explained() {
     let carrier = memory();
     let key = SecretKey::generate();
     let nobody = PeerAddr::new(key.peer()).with_ip("127.0.0.1:9".parse().unwrap());
@@ -476,7 +481,7 @@ async fn an_unreachable_bootstrap_peer_is_retried_and_explained() {
 }
 
 #[tokio::test]
-async fn garbage_closes_only_the_connection_it_came_on() {
+async fn garbage_closes_only_sender_connection() {
     for carrier in carriers() {
         let nodes = network(&carrier, 2).await;
         let [a, b] = &nodes[..] else { panic!() };
@@ -501,7 +506,7 @@ async fn garbage_closes_only_the_connection_it_came_on() {
 }
 
 #[tokio::test]
-async fn processes_on_one_host_meet_without_being_told() {
+async fn processes_on_one_host_meet_without_bootstrap() {
     let dir = tempfile::tempdir().unwrap();
     let config = || Config {
         rendezvous_dir: Some(dir.path().join("mosaik")),
@@ -546,7 +551,7 @@ async fn processes_on_one_host_meet_without_being_told() {
 }
 
 #[tokio::test]
-async fn a_rendezvous_that_does_not_work_is_not_fatal() {
+async fn failed_rendezvous_is_not_fatal() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let config = Config {
         rendezvous_dir: Some(file.path().join("below-a-file")),
@@ -563,7 +568,7 @@ async fn a_rendezvous_that_does_not_work_is_not_fatal() {
 }
 
 #[tokio::test]
-async fn nothing_is_left_when_the_network_ends() {
+async fn shutdown_ends_all_tasks_and_streams() {
     let nodes = network(&memory(), 3).await;
     let mut events = nodes[0].discovery.events();
     let mut snapshots = nodes[0].discovery.watch();

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_and_brackets_around_a_pasted_ticket_are_ignored() {
+    fn ticket_parsing_ignores_quotes_and_brackets() {
         let addr = sample();
         let ticket = Ticket(addr.clone());
         for (before, behind) in [
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn every_single_letter_change_of_a_ticket_is_noticed() {
+    fn ticket_with_one_typo_is_refused() {
         let ticket = Ticket(sample()).to_string();
         for i in TICKET_PREFIX.len()..ticket.len() {
             let mut typo = ticket.clone().into_bytes();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_addresses_are_named() {
+    fn parse_error_names_bad_address() {
         let peer = SecretKey::generate().peer();
         assert_eq!(
             format!("{peer}@nowhere").parse::<PeerAddr>(),

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_id_is_read_wherever_a_name_is_taken() {
+    fn printed_random_id_is_accepted_as_name() {
         let id = NetworkId::random();
         assert_ne!(id, NetworkId::random());
         let text = id.to_string();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_random_id_is_a_name() {
+    fn other_text_is_hashed_as_name() {
         let digest = |name: &str| blake3::derive_key("mosaik/network/1", name.as_bytes());
         let printed = NetworkId::from_name("my-app").to_string();
         let mut mistyped = NetworkId::random().to_string();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn id_of_own_bytes_has_no_name() {
+    fn id_from_raw_bytes_is_not_named() {
         let bytes = random_bytes();
         assert!(!NetworkId::from_bytes(bytes).is_named());
         let named = NetworkId::from_name("bytes of a name");

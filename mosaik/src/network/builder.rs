@@ -11,7 +11,7 @@ use std::{
 use futures::future::BoxFuture;
 use tracing::{info_span, warn};
 
-use super::{Bootstrap, Network, bootstrap::Start, datadir::DataDir, handle::Parts, sockets};
+use super::{Bootstrap, Network, bootstrap::Start, datadir::DataDir, handle::NodeParts, sockets};
 #[cfg(any(test, feature = "sim"))]
 use crate::transport::memory::Fabric;
 use crate::{
@@ -359,7 +359,7 @@ impl Builder {
             discovery.clone(),
             tasks.clone(),
         );
-        Ok(Network::start(Parts {
+        Ok(Network::start(NodeParts {
             id: self.network,
             is_public,
             endpoint,
@@ -460,7 +460,7 @@ impl Builder {
         let read = |url: &String| parse_relay(url).ok_or_else(|| BuildError::Relay(url.clone()));
         let relays = self.relays.as_ref();
         let relays = relays.map(|urls| urls.iter().map(read).collect::<Result<_, _>>());
-        if let Some(addr) = self.external.iter().find(|addr| !is_of_one_host(addr)) {
+        if let Some(addr) = self.external.iter().find(|addr| !is_dialable(addr)) {
             return Err(BuildError::ExternalAddr(*addr));
         }
         Ok(Reach {
@@ -519,12 +519,12 @@ async fn bind(
     } else {
         Vec::new()
     };
-    dir.keep_sockets(kept).await;
+    dir.save_sockets(kept).await;
     Ok(endpoint)
 }
 
 /// Whether the address can be dialed: a unicast IP with a non-zero port.
-fn is_of_one_host(addr: &SocketAddr) -> bool {
+fn is_dialable(addr: &SocketAddr) -> bool {
     let ip = addr.ip();
     let is_many = ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST;
     addr.port() != 0 && !is_many
@@ -603,7 +603,7 @@ mod tests {
 
     #[cfg(feature = "dht")]
     #[test]
-    fn dht_is_off_when_offline_unless_it_is_asked_for() {
+    fn offline_disables_dht_unless_requested() {
         let nodes = |builder: Builder| builder.dht_config().map(|dht| dht.bootstrap);
         let builder = || Builder::new("n".into());
         assert_eq!(nodes(builder()), Some(None), "the public nodes");
@@ -625,7 +625,7 @@ mod tests {
 
     #[cfg(feature = "lan")]
     #[test]
-    fn lan_is_off_when_offline_unless_it_is_asked_for() {
+    fn offline_disables_lan_unless_requested() {
         let is_on = |builder: Builder| builder.lan_keys().is_some();
         let builder = || Builder::new("n".into());
         let at = |addr: &str| builder().bind(addr.parse().unwrap());
@@ -638,7 +638,7 @@ mod tests {
 
     #[cfg(all(feature = "dht", feature = "lan"))]
     #[test]
-    fn network_is_public_if_strangers_guess_its_name_and_find_it() {
+    fn guessable_discoverable_network_is_public() {
         let named = || Builder::new("n".into());
         for public in [
             named(),
@@ -663,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn relays_are_used_when_offline_if_they_are_asked_for() {
+    fn offline_keeps_explicit_relays() {
         let relays = |builder: Builder| {
             let reach = builder.reach().unwrap();
             let urls = |relays: Vec<_>| relays.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -684,7 +684,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn options_that_lead_nowhere_are_refused_in_words() {
+    async fn invalid_relay_or_address_fails_with_hint() {
         let check = async |builder: Builder, named: &str| {
             let error = builder.offline().build().await.unwrap_err().to_string();
             assert!(error.contains(named) && error.contains("give"), "{error}");
@@ -709,7 +709,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_of_one_ip_version_names_the_other() {
+    fn single_stack_wildcard_warns() {
         let check = |bind: &[&str], expected: Option<&str>| {
             let bind: Vec<_> = bind.iter().map(|addr| addr.parse().unwrap()).collect();
             let text = unbound(&bind);

@@ -53,7 +53,7 @@ impl DataDir {
     fn open_blocking(path: PathBuf, network: NetworkId) -> Result<Self, BuildError> {
         fs::create_dir_all(&path).map_err(|error| unusable(&path, &error))?;
         let lock = lock(&path)?;
-        belong(&path, network)?;
+        claim_for_network(&path, network)?;
         let lock = Arc::new(Mutex::new(lock));
         Ok(Self { path, lock })
     }
@@ -73,7 +73,7 @@ impl DataDir {
     }
 
     /// Saves the bound addresses for the next run.
-    pub(super) async fn keep_sockets(&self, bound: Vec<SocketAddr>) {
+    pub(super) async fn save_sockets(&self, bound: Vec<SocketAddr>) {
         let path = self.path.clone();
         rt::blocking(move || sockets::store(&path, &bound)).await;
     }
@@ -117,7 +117,7 @@ fn lock(dir: &Path) -> Result<Option<Lock>, BuildError> {
 }
 
 /// Checks that the directory belongs to `network`, and claims it if it is unclaimed.
-fn belong(dir: &Path, network: NetworkId) -> Result<(), BuildError> {
+fn claim_for_network(dir: &Path, network: NetworkId) -> Result<(), BuildError> {
     let digest = blake3::derive_key("mosaik/data-directory/1", network.as_bytes());
     let digest = data_encoding::HEXLOWER.encode(&digest);
     let path = dir.join(NETWORK);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn one_holds_a_directory_at_a_time() {
+    fn directory_lock_is_exclusive() {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path(), "n").unwrap();
         let refused = open(dir.path(), "n").unwrap_err();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn released_directory_is_free_though_its_file_is_open() {
+    fn release_unlocks_despite_inherited_file() {
         let dir = tempfile::tempdir().unwrap();
         let first = open(dir.path(), "n").unwrap();
         // Simulate the descriptor that a forked process inherits.
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_belongs_to_one_network_whose_id_is_not_written_down() {
+    fn directory_is_tied_to_network_by_digest() {
         let dir = tempfile::tempdir().unwrap();
         drop(open(dir.path(), "n").unwrap());
         let refused = open(dir.path(), "m").unwrap_err();

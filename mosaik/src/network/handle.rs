@@ -32,7 +32,7 @@ use crate::{
 /// How long dropping the last handle waits for consumers to receive buffered datums.
 const LINGER: Duration = Duration::from_millis(250);
 /// Additional time that dropping the last handle allows for notifying peers and closing sockets.
-const PARTING: Duration = Duration::from_millis(750);
+const GOODBYE_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a graceful shutdown waits for consumers to receive buffered datums.
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long dropping the last handle waits for peers to confirm that their connections are closed.
@@ -53,7 +53,7 @@ pub struct Network {
 
 #[derive(Debug)]
 struct Inner {
-    parts: Parts,
+    parts: NodeParts,
     /// Serializes concurrent `shutdown` calls.
     stopping: Mutex<()>,
     /// Set once shutdown has completed.
@@ -62,7 +62,7 @@ struct Inner {
 
 /// The subsystems and resources of a node.
 #[derive(Clone, Debug)]
-pub(super) struct Parts {
+pub(super) struct NodeParts {
     pub(super) id: NetworkId,
     /// Whether guessing the network name is enough to find this node and join.
     pub(super) is_public: bool,
@@ -89,7 +89,7 @@ impl Network {
         Builder::new(id.into())
     }
 
-    pub(super) fn start(parts: Parts) -> Self {
+    pub(super) fn start(parts: NodeParts) -> Self {
         if parts.is_public {
             warn!("{PUBLIC}");
         }
@@ -179,7 +179,7 @@ impl AsRef<Groups> for Network {
     }
 }
 
-impl Parts {
+impl NodeParts {
     /// Stops gracefully. Boxed so that the future is not compiled in every crate that awaits it.
     fn boxed_stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.stop(DRAIN, GRACEFUL_CLOSE))
@@ -222,14 +222,12 @@ impl Drop for Inner {
         drop(stopping);
         if !may_block() {
             if !idle {
-                warn!(
-                    "buffered datums may be lost: call `shutdown` before dropping the network"
-                );
+                warn!("buffered datums may be lost: call `shutdown` before dropping the network");
             }
             return;
         }
         // Use a blocking timeout, because the runtime's timers do not fire while it shuts down.
-        let wait = || stopped.recv_timeout(LINGER + PARTING);
+        let wait = || stopped.recv_timeout(LINGER + GOODBYE_TIMEOUT);
         let waited = match Handle::try_current() {
             // Inside a `LocalSet` tokio panics here; the node then stops in the background too.
             Ok(_) => std::panic::catch_unwind(AssertUnwindSafe(|| block_in_place(wait)))

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_of_a_directory_stays_the_same() {
+    fn key_is_stable_across_loads() {
         let dir = tempfile::tempdir().unwrap();
         let first = load_or_create(dir.path()).unwrap();
         let again = load_or_create(dir.path()).unwrap();
@@ -51,7 +51,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn only_the_owner_can_read_the_key() {
+    fn key_file_is_owner_only() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().unwrap();
         load_or_create(dir.path()).unwrap();
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_key_is_refused_and_named() {
+    fn damaged_key_error_names_file() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(FILE), b"short").unwrap();
         let (path, error) = load_or_create(dir.path()).unwrap_err();

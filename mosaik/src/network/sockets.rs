@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_lines_are_left_out() {
+    fn damaged_lines_are_skipped() {
         let dir = tempfile::tempdir().unwrap();
         assert!(load(dir.path()).is_empty());
         store(dir.path(), &addrs("0.0.0.0:7 [::]:8"));

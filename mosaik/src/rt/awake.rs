@@ -31,7 +31,7 @@ mod tests {
     use super::{super::now, *};
 
     #[tokio::test]
-    async fn a_stall_of_our_own_is_not_a_peers_silence() {
+    async fn local_stall_does_not_cause_timeout() {
         let limit = STEP * 3;
         let mut polls = 0;
         let answer = poll_fn(|cx| {

@@ -44,7 +44,7 @@ struct State {
     files: BTreeMap<u64, File>,
     next: u64,
     /// Incremented by each crash, which invalidates older handles.
-    life: u64,
+    generation: u64,
     random: StdRng,
     faults: Faults,
     /// The simulated I/O time accumulated since the last `take_cost`.
@@ -115,7 +115,7 @@ impl Disk {
             durable_dirs: BTreeSet::new(),
             files: BTreeMap::new(),
             next: 0,
-            life: 0,
+            generation: 0,
             random: StdRng::seed_from_u64(seed),
             faults: Faults::default(),
             cost: Duration::ZERO,
@@ -132,7 +132,7 @@ impl Disk {
     }
 
     /// Waits until the disk is not stalled.
-    pub(super) async fn moves(&self) {
+    pub(super) async fn wait_while_stalled(&self) {
         loop {
             let repaired = self.repaired.notified();
             tokio::pin!(repaired);
@@ -159,11 +159,11 @@ impl Disk {
             durable_names,
             files,
             random,
-            life,
+            generation,
             faults,
             ..
         } = &mut *state;
-        *life += 1;
+        *generation += 1;
         faults.cut_after = None;
         // An unsynced directory keeps a random subset of its changes, regardless of their order.
         let changed: BTreeSet<PathBuf> = names
@@ -191,7 +191,7 @@ impl Disk {
     /// Erases all contents.
     pub(crate) fn wipe(&self) {
         let mut state = self.state();
-        state.life += 1;
+        state.generation += 1;
         state.names.clear();
         state.durable_names.clear();
         state.dirs.clear();
@@ -261,7 +261,7 @@ impl Disk {
         Ok(Handle {
             disk: self.clone(),
             file,
-            life: state.life,
+            generation: state.generation,
         })
     }
 
@@ -272,7 +272,7 @@ impl Disk {
         Ok(Handle {
             disk: self.clone(),
             file,
-            life: state.life,
+            generation: state.generation,
         })
     }
 
@@ -451,7 +451,7 @@ fn injected(kind: io::ErrorKind) -> io::Error {
 pub(super) struct Handle {
     disk: Disk,
     file: u64,
-    life: u64,
+    generation: u64,
 }
 
 impl Handle {
@@ -517,7 +517,7 @@ impl Handle {
     /// Locks the disk. Fails if the machine has crashed since the file was opened.
     fn open(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
-        if state.life == self.life {
+        if state.generation == self.generation {
             Ok(state)
         } else {
             Err(injected(io::ErrorKind::NotConnected))
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_synced_with_its_name_survives() {
+    fn synced_file_and_directory_survive_crash() {
         let found = outcomes(|disk| {
             file(disk, "d/f", b"kept").sync().unwrap();
             disk.sync_dir(Path::new("d")).unwrap();
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_synced_is_there_torn_or_lost() {
+    fn unsynced_write_is_kept_torn_or_lost() {
         let found = outcomes(|disk| {
             let file = file(disk, "d/f", b"old");
             file.sync().unwrap();
@@ -568,13 +568,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_lost_without_a_sync_of_its_directory() {
+    fn file_may_be_lost_without_directory_sync() {
         let found = outcomes(|disk| file(disk, "d/f", b"x").sync().unwrap());
         assert_eq!(found, [None, Some(b"x".to_vec())].into());
     }
 
     #[test]
-    fn unsynced_directory_is_lost_with_what_is_synced_in_it() {
+    fn unsynced_directory_may_lose_synced_files() {
         let write = |synced: &'static [&'static str]| {
             move |disk: &Disk| {
                 disk.create_dir(Path::new("d")).unwrap();
@@ -590,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_sync_is_not_made_good_by_a_later_one() {
+    fn later_sync_does_not_repair_failed_sync() {
         let found = outcomes(|disk| {
             let file = file(disk, "d/f", b"lost");
             disk.sync_dir(Path::new("d")).unwrap();
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_what_they_say() {
+    fn injected_faults_take_effect() {
         let disk = Disk::new(0);
         disk.set_faults(|faults| faults.capacity = Some(4));
         let held = file(&disk, "d/f", b"1234");
@@ -622,7 +622,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_is_not_synced_may_be_lost() {
+    fn unsynced_length_may_be_lost() {
         let found = outcomes(|disk| {
             let file = file(disk, "d/f", b"1234");
             file.sync().unwrap();
@@ -635,7 +635,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_name_may_come_back_until_its_directory_is_synced() {
+    fn unsynced_removal_may_be_undone() {
         let write = |synced| {
             move |disk: &Disk| {
                 let held = file(disk, "d/f", b"x");
@@ -656,7 +656,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_works_after_the_power_is_cut_until_the_machine_crashed() {
+    fn power_cut_fails_all_io_until_crash() {
         let disk = Disk::new(0);
         let held = file(&disk, "d/f", b"1234");
         disk.set_faults(|faults| faults.cut_after = Some(2));
@@ -676,7 +676,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_fail_from_a_given_change_on() {
+    fn writes_fail_after_given_change_count() {
         let disk = Disk::new(0);
         let held = file(&disk, "d/f", b"1234");
         disk.set_faults(|faults| faults.fail_after = Some((1, io::ErrorKind::StorageFull)));

@@ -220,7 +220,7 @@ impl File {
         match &self.0 {
             Kind::System(file) => file.set_len(len),
             #[cfg(any(test, feature = "sim"))]
-            Kind::Simulated(file) => file.set_len(place(len)?),
+            Kind::Simulated(file) => file.set_len(memory_offset(len)?),
         }
     }
 
@@ -229,7 +229,7 @@ impl File {
         match &self.0 {
             Kind::System(file) => read_at(file, at, out),
             #[cfg(any(test, feature = "sim"))]
-            Kind::Simulated(file) => file.read_at(place(at)?, out),
+            Kind::Simulated(file) => file.read_at(memory_offset(at)?, out),
         }
     }
 
@@ -238,7 +238,7 @@ impl File {
         match &self.0 {
             Kind::System(file) => write_at(file, at, bytes),
             #[cfg(any(test, feature = "sim"))]
-            Kind::Simulated(file) => file.write_at(place(at)?, bytes),
+            Kind::Simulated(file) => file.write_at(memory_offset(at)?, bytes),
         }
     }
 
@@ -268,7 +268,7 @@ impl File {
 
 /// Converts an offset for a simulated file, which is held entirely in memory.
 #[cfg(any(test, feature = "sim"))]
-fn place(at: u64) -> io::Result<usize> {
+fn memory_offset(at: u64) -> io::Result<usize> {
     usize::try_from(at).map_err(|_| io::ErrorKind::FileTooLarge.into())
 }
 

@@ -46,10 +46,10 @@ pub(crate) type Panic = Box<dyn Any + Send>;
 /// A simulated machine. Clones are the same machine.
 #[derive(Clone)]
 pub(crate) struct Machine {
-    shared: Arc<Shared>,
+    shared: Arc<MachineInner>,
 }
 
-struct Shared {
+struct MachineInner {
     name: String,
     ip: IpAddr,
     began: Instant,
@@ -60,7 +60,7 @@ struct Shared {
     disk: Disk,
     panics: mpsc::Sender<Panic>,
     pause: Mutex<Pause>,
-    progress: Mutex<Progress>,
+    progress: Mutex<PollCounter>,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ struct Pause {
     waiting: Vec<Waker>,
 }
 
-struct Progress {
+struct PollCounter {
     at: Instant,
     polls: u64,
 }
@@ -80,7 +80,7 @@ impl Machine {
         let mut random = StdRng::seed_from_u64(seed);
         let disk = Disk::new(random.random());
         let now = super::now();
-        let shared = Shared {
+        let shared = MachineInner {
             name: name.into(),
             ip,
             began: now,
@@ -90,7 +90,7 @@ impl Machine {
             disk,
             panics,
             pause: Mutex::default(),
-            progress: Mutex::new(Progress { at: now, polls: 0 }),
+            progress: Mutex::new(PollCounter { at: now, polls: 0 }),
         };
         Self {
             shared: Arc::new(shared),
@@ -183,7 +183,7 @@ impl Machine {
         let now = super::now();
         let mut progress = lock(&self.shared.progress);
         if progress.at < now {
-            *progress = Progress { at: now, polls: 0 };
+            *progress = PollCounter { at: now, polls: 0 };
         }
         progress.polls += 1;
         assert!(

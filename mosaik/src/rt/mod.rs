@@ -134,7 +134,7 @@ pub(crate) fn jitter(around: Duration) -> Duration {
 
 /// Spawns a task that belongs to no network or simulated machine. Does nothing without a runtime.
 #[cfg(any(test, feature = "sim"))]
-pub(crate) fn outside(future: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn spawn_detached(future: impl Future<Output = ()> + Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         drop(runtime.spawn(future));
     }
@@ -145,7 +145,7 @@ pub(crate) fn outside(future: impl Future<Output = ()> + Send + 'static) {
 ///
 /// # Errors
 /// Fails if the thread cannot be spawned or `work` panics.
-pub(crate) async fn aside<T: Send + 'static>(
+pub(crate) async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
     let (done, result) = tokio::sync::oneshot::channel();
@@ -164,7 +164,7 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send 
     if let Some(machine) = Machine::current() {
         // A thread would run outside virtual time. Run inline and sleep for the I/O time instead.
         let disk = machine.disk();
-        disk.moves().await;
+        disk.wait_while_stalled().await;
         let done = work();
         sleep(disk.take_cost()).await;
         return done;

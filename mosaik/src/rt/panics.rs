@@ -106,7 +106,7 @@ mod tests {
 
     // This is a single test because the panic hook is global.
     #[test]
-    fn only_the_hook_of_std_is_replaced() {
+    fn only_default_hook_is_replaced() {
         let reported = Arc::new(AtomicUsize::new(0));
         let count = reported.clone();
         panic::set_hook(Box::new(move |_| {

@@ -73,7 +73,7 @@ mod tests {
     use crate::rt::sleep;
 
     #[tokio::test(start_paused = true)]
-    async fn long_wait_is_noticed_once_over_all_its_parts() {
+    async fn long_wait_across_futures_is_reported_once() {
         let tasks = Tasks::new(tracing::Span::none());
         let (noticed, mut patience) = (Cell::new(0), Patience::new(&tasks));
         let late = || noticed.set(noticed.get() + 1);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn long_wait_in_a_runtime_without_timers_is_noticed() {
+    fn long_wait_without_timers_is_reported() {
         let network = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn wait_goes_on_unnoticed_without_the_network() {
+    async fn wait_continues_unreported_after_cancel() {
         let tasks = Tasks::new(tracing::Span::none());
         tasks.cancel();
         let mut patience = Patience::new(&tasks);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_nested_set_ends_alone_and_counts_in_the_outer_ones() {
+    async fn nested_set_cancels_alone_and_counts_in_outer() {
         let outer = tasks();
         let inner = outer.nested();
         let innermost = inner.nested();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outer_set_waits_for_what_is_nested_in_it() {
+    async fn outer_set_waits_for_nested_tasks() {
         let outer = tasks();
         let (began, ended) = forever(&outer.nested());
         began.await.unwrap();
@@ -212,32 +212,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_current_set_is_inherited() {
+    async fn current_set_is_inherited() {
         assert!(Tasks::current().is_none());
         let set = tasks();
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         set.scope(async {
             let spawned = async move {
                 Tasks::current().unwrap().spawn(async move {
-                    tell.send(Tasks::current().is_some()).unwrap();
+                    sender.send(Tasks::current().is_some()).unwrap();
                 });
             };
             Tasks::current().unwrap().spawn(spawned);
         })
         .await;
         assert!(Tasks::current().is_none());
-        assert!(told.await.unwrap());
+        assert!(receiver.await.unwrap());
         set.cancel();
         set.wait().await;
     }
 
     #[tokio::test]
-    async fn a_cancelled_set_runs_nothing() {
+    async fn spawn_after_cancel_does_not_run() {
         let set = tasks();
         set.cancel();
-        let (tell, told) = oneshot::channel();
-        set.spawn(async move { tell.send(()).unwrap() });
+        let (sender, receiver) = oneshot::channel();
+        set.spawn(async move { sender.send(()).unwrap() });
         set.wait().await;
-        assert!(told.await.is_err());
+        assert!(receiver.await.is_err());
     }
 }

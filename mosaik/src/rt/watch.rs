@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_latest_is_seen_once() {
+    async fn latest_value_is_seen_once() {
         let (sender, mut receiver) = channel(0);
         sender.send_replace(1);
         assert_eq!(sender.send_replace(2), 1);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_marked_as_changed_is_news_without_a_change() {
+    async fn mark_changed_makes_value_unseen() {
         let (_sender, mut receiver) = channel(7);
         receiver.mark_changed();
         receiver.changed().await.unwrap();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_sender_that_is_left_keeps_the_channel_open() {
+    async fn remaining_sender_keeps_channel_open() {
         let (sender, mut receiver) = channel(0);
         let other = sender.clone();
         drop(sender);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_watches_is_not_sent() {
+    fn send_without_receivers_fails() {
         let (sender, receiver) = channel(0);
         let other = receiver.clone();
         drop(receiver);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_wait_are_woken_in_turn() {
+    async fn waiters_are_woken_in_order() {
         let (sender, receiver) = channel(0);
         let order = Arc::new(Mutex::new(Vec::new()));
         let tasks: Vec<_> = (0..50)

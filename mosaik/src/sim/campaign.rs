@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_come_from_the_seed_is_found_out() {
+    fn nondeterminism_is_detected() {
         let count = std::cell::Cell::new(0);
         let run = AssertUnwindSafe(|| {
             Campaign::new(2).seeds(0..1).run(|world, _| {

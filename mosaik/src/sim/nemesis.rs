@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_the_same_schedule_twice() {
+    fn same_seed_gives_same_schedule() {
         let hosts = ["a", "b", "c"].map(String::from);
         let nemesis = Nemesis {
             wipe: 1,
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn times_of_nothing_are_no_trouble() {
+    fn zero_durations_are_accepted() {
         let nemesis = Nemesis {
             every: Duration::ZERO,
             shortest: Duration::ZERO,
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_has_weight_happens() {
+    fn zero_weight_disables_fault() {
         let hosts = ["a", "b"].map(String::from);
         let nemesis = Nemesis {
             partition: 0,

@@ -122,7 +122,7 @@ impl Schedule {
             times.extend([step.at, step.at + step.lasts]);
         }
         let began = rt::now();
-        let mut inflicted = Inflicted::default();
+        let mut applied = AppliedFaults::default();
         for time in times {
             rt::sleep_until(began + time).await;
             let lasts = |step: &&Step| step.at <= time && time < step.at + step.lasts;
@@ -133,7 +133,7 @@ impl Schedule {
                 .map(|step| &step.fault)
                 .collect();
             tracing::debug!(?active, "faults");
-            inflicted.become_like(world, &active).await;
+            applied.reconcile(world, &active).await;
         }
     }
 }
@@ -149,7 +149,7 @@ impl fmt::Display for Schedule {
 
 /// The faults currently applied to the world.
 #[derive(Debug, Default)]
-struct Inflicted {
+struct AppliedFaults {
     cut: BTreeSet<(String, String)>,
     degraded: BTreeSet<(String, String)>,
     down: BTreeSet<String>,
@@ -158,42 +158,42 @@ struct Inflicted {
     disks: BTreeSet<String>,
 }
 
-impl Inflicted {
+impl AppliedFaults {
     /// Applies the `active` faults and repairs all others.
-    async fn become_like(&mut self, world: &World, active: &[&Fault]) {
+    async fn reconcile(&mut self, world: &World, active: &[&Fault]) {
         let hosts = world
             .hosts()
             .into_iter()
             .map(|host| (host.name().to_owned(), host));
         let hosts: BTreeMap<String, Host> = hosts.collect();
-        self.ways(world, &hosts, active);
+        self.links(world, &hosts, active);
         self.clocks(&hosts, active);
         self.disks(&hosts, active);
         self.pauses(&hosts, active);
         self.crashes(&hosts, active).await;
     }
 
-    fn ways(&mut self, world: &World, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
+    fn links(&mut self, world: &World, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
         let names: Vec<_> = hosts.keys().cloned().collect();
         let (mut cut, mut degraded) = (BTreeSet::new(), BTreeMap::new());
         for from in &names {
             for to in &names {
-                let way = (from.clone(), to.clone());
+                let link = (from.clone(), to.clone());
                 for fault in active {
                     match fault {
                         Fault::Partition(side) if side.contains(from) != side.contains(to) => {
-                            cut.insert(way.clone());
+                            cut.insert(link.clone());
                         }
                         Fault::OneWay(a, b) if (a, b) == (from, to) => {
-                            cut.insert(way.clone());
+                            cut.insert(link.clone());
                         }
                         Fault::Degrade(None, conditions) => {
-                            degraded.insert(way.clone(), conditions);
+                            degraded.insert(link.clone(), conditions);
                         }
                         Fault::Degrade(Some((a, b)), conditions)
                             if (a, b) == (from, to) || (b, a) == (from, to) =>
                         {
-                            degraded.insert(way.clone(), conditions);
+                            degraded.insert(link.clone(), conditions);
                         }
                         _ => {}
                     }

@@ -50,7 +50,7 @@ struct Inner {
     hosts: Mutex<BTreeMap<String, Host>>,
     random: Mutex<StdRng>,
     panics: Mutex<mpsc::Receiver<Panic>>,
-    tell_panic: mpsc::Sender<Panic>,
+    panic_sender: mpsc::Sender<Panic>,
     /// `None` once the world has ended.
     runtime: Mutex<Option<Arc<Runtime>>>,
 }
@@ -71,9 +71,9 @@ impl World {
         let mut random = StdRng::seed_from_u64(seed);
         let fabric = Fabric::new(random.random());
         fabric.set_conditions(Conditions::lan());
-        let (tell_panic, panics) = mpsc::channel(MAX_PANICS);
+        let (panic_sender, panics) = mpsc::channel(MAX_PANICS);
         let nowhere = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let outside = Machine::new("outside", nowhere, random.random(), tell_panic.clone());
+        let outside = Machine::new("outside", nowhere, random.random(), panic_sender.clone());
         let began = rt::now();
         drop(entered);
         let inner = Inner {
@@ -85,7 +85,7 @@ impl World {
             hosts: Mutex::default(),
             random: Mutex::new(random),
             panics: Mutex::new(panics),
-            tell_panic,
+            panic_sender,
             runtime: Mutex::new(Some(Arc::new(runtime))),
         };
         Self {
@@ -182,7 +182,7 @@ impl World {
         let seed = u64::from_le_bytes(seed[..8].try_into().unwrap_or_default()) ^ self.inner.seed;
         let runtime = self.inner.runtime().expect("the world has ended");
         let _entered = runtime.enter();
-        let machine = Machine::new(name, ip, seed, self.inner.tell_panic.clone());
+        let machine = Machine::new(name, ip, seed, self.inner.panic_sender.clone());
         let host = Host::new(machine, self.inner.fabric.clone(), seed);
         hosts.insert(name.into(), host.clone());
         host
@@ -205,7 +205,7 @@ impl World {
 
     /// Overrides the conditions of one direction of a link. `None` restores the default.
     pub fn set_link(&self, from: &Host, to: &Host, conditions: Option<Conditions>) {
-        self.inner.fabric.set_way(from.ip(), to.ip(), conditions);
+        self.inner.fabric.set_route(from.ip(), to.ip(), conditions);
     }
 
     /// Drops all traffic between two hosts, in both directions.

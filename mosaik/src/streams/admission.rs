@@ -10,7 +10,7 @@ use crate::{
 
 impl Inner {
     /// Checks the peer's tickets. Returns `Ok(None)` if the topic requires no tickets.
-    pub(super) async fn right(
+    pub(super) async fn authorization(
         &self,
         peer: &PeerId,
         topic: &Topic,
@@ -25,15 +25,15 @@ impl Inner {
     }
 
     /// Waits until the authorization becomes invalid. Never completes for `None`.
-    pub(super) async fn lost(&self, right: Option<Authorization>) -> Denial {
-        match right {
-            Some(right) => right.lost(self.discovery().clone()).await,
+    pub(super) async fn lost(&self, authorization: Option<Authorization>) -> Denial {
+        match authorization {
+            Some(authorization) => authorization.lost(self.discovery().clone()).await,
             None => pending().await,
         }
     }
 
     /// Waits until the local entry or the peer's entry changes, which may add a ticket.
-    pub(super) async fn reentered(&self, peer: &PeerId) {
+    pub(super) async fn entry_changed(&self, peer: &PeerId) {
         let mut edits = self.discovery().edits();
         let mut catalogs = self.discovery().snapshots();
         let before = catalogs.borrow_and_update().get(peer);

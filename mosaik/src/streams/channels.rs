@@ -29,11 +29,11 @@ use crate::{
 const MAX_ENDED: usize = 64;
 /// A rejected writer counts as waiting for `stall / RETRY_DIVISOR`. A writer that keeps retrying
 /// therefore keeps the stall timer running, while a writer that gave up does not.
-const RETRY_PART: u32 = 8;
+const RETRY_DIVISOR: u32 = 8;
 
 /// The part of the sequence that one consumer has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ReceivedRange {
     /// Sequence number of the first datum.
     pub(crate) first: u64,
     /// Sequence number after the last acknowledged datum.
@@ -61,7 +61,7 @@ pub(super) struct Channels {
     /// Channels that have caught up and wait for a wake-up.
     idle: Vec<CursorId>,
     /// The ranges received by channels that have ended.
-    ended: VecDeque<Place>,
+    ended: VecDeque<ReceivedRange>,
     /// The number of writers waiting for room.
     pub(super) waiting: usize,
     /// The current or most recent period in which the ring was full.
@@ -87,9 +87,9 @@ pub(super) struct Channel {
     idle: bool,
     last_progress: Instant,
     /// Bytes that the application is known to have consumed.
-    taken: u64,
+    consumed: u64,
     /// The live count of consumed bytes. Only set for a local consumer.
-    meter: Option<Arc<ConsumedBytes>>,
+    consumed_bytes: Option<Arc<ConsumedBytes>>,
     pub(super) state: SubscriberState,
     pub(super) counters: Arc<Counters>,
 }
@@ -167,7 +167,7 @@ impl Channels {
         &mut self,
         consumer: Identity,
         resume: Option<Position>,
-        meter: Option<Arc<ConsumedBytes>>,
+        consumed_bytes: Option<Arc<ConsumedBytes>>,
     ) -> Attached {
         let attached = self.ring.attach(resume.map(|resume| resume.next));
         // Remove the old cursor only after attaching, because it retains datums that the new cursor
@@ -184,8 +184,10 @@ impl Channels {
             wake: Arc::default(),
             idle: false,
             last_progress: rt::now(),
-            taken: meter.as_ref().map_or(0, |meter| meter.taken()),
-            meter,
+            consumed: consumed_bytes
+                .as_ref()
+                .map_or(0, |consumed_bytes| consumed_bytes.consumed()),
+            consumed_bytes,
             state: SubscriberState::Connected,
             counters: Arc::default(),
         };
@@ -219,10 +221,10 @@ impl Channels {
     }
 
     #[cfg(any(feature = "cli", test))]
-    pub(super) fn places(&self) -> Vec<Place> {
-        let open = self.channels.iter().map(|(cursor, channel)| Place {
+    pub(super) fn places(&self) -> Vec<ReceivedRange> {
+        let open = self.channels.iter().map(|(cursor, channel)| ReceivedRange {
             open: true,
-            ..self.place(*cursor, channel)
+            ..self.received_range(*cursor, channel)
         });
         open.chain(self.ended.iter().copied()).collect()
     }
@@ -248,7 +250,7 @@ impl Channels {
     }
 
     /// Marks a channel as caught up, so that the next write wakes it.
-    pub(super) fn rest(&mut self, cursor: CursorId) {
+    pub(super) fn mark_idle(&mut self, cursor: CursorId) {
         if let Some(channel) = self.channels.get_mut(&cursor)
             && !channel.idle
         {
@@ -259,10 +261,10 @@ impl Channels {
 
     /// Records the consumer's received position and consumed bytes. Returns whether the ring may
     /// have more room.
-    pub(super) fn ack(&mut self, cursor: CursorId, received: u64, taken: u64) -> bool {
+    pub(super) fn ack(&mut self, cursor: CursorId, received: u64, consumed: u64) -> bool {
         let arrived = self.ring.ack(cursor, received);
         if let Some(channel) = self.channels.get_mut(&cursor)
-            && (channel.took(taken) || arrived)
+            && (channel.update_consumed(consumed) || arrived)
         {
             channel.last_progress = rt::now();
         }
@@ -273,7 +275,7 @@ impl Channels {
     /// released.
     pub(super) fn progress(&self, cursor: CursorId) -> Option<(u64, u64)> {
         let channel = self.channels.get(&cursor)?;
-        Some((self.ring.acked(cursor)?, channel.taken))
+        Some((self.ring.acked(cursor)?, channel.consumed))
     }
 
     /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
@@ -300,15 +302,16 @@ impl Channels {
         if self.ended.len() == MAX_ENDED {
             self.ended.pop_front();
         }
-        let place = self.place(cursor, &channel);
-        self.ended.push_back(place);
+        let received_range = self.received_range(cursor, &channel);
+        self.ended.push_back(received_range);
         let missing = match channel.state {
-            SubscriberState::Connected => place.received..self.ring.next(),
-            SubscriberState::Lost { next, .. } => place.received..next,
+            SubscriberState::Connected => received_range.received..self.ring.next(),
+            SubscriberState::Lost { next, .. } => received_range.received..next,
             // A stalled consumer is reported separately.
-            SubscriberState::Cut { .. } => place.received..place.received,
+            SubscriberState::Cut { .. } => received_range.received..received_range.received,
         };
-        self.losses.on_gone(place.first..place.received, missing);
+        self.losses
+            .on_gone(received_range.first..received_range.received, missing);
         self.ring.detach(cursor);
         self.recount();
         self.undelivered();
@@ -323,12 +326,12 @@ impl Channels {
         let mut floor = self.ring.floor();
         let mut received = Vec::with_capacity(self.channels.len());
         for (cursor, channel) in &self.channels {
-            let place = self.place(*cursor, channel);
+            let received_range = self.received_range(*cursor, channel);
             if channel.has_lapsed() {
                 // The consumer may still reconnect and fetch its missing datums.
-                floor = floor.min(place.received);
+                floor = floor.min(received_range.received);
             }
-            received.push(place.first..place.received);
+            received.push(received_range.first..received_range.received);
         }
         self.losses.decide(floor, &received)
     }
@@ -342,7 +345,7 @@ impl Channels {
         let mut lapsed = Vec::new();
         let mut lacking = self.losses.is_missing();
         for (cursor, channel) in &self.channels {
-            let received = self.place(*cursor, channel).received;
+            let received = self.received_range(*cursor, channel).received;
             if let SubscriberState::Lost { next, .. } = channel.state
                 && channel.has_lapsed()
                 && received < seq
@@ -364,7 +367,7 @@ impl Channels {
 
     /// Whether a slot is available for `consumer`. A reconnecting consumer reuses its own slot. At
     /// the limit, evicts a slot reserved for a disconnected consumer, if there is one.
-    pub(super) fn has_seat_for(&mut self, consumer: Identity, max: usize) -> bool {
+    pub(super) fn has_slot_for(&mut self, consumer: Identity, max: usize) -> bool {
         let other = |c: &&Channel| c.consumer != consumer;
         if self.channels.values().filter(other).count() < max {
             return true;
@@ -401,8 +404,8 @@ impl Channels {
     pub(super) fn cut_stalled(&mut self, stall: Duration) -> Option<Instant> {
         let now = rt::now();
         let waits = self.waiting > 0 || self.closing.is_some();
-        let goes_on = |full: &Full| waits || now <= full.last + stall / RETRY_PART;
-        let since = self.full.filter(goes_on).map_or(now, |full| full.since);
+        let continues = |full: &Full| waits || now <= full.last + stall / RETRY_DIVISOR;
+        let since = self.full.filter(continues).map_or(now, |full| full.since);
         self.full = Some(Full { since, last: now });
         let mut earliest = now + stall;
         let mut cut = false;
@@ -414,7 +417,7 @@ impl Channels {
             if behind == 0 {
                 continue;
             }
-            channel.look(now);
+            channel.check_local_progress(now);
             let deadline = match channel.state {
                 SubscriberState::Connected => channel.last_progress.max(since) + stall,
                 SubscriberState::Lost { until, .. } | SubscriberState::Cut { until } => until,
@@ -461,8 +464,8 @@ impl Channels {
     }
 
     /// The range that a channel has received, with `open` set to false.
-    fn place(&self, cursor: CursorId, channel: &Channel) -> Place {
-        Place {
+    fn received_range(&self, cursor: CursorId, channel: &Channel) -> ReceivedRange {
+        ReceivedRange {
             first: channel.first,
             received: self.ring.acked(cursor).unwrap_or(channel.first),
             open: false,
@@ -539,16 +542,19 @@ impl Channel {
     }
 
     /// Updates the count of consumed bytes. Returns whether the count increased.
-    fn took(&mut self, taken: u64) -> bool {
-        let grown = taken > self.taken;
-        self.taken = self.taken.max(taken);
+    fn update_consumed(&mut self, consumed: u64) -> bool {
+        let grown = consumed > self.consumed;
+        self.consumed = self.consumed.max(consumed);
         grown
     }
 
     /// Checks a local consumer's counter for progress.
-    fn look(&mut self, now: Instant) {
-        let taken = self.meter.as_ref().map(|meter| meter.taken());
-        if taken.is_some_and(|taken| self.took(taken)) {
+    fn check_local_progress(&mut self, now: Instant) {
+        let consumed = self
+            .consumed_bytes
+            .as_ref()
+            .map(|consumed_bytes| consumed_bytes.consumed());
+        if consumed.is_some_and(|consumed| self.update_consumed(consumed)) {
             self.last_progress = now;
         }
     }

@@ -18,7 +18,7 @@ const MAX_LENGTHS: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct ClosedProducers {
     /// Closed producers that still have a connected consumer or a reserved slot.
-    hubs: Vec<Arc<TopicProducer>>,
+    topic_producers: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
 }
 
@@ -32,10 +32,10 @@ struct Length {
 
 /// The result of finding the producer for a subscription.
 #[derive(Debug)]
-pub(super) enum Found {
-    Hub(Arc<TopicProducer>),
+pub(super) enum ProducerLookup {
+    Serving(Arc<TopicProducer>),
     /// The epoch that the consumer wants to resume has ended, and its datums are gone.
-    Over {
+    EpochEnded {
         /// Sequence number after the last datum.
         next: u64,
     },
@@ -44,37 +44,37 @@ pub(super) enum Found {
 
 impl ClosedProducers {
     /// Adds a producer whose last handle was dropped.
-    pub(super) fn push(&mut self, hub: Arc<TopicProducer>) {
-        self.hubs.push(hub);
+    pub(super) fn push(&mut self, topic_producer: Arc<TopicProducer>) {
+        self.topic_producers.push(topic_producer);
         self.sweep();
     }
 
-    pub(super) fn hubs(&self) -> &[Arc<TopicProducer>] {
-        &self.hubs
+    pub(super) fn topic_producers(&self) -> &[Arc<TopicProducer>] {
+        &self.topic_producers
     }
 
     /// Drops the producers that no consumer needs, keeping only their sequence lengths.
     pub(super) fn sweep(&mut self) {
         let kept = self
-            .hubs
+            .topic_producers
             .iter()
-            .filter(|hub| hub.is_idle() && !hub.is_empty());
+            .filter(|topic_producer| topic_producer.is_idle() && !topic_producer.is_empty());
         let mut excess = kept.count().saturating_sub(MAX_KEPT);
         let lengths = &mut self.lengths;
-        self.hubs.retain(|hub| {
-            let mut needed = !hub.is_empty();
-            if needed && excess > 0 && hub.is_idle() {
+        self.topic_producers.retain(|topic_producer| {
+            let mut needed = !topic_producer.is_empty();
+            if needed && excess > 0 && topic_producer.is_idle() {
                 excess -= 1;
                 needed = false;
             }
-            if !needed && hub.next() > 0 {
+            if !needed && topic_producer.next() > 0 {
                 if lengths.len() == MAX_LENGTHS {
                     lengths.pop_front();
                 }
                 lengths.push_back(Length {
-                    topic: hub.topic().id,
-                    epoch: hub.epoch(),
-                    next: hub.next(),
+                    topic: topic_producer.topic().id,
+                    epoch: topic_producer.epoch(),
+                    next: topic_producer.next(),
                 });
             }
             needed
@@ -82,16 +82,20 @@ impl ClosedProducers {
     }
 
     /// Finds the remaining datums, or the final length, for a consumer resuming at `resume`.
-    pub(super) fn find(&self, topic: &TopicId, resume: Position) -> Found {
+    pub(super) fn find(&self, topic: &TopicId, resume: Position) -> ProducerLookup {
         let asked = |id: &TopicId, epoch: u64| id == topic && epoch == resume.epoch;
-        let mut hubs = self.hubs.iter();
-        if let Some(hub) = hubs.find(|hub| asked(&hub.topic().id, hub.epoch())) {
-            return Found::Hub(hub.clone());
+        let mut topic_producers = self.topic_producers.iter();
+        if let Some(topic_producer) = topic_producers
+            .find(|topic_producer| asked(&topic_producer.topic().id, topic_producer.epoch()))
+        {
+            return ProducerLookup::Serving(topic_producer.clone());
         }
         let mut lengths = self.lengths.iter();
         match lengths.find(|length| asked(&length.topic, length.epoch)) {
-            Some(length) if length.next > resume.next => Found::Over { next: length.next },
-            _ => Found::Nothing,
+            Some(length) if length.next > resume.next => {
+                ProducerLookup::EpochEnded { next: length.next }
+            }
+            _ => ProducerLookup::Nothing,
         }
     }
 }

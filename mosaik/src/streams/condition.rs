@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use super::{handle::Inner, reason::Waiting};
+use super::{handle::Inner, reason::WatchedHandle};
 use crate::{
     discovery::Catalog,
     id::PeerId,
@@ -36,11 +36,11 @@ pub(crate) struct Subscriber {
 pub struct When {
     status: watch::Receiver<Status>,
     streams: Inner,
-    of: Waiting,
+    of: WatchedHandle,
 }
 
 impl When {
-    pub(super) fn new(status: watch::Receiver<Status>, streams: Inner, of: Waiting) -> Self {
+    pub(super) fn new(status: watch::Receiver<Status>, streams: Inner, of: WatchedHandle) -> Self {
         Self {
             status,
             streams,

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 /// A byte counter that costs one atomic addition per datum.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumedBytes {
-    taken: AtomicU64,
+    consumed: AtomicU64,
     /// Whether the next consumed datum should wake the session.
     watched: AtomicBool,
     wake: Notify,
@@ -17,7 +17,7 @@ pub(crate) struct ConsumedBytes {
 impl ConsumedBytes {
     /// Records that the application consumed a record of `bytes` bytes.
     pub(crate) fn take(&self, bytes: usize) {
-        self.taken.fetch_add(bytes as u64, Ordering::SeqCst);
+        self.consumed.fetch_add(bytes as u64, Ordering::SeqCst);
         // `SeqCst` on both sides prevents a lost wake-up: either `watch` counts this datum, or the
         // session is woken here.
         if self.watched.load(Ordering::SeqCst) && self.watched.swap(false, Ordering::SeqCst) {
@@ -26,14 +26,14 @@ impl ConsumedBytes {
     }
 
     /// The total bytes consumed.
-    pub(crate) fn taken(&self) -> u64 {
-        self.taken.load(Ordering::SeqCst)
+    pub(crate) fn consumed(&self) -> u64 {
+        self.consumed.load(Ordering::SeqCst)
     }
 
     /// Returns the total bytes consumed, and requests one wake-up for the next consumed datum.
     pub(crate) fn watch(&self) -> u64 {
         self.watched.store(true, Ordering::SeqCst);
-        self.taken()
+        self.consumed()
     }
 
     /// Wakes the session, because the window may have room.
@@ -53,15 +53,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watched_meter_wakes_with_the_next_datum_and_only_that() {
-        let meter = ConsumedBytes::default();
-        meter.take(3);
-        assert!(meter.woken().now_or_never().is_none());
-        assert_eq!(meter.watch(), 3);
-        meter.take(4);
-        meter.take(5);
-        assert!(meter.woken().now_or_never().is_some());
-        assert!(meter.woken().now_or_never().is_none());
-        assert_eq!(meter.taken(), 12);
+    fn watched_counter_wakes_once() {
+        let consumed_bytes = ConsumedBytes::default();
+        consumed_bytes.take(3);
+        assert!(consumed_bytes.woken().now_or_never().is_none());
+        assert_eq!(consumed_bytes.watch(), 3);
+        consumed_bytes.take(4);
+        consumed_bytes.take(5);
+        assert!(consumed_bytes.woken().now_or_never().is_some());
+        assert!(consumed_bytes.woken().now_or_never().is_none());
+        assert_eq!(consumed_bytes.consumed(), 12);
     }
 }

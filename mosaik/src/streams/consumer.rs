@@ -20,7 +20,7 @@ use super::{
     handle::Subscription,
     info::ChannelInfo,
     proto::record,
-    reason::Waiting,
+    reason::WatchedHandle,
     receive_queue::{Delivery, Item, Taken},
 };
 use crate::{
@@ -51,7 +51,7 @@ type Decode<T> = fn(&Bytes, Range<usize>) -> Result<T, DecodeError>;
 /// The batch of records being consumed.
 struct Current {
     peer: PeerId,
-    meter: Arc<ConsumedBytes>,
+    consumed_bytes: Arc<ConsumedBytes>,
     records: Bytes,
     /// Byte offset of the next record.
     next: usize,
@@ -118,7 +118,7 @@ impl<T: DeserializeOwned> Consumer<T> {
                 Some(_) => continue,
                 None => {}
             }
-            match self.subscription.intake().take() {
+            match self.subscription.receive_queue().take() {
                 // Skip other events. The next iteration reads any datums.
                 Taken::Item(delivery) => drop(self.open(delivery)),
                 Taken::Nothing => return Err(TryRecvError::Empty),
@@ -136,9 +136,9 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
         let subscription = &self.subscription;
-        let of = Waiting::Consumer(Arc::downgrade(subscription.intake()));
+        let of = WatchedHandle::Consumer(Arc::downgrade(subscription.receive_queue()));
         When::new(
-            subscription.intake().status(),
+            subscription.receive_queue().status(),
             subscription.streams().clone(),
             of,
         )
@@ -146,12 +146,12 @@ impl<T: DeserializeOwned> Consumer<T> {
 
     /// Whether a producer is connected.
     pub fn is_online(&self) -> bool {
-        self.subscription.intake().status().borrow().online
+        self.subscription.receive_queue().status().borrow().online
     }
 
     /// Returns the state and statistics of the channel from each producer.
     pub fn producers(&self) -> Vec<ChannelInfo> {
-        self.subscription.intake().channels()
+        self.subscription.receive_queue().channels()
     }
 
     /// The producer of the most recently returned datum.
@@ -162,7 +162,7 @@ impl<T: DeserializeOwned> Consumer<T> {
 
     /// The topic's name on the wire.
     pub fn topic(&self) -> &str {
-        &self.subscription.intake().topic().name
+        &self.subscription.receive_queue().topic().name
     }
 
     fn poll_datum(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
@@ -183,7 +183,7 @@ impl<T: DeserializeOwned> Consumer<T> {
                 budget.made_progress();
                 return Poll::Ready(Some(event));
             }
-            let Some(delivery) = ready!(self.subscription.intake().poll_item(cx)) else {
+            let Some(delivery) = ready!(self.subscription.receive_queue().poll_item(cx)) else {
                 return Poll::Ready(None);
             };
             if let Some(event) = self.open(delivery) {
@@ -195,13 +195,17 @@ impl<T: DeserializeOwned> Consumer<T> {
 
     /// Makes a batch of datums current, or converts any other item to its event.
     fn open(&mut self, delivery: Delivery) -> Option<Event<T>> {
-        let Delivery { peer, meter, item } = delivery;
+        let Delivery {
+            peer,
+            consumed_bytes,
+            item,
+        } = delivery;
         match item {
             Item::Datums(records) => {
                 self.origin = Some(peer);
                 self.current = Some(Current {
                     peer,
-                    meter,
+                    consumed_bytes,
                     records: records.into_bytes(),
                     next: 0,
                 });
@@ -225,9 +229,9 @@ impl<T: DeserializeOwned> Consumer<T> {
         let end = part.as_ref().map_or(len, |part| part.end);
         let datum = part.map(|part| (self.decode)(&current.records, part));
         current.next = end;
-        current.meter.take(end - start);
+        current.consumed_bytes.take(end - start);
         if end == len {
-            current.meter.wake();
+            current.consumed_bytes.wake();
             self.current = None;
         }
         match datum? {
@@ -245,7 +249,7 @@ impl<T: DeserializeOwned> Consumer<T> {
     }
 
     fn closed(&self) -> RecvError {
-        match self.subscription.intake().refused() {
+        match self.subscription.receive_queue().refused() {
             Some(reason) => RecvError::Refused(reason.into()),
             None => RecvError::Closed,
         }
@@ -270,7 +274,7 @@ impl<T: DeserializeOwned> Stream for Consumer<T> {
 impl<T> fmt::Debug for Consumer<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Consumer")
-            .field("topic", &self.subscription.intake().topic().name)
+            .field("topic", &self.subscription.receive_queue().topic().name)
             .finish_non_exhaustive()
     }
 }

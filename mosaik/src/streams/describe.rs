@@ -34,10 +34,12 @@ pub(super) async fn ask(
     topic: TopicId,
 ) -> Result<Description, DescribeError> {
     if peer == streams.peer() {
-        let hub = streams.hub(&topic).ok_or(DescribeError::NotProduced)?;
+        let topic_producer = streams
+            .topic_producer(&topic)
+            .ok_or(DescribeError::NotProduced)?;
         return Ok(Description {
-            name: hub.topic().name.clone(),
-            schema: hub.topic().schema.clone(),
+            name: topic_producer.topic().name.clone(),
+            schema: topic_producer.topic().schema.clone(),
         });
     }
     let addr = streams.addr_of(&peer).ok_or(DescribeError::UnknownPeer)?;
@@ -70,7 +72,7 @@ pub(super) async fn ask(
             let code = CloseCode::from_code(code);
             Err(ConnectError::Refused { code, reason }.into())
         }
-        Some(ProducerMessage::Accept(_) | ProducerMessage::Over { .. }) | None => {
+        Some(ProducerMessage::Accept(_) | ProducerMessage::EpochEnded { .. }) | None => {
             Err(DescribeError::OutOfPlace)
         }
     }

@@ -126,12 +126,12 @@ impl Active {
 
 /// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
 /// no producer is found.
-pub(super) async fn supervise(streams: Inner, intake: Arc<ReceiveQueue>, consumer: Tasks) {
-    let topic = intake.topic().id;
+pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
+    let topic = receive_queue.topic().id;
     let active = Active::default();
     let mut catalog = streams.discovery().snapshots();
     let mut changes = streams.changes();
-    let mut reporting = pin!(streams.report_lonely(&intake));
+    let mut reporting = pin!(streams.warn_without_producer(&receive_queue));
     loop {
         changes.mark_unchanged();
         let mut producers: Vec<PeerId> = {
@@ -139,18 +139,18 @@ pub(super) async fn supervise(streams: Inner, intake: Arc<ReceiveQueue>, consume
             let producing = catalog
                 .iter()
                 .filter(|entry| entry.produces(topic).is_some());
-            let owing = intake.unsettled().into_iter();
+            let owing = receive_queue.may_have_missed().into_iter();
             let owing = owing.filter(|peer| catalog.contains(peer));
             producing.map(|entry| entry.peer()).chain(owing).collect()
         };
-        if streams.hub(&topic).is_some() {
+        if streams.topic_producer(&topic).is_some() {
             producers.push(streams.peer());
         }
         for peer in producers {
             if active.insert(peer) {
                 let session = Session {
                     streams: streams.clone(),
-                    intake: intake.clone(),
+                    receive_queue: receive_queue.clone(),
                     peer,
                     consumer: consumer.clone(),
                     active: active.clone(),

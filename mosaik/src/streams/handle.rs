@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 
 use super::{
     Consumer, DescribeError, Description, Producer,
-    closed_producers::{ClosedProducers, Found},
+    closed_producers::{ClosedProducers, ProducerLookup},
     describe, driver,
     proto::subscription::Position,
     receive_queue::ReceiveQueue,
@@ -23,7 +23,7 @@ use super::{
     subscribe::LEAVE_TIMEOUT,
     topic::{self, Topic},
     topic_producer::TopicProducer,
-    writing::Writing,
+    writing::DatumEncoder,
 };
 use crate::{
     declare::{self, Declaration, Declared, Fingerprint},
@@ -54,7 +54,7 @@ impl Streams {
         discovery: Discovery,
         tasks: Tasks,
     ) -> Self {
-        let shared = Shared {
+        let shared = StreamsShared {
             me: discovery.me().peer(),
             pool,
             discovery,
@@ -122,9 +122,9 @@ impl Streams {
     /// Rejects further sends, but keeps delivering buffered datums to connected consumers. Local
     /// consumers end after the datums that they have already received.
     pub(crate) fn close(&self) {
-        let intakes = self.close_producers();
-        for intake in intakes {
-            intake.close();
+        let receive_queues = self.close_producers();
+        for receive_queue in receive_queues {
+            receive_queue.close();
         }
         self.inner.changed();
     }
@@ -134,8 +134,16 @@ impl Streams {
     /// catching up timed out.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.close_producers();
-        let hubs = self.inner.state().all_hubs();
-        let drained = rt::timeout(limit, join_all(hubs.iter().map(|hub| hub.drained()))).await;
+        let topic_producers = self.inner.state().all_producers();
+        let drained = rt::timeout(
+            limit,
+            join_all(
+                topic_producers
+                    .iter()
+                    .map(|topic_producer| topic_producer.drained()),
+            ),
+        )
+        .await;
         self.inner.0.consumers.cancel();
         if rt::timeout(LEAVE_TIMEOUT.min(limit), self.inner.0.sessions.wait())
             .await
@@ -148,21 +156,23 @@ impl Streams {
     }
 
     fn close_producers(&self) -> Vec<Arc<ReceiveQueue>> {
-        let (hubs, intakes) = {
+        let (topic_producers, receive_queues) = {
             let mut state = self.inner.state();
             state.closed = true;
-            (state.all_hubs(), state.live_intakes())
+            (state.all_producers(), state.live_queues())
         };
-        for hub in &hubs {
-            hub.close(CloseCode::ShuttingDown, "the producer's node shuts down");
+        for topic_producer in &topic_producers {
+            topic_producer.close(CloseCode::ShuttingDown, "the producer's node shuts down");
         }
-        intakes
+        receive_queues
     }
 
     /// Whether all consumers of the local producers have disconnected.
     pub(crate) fn is_drained(&self) -> bool {
-        let hubs = self.inner.state().all_hubs();
-        hubs.iter().all(|hub| hub.is_idle())
+        let topic_producers = self.inner.state().all_producers();
+        topic_producers
+            .iter()
+            .all(|topic_producer| topic_producer.is_idle())
     }
 
     fn producer_of<T: Serialize + DeserializeOwned + Send + 'static>(
@@ -171,18 +181,18 @@ impl Streams {
     ) -> Producer<T> {
         let topic = topic.and_then(named);
         let written = topic.and_then(|topic| {
-            let writing = Writing::of::<T>(topic.is_stated());
+            let writing = DatumEncoder::of::<T>(topic.is_stated());
             let writing = writing.map_err(|error| error.to_string())?;
             Ok((topic, writing))
         });
-        let (lease, writing) = match written {
-            Ok((topic, writing)) => (self.inner.lease(topic), writing),
+        let (guard, writing) = match written {
+            Ok((topic, writing)) => (self.inner.guard(topic), writing),
             Err(reason) => {
-                let refused = self.inner.refused_lease(Topic::refused::<T>(), reason);
+                let refused = self.inner.refused_guard(Topic::refused::<T>(), reason);
                 (refused, Arc::default())
             }
         };
-        Producer::new(lease, writing)
+        Producer::new(guard, writing)
     }
 
     fn builder_of<T: 'static>(&self, topic: Result<Topic, String>) -> ConsumerBuilder<T> {
@@ -281,17 +291,17 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
 impl<T> ConsumerBuilder<T> {
     fn subscribe(self) -> Subscription {
         let window = self.window as u64;
-        let intake = ReceiveQueue::new(Arc::new(self.topic), window, self.refused);
-        self.streams.inner.subscribe(intake)
+        let receive_queue = ReceiveQueue::new(Arc::new(self.topic), window, self.refused);
+        self.streams.inner.subscribe(receive_queue)
     }
 }
 
 /// The shared state behind [`Streams`].
 #[derive(Clone, Debug)]
-pub(crate) struct Inner(Arc<Shared>);
+pub(crate) struct Inner(Arc<StreamsShared>);
 
 #[derive(Debug)]
-struct Shared {
+struct StreamsShared {
     me: PeerId,
     pool: Pool,
     discovery: Discovery,
@@ -307,9 +317,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct State {
-    hubs: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
-    past: ClosedProducers,
-    intakes: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>)>,
+    topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
+    closed_producers: ClosedProducers,
+    receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>)>,
     refusals: Vec<Refused>,
     /// Why the latest topics are not announced.
     unannounced: Option<String>,
@@ -317,14 +327,22 @@ struct State {
 }
 
 impl State {
-    fn all_hubs(&self) -> Vec<Arc<TopicProducer>> {
-        let hubs = self.hubs.values().map(|(hub, _)| hub);
-        hubs.chain(self.past.hubs()).cloned().collect()
+    fn all_producers(&self) -> Vec<Arc<TopicProducer>> {
+        let topic_producers = self
+            .topic_producers
+            .values()
+            .map(|(topic_producer, _)| topic_producer);
+        topic_producers
+            .chain(self.closed_producers.topic_producers())
+            .cloned()
+            .collect()
     }
 
-    fn live_intakes(&self) -> Vec<Arc<ReceiveQueue>> {
-        let intakes = self.intakes.values();
-        intakes.filter_map(|(intake, _)| intake.upgrade()).collect()
+    fn live_queues(&self) -> Vec<Arc<ReceiveQueue>> {
+        let receive_queues = self.receive_queues.values();
+        receive_queues
+            .filter_map(|(receive_queue, _)| receive_queue.upgrade())
+            .collect()
     }
 }
 
@@ -350,22 +368,31 @@ impl Inner {
         &self.0.sessions
     }
 
-    pub(super) fn hub(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
-        self.state().hubs.get(topic).map(|(hub, _)| hub.clone())
+    pub(super) fn topic_producer(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
+        self.state()
+            .topic_producers
+            .get(topic)
+            .map(|(topic_producer, _)| topic_producer.clone())
     }
 
     /// Finds the producer for a subscription. A closed producer that matches `resume` takes
     /// precedence over the live producer.
-    pub(super) fn find(&self, topic: &TopicId, resume: Option<Position>) -> Found {
+    pub(super) fn find(&self, topic: &TopicId, resume: Option<Position>) -> ProducerLookup {
         let state = self.state();
-        let live = state.hubs.get(topic).map(|(hub, _)| hub);
+        let live = state
+            .topic_producers
+            .get(topic)
+            .map(|(topic_producer, _)| topic_producer);
         if let Some(resume) = resume
             && live.is_none_or(|live| live.epoch() != resume.epoch)
-            && let found @ (Found::Hub(_) | Found::Over { .. }) = state.past.find(topic, resume)
+            && let found @ (ProducerLookup::Serving(_) | ProducerLookup::EpochEnded { .. }) =
+                state.closed_producers.find(topic, resume)
         {
             return found;
         }
-        live.map_or(Found::Nothing, |hub| Found::Hub(hub.clone()))
+        live.map_or(ProducerLookup::Nothing, |topic_producer| {
+            ProducerLookup::Serving(topic_producer.clone())
+        })
     }
 
     /// Watches for changes to the local producers and consumers.
@@ -376,9 +403,12 @@ impl Inner {
     /// The locally produced and consumed topics, in that order.
     pub(super) fn topics(&self) -> (Vec<Arc<Topic>>, Vec<Arc<Topic>>) {
         let state = self.state();
-        let produced = state.hubs.values().map(|(hub, _)| hub.topic().clone());
+        let produced = state
+            .topic_producers
+            .values()
+            .map(|(topic_producer, _)| topic_producer.topic().clone());
         let mut consumed: BTreeMap<_, _> = BTreeMap::new();
-        for (_, topic) in state.intakes.values() {
+        for (_, topic) in state.receive_queues.values() {
             consumed.entry(topic.id).or_insert_with(|| topic.clone());
         }
         (produced.collect(), consumed.into_values().collect())
@@ -386,13 +416,13 @@ impl Inner {
 
     /// Cleans up expired slots, closed producers and unused pool entries.
     pub(super) fn sweep(&self) {
-        let hubs = {
+        let topic_producers = {
             let mut state = self.state();
-            state.past.sweep();
-            state.all_hubs()
+            state.closed_producers.sweep();
+            state.all_producers()
         };
-        for hub in hubs {
-            hub.sweep();
+        for topic_producer in topic_producers {
+            topic_producer.sweep();
         }
         self.0.pool.sweep();
     }
@@ -449,7 +479,7 @@ impl Inner {
 
     pub(super) fn produces(&self, peer: &PeerId, topic: &TopicId) -> bool {
         if *peer == self.0.me {
-            return self.hub(topic).is_some();
+            return self.topic_producer(topic).is_some();
         }
         let catalog = self.0.discovery.catalog();
         catalog
@@ -477,65 +507,79 @@ impl Inner {
     }
 
     fn status(&self) -> StreamsStatus {
-        let (hubs, intakes, refusals, unannounced) = {
+        let (topic_producers, receive_queues, refusals, unannounced) = {
             let state = self.state();
             let (refusals, unannounced) = (state.refusals.clone(), state.unannounced.clone());
             (
-                state.all_hubs(),
-                state.live_intakes(),
+                state.all_producers(),
+                state.live_queues(),
                 refusals,
                 unannounced,
             )
         };
-        let producers = hubs.iter().filter_map(|hub| self.why_producer_waits(hub));
-        let consumers = intakes
+        let producers = topic_producers
             .iter()
-            .filter_map(|intake| self.why_consumer_waits(intake));
+            .filter_map(|topic_producer| self.why_producer_waits(topic_producer));
+        let consumers = receive_queues
+            .iter()
+            .filter_map(|receive_queue| self.why_consumer_waits(receive_queue));
         let waits = producers.chain(consumers).collect();
-        StreamsStatus::new(&hubs, &intakes, refusals, unannounced, waits)
+        StreamsStatus::new(
+            &topic_producers,
+            &receive_queues,
+            refusals,
+            unannounced,
+            waits,
+        )
     }
 
     /// Returns a guard for the topic's `TopicProducer`, creating the producer if needed.
-    fn lease(&self, topic: Topic) -> Arc<ProducerGuard> {
+    fn guard(&self, topic: Topic) -> Arc<ProducerGuard> {
         let mut state = self.state();
         if state.closed {
             drop(state);
-            let lease = self.unregistered(topic, None);
-            lease.hub.close(CloseCode::ShuttingDown, "shut down");
-            return lease;
+            let guard = self.unregistered(topic, None);
+            guard
+                .topic_producer
+                .close(CloseCode::ShuttingDown, "shut down");
+            return guard;
         }
-        let current = state.hubs.get(&topic.id);
-        if let Some((hub, lease)) = current.map(|(hub, lease)| (hub, lease.upgrade())) {
-            match (hub.topic().compare(topic.schema.as_ref()), lease) {
-                (Ok(()), Some(lease)) => return lease,
+        let current = state.topic_producers.get(&topic.id);
+        if let Some((topic_producer, guard)) =
+            current.map(|(topic_producer, guard)| (topic_producer, guard.upgrade()))
+        {
+            match (topic_producer.topic().compare(topic.schema.as_ref()), guard) {
+                (Ok(()), Some(guard)) => return guard,
                 // The last handle is being dropped concurrently, so start a new epoch.
                 (Ok(()), None) => {}
                 (Err(difference), _) => {
                     drop(state);
-                    return self.refused_lease(topic, difference);
+                    return self.refused_guard(topic, difference);
                 }
             }
         }
         let id = topic.id;
-        if state.hubs.len() >= topic::MAX_TOPICS && !state.hubs.contains_key(&id) {
+        if state.topic_producers.len() >= topic::MAX_TOPICS
+            && !state.topic_producers.contains_key(&id)
+        {
             drop(state);
             let reason = format!(
                 "this node produces {} topics already, and can announce no more: drop a producer, or use another node",
                 topic::MAX_TOPICS
             );
-            return self.refused_lease(topic, reason);
+            return self.refused_guard(topic, reason);
         }
-        let lease = self.unregistered(topic, None);
-        let slot = (lease.hub.clone(), Arc::downgrade(&lease));
-        if let Some((old, _)) = state.hubs.insert(id, slot) {
-            state.past.push(old);
+        let guard = self.unregistered(topic, None);
+        let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
+        if let Some((old, _)) = state.topic_producers.insert(id, slot) {
+            state.closed_producers.push(old);
         }
         drop(state);
         self.changed();
-        lease
+        guard
     }
 
-    fn refused_lease(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
+    fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
         self.note_refusal(self.0.me, &topic.name, &reason);
         self.unregistered(topic, Some(reason))
@@ -543,36 +587,42 @@ impl Inner {
 
     fn unregistered(&self, topic: Topic, refused: Option<String>) -> Arc<ProducerGuard> {
         Arc::new(ProducerGuard {
-            hub: Arc::new(TopicProducer::new(Arc::new(topic), refused)),
+            topic_producer: Arc::new(TopicProducer::new(Arc::new(topic), refused)),
             streams: self.clone(),
         })
     }
 
     /// Registers a consumer and starts its supervisor task.
-    fn subscribe(&self, intake: ReceiveQueue) -> Subscription {
-        let intake = Arc::new(intake);
+    fn subscribe(&self, receive_queue: ReceiveQueue) -> Subscription {
+        let receive_queue = Arc::new(receive_queue);
         let tasks = self.0.consumers.child();
         let closed = {
             let mut state = self.state();
-            if intake.refused().is_none() && !state.closed {
-                let entry = (Arc::downgrade(&intake), intake.topic().clone());
-                state.intakes.insert(intake.id(), entry);
+            if receive_queue.refused().is_none() && !state.closed {
+                let entry = (
+                    Arc::downgrade(&receive_queue),
+                    receive_queue.topic().clone(),
+                );
+                state.receive_queues.insert(receive_queue.id(), entry);
             }
             state.closed
         };
-        if let Some(reason) = intake.refused() {
-            warn!(topic = intake.topic().name, reason, "consumer refused");
-            self.note_refusal(self.0.me, &intake.topic().name, reason);
-            intake.close();
+        if let Some(reason) = receive_queue.refused() {
+            warn!(
+                topic = receive_queue.topic().name,
+                reason, "consumer refused"
+            );
+            self.note_refusal(self.0.me, &receive_queue.topic().name, reason);
+            receive_queue.close();
         } else if closed {
-            intake.close();
+            receive_queue.close();
         } else {
             self.changed();
-            let supervising = driver::supervise(self.clone(), intake.clone(), tasks.clone());
+            let supervising = driver::supervise(self.clone(), receive_queue.clone(), tasks.clone());
             self.0.tasks.spawn(supervising);
         }
         Subscription {
-            intake,
+            receive_queue,
             streams: self.clone(),
             tasks,
         }
@@ -590,13 +640,13 @@ impl Inner {
 /// Shared by all handles of a `TopicProducer`. Closes the producer on drop.
 #[derive(Debug)]
 pub(crate) struct ProducerGuard {
-    hub: Arc<TopicProducer>,
+    topic_producer: Arc<TopicProducer>,
     streams: Inner,
 }
 
 impl ProducerGuard {
-    pub(super) fn hub(&self) -> &Arc<TopicProducer> {
-        &self.hub
+    pub(super) fn topic_producer(&self) -> &Arc<TopicProducer> {
+        &self.topic_producer
     }
 
     pub(super) fn streams(&self) -> &Inner {
@@ -606,13 +656,15 @@ impl ProducerGuard {
 
 impl Drop for ProducerGuard {
     fn drop(&mut self) {
-        self.hub.close(CloseCode::Done, "the producer was dropped");
+        self.topic_producer
+            .close(CloseCode::Done, "the producer was dropped");
         let mut state = self.streams.state();
-        let id = self.hub.topic().id;
-        let mine = state.hubs.get(&id);
-        if mine.is_some_and(|(hub, _)| Arc::ptr_eq(hub, &self.hub)) {
-            state.hubs.remove(&id);
-            state.past.push(self.hub.clone());
+        let id = self.topic_producer.topic().id;
+        let mine = state.topic_producers.get(&id);
+        if mine.is_some_and(|(topic_producer, _)| Arc::ptr_eq(topic_producer, &self.topic_producer))
+        {
+            state.topic_producers.remove(&id);
+            state.closed_producers.push(self.topic_producer.clone());
         }
         drop(state);
         self.streams.changed();
@@ -622,14 +674,14 @@ impl Drop for ProducerGuard {
 /// Owned by a `Consumer`. Cancels the consumer's sessions on drop.
 #[derive(Debug)]
 pub(crate) struct Subscription {
-    intake: Arc<ReceiveQueue>,
+    receive_queue: Arc<ReceiveQueue>,
     streams: Inner,
     tasks: Tasks,
 }
 
 impl Subscription {
-    pub(super) fn intake(&self) -> &Arc<ReceiveQueue> {
-        &self.intake
+    pub(super) fn receive_queue(&self) -> &Arc<ReceiveQueue> {
+        &self.receive_queue
     }
 
     pub(super) fn streams(&self) -> &Inner {
@@ -640,7 +692,10 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.tasks.cancel();
-        self.streams.state().intakes.remove(&self.intake.id());
+        self.streams
+            .state()
+            .receive_queues
+            .remove(&self.receive_queue.id());
         self.streams.changed();
     }
 }

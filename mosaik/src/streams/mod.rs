@@ -72,7 +72,7 @@ pub use info::{ChannelInfo, ChannelState};
 pub use producer::Producer;
 
 #[cfg(any(feature = "cli", test))]
-pub(crate) use channels::Place;
+pub(crate) use channels::ReceivedRange;
 pub(crate) use status::StreamsStatus;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;

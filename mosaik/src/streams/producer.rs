@@ -19,9 +19,9 @@ use super::{
     error::{SendError, TrySendError},
     handle::{Inner, ProducerGuard},
     info::ChannelInfo,
-    reason::Waiting,
+    reason::WatchedHandle,
     topic_producer::{Refusal, TopicProducer},
-    writing::Writing,
+    writing::DatumEncoder,
 };
 use crate::rt::{self, Patience};
 
@@ -33,20 +33,20 @@ use crate::rt::{self, Patience};
 ///
 /// A producer is also a [`Sink`].
 pub struct Producer<T> {
-    lease: Arc<ProducerGuard>,
+    guard: Arc<ProducerGuard>,
     /// The number of undelivered datums that `flush` has reported, on this handle or a clone.
     reported: Arc<AtomicU64>,
-    writing: Arc<Writing>,
+    writing: Arc<DatumEncoder>,
     /// The `Sink` operation in progress.
     pending: Mutex<Option<Pending>>,
     marker: PhantomData<fn(T)>,
 }
 
 impl<T: Serialize + Send + 'static> Producer<T> {
-    pub(super) fn new(lease: Arc<ProducerGuard>, writing: Arc<Writing>) -> Self {
-        let reported = AtomicU64::new(lease.hub().undelivered());
+    pub(super) fn new(guard: Arc<ProducerGuard>, writing: Arc<DatumEncoder>) -> Self {
+        let reported = AtomicU64::new(guard.topic_producer().undelivered());
         Self {
-            lease,
+            guard,
             writing,
             reported: Arc::new(reported),
             pending: Mutex::default(),
@@ -64,7 +64,13 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// Fails if the network is shut down, the handle was refused, or the datum cannot be encoded.
     pub async fn send(&self, datum: T) -> Result<(), SendError> {
-        push(self.hub(), self.lease.streams(), &self.writing, datum).await
+        push(
+            self.topic_producer(),
+            self.guard.streams(),
+            &self.writing,
+            datum,
+        )
+        .await
     }
 
     /// Tries to send a datum without waiting.
@@ -72,7 +78,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// Returns the datum if the buffer is full or too few consumers are connected.
     pub fn try_send(&self, datum: T) -> Result<(), TrySendError<T>> {
-        match self.hub().try_push(&datum, &self.writing) {
+        match self.topic_producer().try_push(&datum, &self.writing) {
             Ok(()) => Ok(()),
             Err(Refusal::Full { .. }) => Err(TrySendError::Full(datum)),
             Err(Refusal::Offline) => Err(TrySendError::Offline(datum)),
@@ -107,18 +113,18 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     ///
     /// [`SendError::Refused`] when the handle was refused.
     pub async fn flush(&self) -> Result<(), SendError> {
-        let hub = self.hub();
-        if let Some(reason) = hub.refused() {
+        let topic_producer = self.topic_producer();
+        if let Some(reason) = topic_producer.refused() {
             return Err(SendError::Refused(reason.into()));
         }
-        let seq = hub.next();
+        let seq = topic_producer.next();
         let reported = self.reported.load(Ordering::Relaxed);
         loop {
-            let changed = hub.changed();
+            let changed = topic_producer.changed();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if hub.is_flushed(seq) {
-                let undelivered = hub.undelivered_before(seq);
+            if topic_producer.is_flushed(seq) {
+                let undelivered = topic_producer.undelivered_before(seq);
                 self.reported.fetch_max(undelivered, Ordering::Relaxed);
                 return match undelivered - reported {
                     0 => Ok(()),
@@ -131,38 +137,42 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
     /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
-        let of = Waiting::Producer(Arc::downgrade(self.hub()));
-        When::new(self.hub().status(), self.lease.streams().clone(), of)
+        let of = WatchedHandle::Producer(Arc::downgrade(self.topic_producer()));
+        When::new(
+            self.topic_producer().status(),
+            self.guard.streams().clone(),
+            of,
+        )
     }
 
     /// Whether the number of consumers that the topic requires is connected.
     pub fn is_online(&self) -> bool {
-        self.hub().status().borrow().online
+        self.topic_producer().status().borrow().online
     }
 
     /// Returns the state and statistics of the channel to each consumer.
     pub fn consumers(&self) -> Vec<ChannelInfo> {
-        self.hub().channels()
+        self.topic_producer().channels()
     }
 
     /// The ranges received by current and recently departed consumers.
     #[cfg(any(feature = "cli", test))]
-    pub(crate) fn places(&self) -> Vec<super::Place> {
-        self.hub().places()
+    pub(crate) fn places(&self) -> Vec<super::ReceivedRange> {
+        self.topic_producer().places()
     }
 
     /// The topic's name on the wire.
     pub fn topic(&self) -> &str {
-        &self.hub().topic().name
+        &self.topic_producer().topic().name
     }
 
     /// Bytes buffered for consumers. At most the topic's `capacity_bytes` plus one datum.
     pub fn buffered_bytes(&self) -> usize {
-        self.hub().buffered_bytes()
+        self.topic_producer().buffered_bytes()
     }
 
-    fn hub(&self) -> &Arc<TopicProducer> {
-        self.lease.hub()
+    fn topic_producer(&self) -> &Arc<TopicProducer> {
+        self.guard.topic_producer()
     }
 
     /// Polls the `Sink` operation in progress. Returns `None` if there is no operation.
@@ -210,26 +220,26 @@ enum Finished {
 
 /// Writes a datum, waiting for consumers and for room.
 async fn push<T: Serialize>(
-    hub: &TopicProducer,
+    topic_producer: &TopicProducer,
     streams: &Inner,
-    writing: &Writing,
+    writing: &DatumEncoder,
     datum: T,
 ) -> Result<(), SendError> {
     // A write with room never yields, so a send loop would otherwise starve other tasks.
     tokio::task::consume_budget().await;
-    match hub.try_push(&datum, writing) {
+    match topic_producer.try_push(&datum, writing) {
         Ok(()) => return Ok(()),
         Err(refusal) => failed(refusal)?,
     };
     let (mut waiting, mut patience) = (None, Patience::new(streams.tasks()));
     loop {
-        let changed = hub.changed();
+        let changed = topic_producer.changed();
         tokio::pin!(changed);
         changed.as_mut().enable();
-        match hub.try_push(&datum, writing) {
+        match topic_producer.try_push(&datum, writing) {
             Ok(()) => return Ok(()),
             Err(Refusal::Full { deadline }) => {
-                waiting.get_or_insert_with(|| hub.wait());
+                waiting.get_or_insert_with(|| topic_producer.wait());
                 tokio::select! {
                     biased;
                     () = &mut changed => {}
@@ -238,7 +248,9 @@ async fn push<T: Serialize>(
             }
             Err(Refusal::Offline) => {
                 waiting = None;
-                streams.await_consumers(hub, &mut patience, changed).await;
+                streams
+                    .await_consumers(topic_producer, &mut patience, changed)
+                    .await;
             }
             Err(refusal) => failed(refusal)?,
         }
@@ -258,7 +270,7 @@ fn failed(refusal: Refusal) -> Result<(), SendError> {
 impl<T> Clone for Producer<T> {
     fn clone(&self) -> Self {
         Self {
-            lease: self.lease.clone(),
+            guard: self.guard.clone(),
             reported: self.reported.clone(),
             writing: self.writing.clone(),
             pending: Mutex::default(),
@@ -270,7 +282,7 @@ impl<T> Clone for Producer<T> {
 impl<T> fmt::Debug for Producer<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Producer")
-            .field("topic", &self.lease.hub().topic().name)
+            .field("topic", &self.guard.topic_producer().topic().name)
             .finish_non_exhaustive()
     }
 }
@@ -284,13 +296,14 @@ impl<T: Serialize + Send + 'static> Sink<T> for Producer<T> {
     }
 
     fn start_send(mut self: Pin<&mut Self>, datum: T) -> Result<(), SendError> {
-        match self.hub().try_push(&datum, &self.writing) {
+        match self.topic_producer().try_push(&datum, &self.writing) {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
-        let (hub, streams) = (self.hub().clone(), self.lease.streams().clone());
+        let (topic_producer, streams) =
+            (self.topic_producer().clone(), self.guard.streams().clone());
         let writing = self.writing.clone();
-        let sending = async move { push(&hub, &streams, &writing, datum).await };
+        let sending = async move { push(&topic_producer, &streams, &writing, datum).await };
         *self.pending() = Some(Pending::Send(Box::pin(sending)));
         Ok(())
     }

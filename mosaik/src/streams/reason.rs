@@ -23,22 +23,22 @@ use crate::{
 
 /// The producer or consumer that a condition watches.
 #[derive(Clone, Debug)]
-pub(super) enum Waiting {
+pub(super) enum WatchedHandle {
     Producer(Weak<TopicProducer>),
     Consumer(Weak<ReceiveQueue>),
 }
 
 impl Inner {
     /// Why the producers of a topic wait for consumers; `None` if they do not.
-    pub(super) fn why_producer_waits(&self, hub: &TopicProducer) -> Option<String> {
-        let name = &hub.topic().name;
+    pub(super) fn why_producer_waits(&self, topic_producer: &TopicProducer) -> Option<String> {
+        let name = &topic_producer.topic().name;
         // The producer publishes its status under its lock. Release the status borrow before taking
         // that lock.
-        let is_online = hub.status().borrow().online;
-        if is_online || hub.is_closing() {
+        let is_online = topic_producer.status().borrow().online;
+        if is_online || topic_producer.is_closing() {
             return None;
         }
-        if let Some(reason) = hub.refused() {
+        if let Some(reason) = topic_producer.refused() {
             return Some(reason.into());
         }
         if let Some(reason) = self.unannounced() {
@@ -51,8 +51,8 @@ impl Inner {
             ));
         }
         let (have, need) = (
-            hub.status().borrow().subscribers.len(),
-            hub.topic().options.online_when,
+            topic_producer.status().borrow().subscribers.len(),
+            topic_producer.topic().options.online_when,
         );
         if have > 0 {
             return Some(format!(
@@ -62,12 +62,13 @@ impl Inner {
         let nobody = || format!("no live peer consumes `{name}`");
         let known = self
             .discovery()
-            .find(|entry| entry.consumes(hub.topic().id).map(drop));
+            .find(|entry| entry.consumes(topic_producer.topic().id).map(drop));
         if known.is_some() {
             return Some(format!("the consumers of `{name}` are not connected yet"));
         }
         let similar = self.similar(name, Role::Consumer);
-        let similar = similar.map(|(peer, other)| meant(&nobody(), peer, "consumes", &other));
+        let similar =
+            similar.map(|(peer, other)| suggest_topic(&nobody(), peer, "consumes", &other));
         Some(
             similar
                 .or_else(|| self.discovery().alone())
@@ -76,15 +77,15 @@ impl Inner {
     }
 
     /// Why a consumer waits for producers; `None` if it does not.
-    pub(super) fn why_consumer_waits(&self, intake: &ReceiveQueue) -> Option<String> {
-        let name = &intake.topic().name;
-        if intake.status().borrow().online {
+    pub(super) fn why_consumer_waits(&self, receive_queue: &ReceiveQueue) -> Option<String> {
+        let name = &receive_queue.topic().name;
+        if receive_queue.status().borrow().online {
             return None;
         }
-        if let Some(reason) = intake.refused() {
+        if let Some(reason) = receive_queue.refused() {
             return Some(reason.into());
         }
-        let channels = intake.channels();
+        let channels = receive_queue.channels();
         let refused = channels
             .iter()
             .find_map(|ChannelInfo { peer, state, .. }| match state {
@@ -101,7 +102,8 @@ impl Inner {
         }
         let nobody = || format!("no live peer produces `{name}`");
         let similar = self.similar(name, Role::Producer);
-        let similar = similar.map(|(peer, other)| meant(&nobody(), peer, "produces", &other));
+        let similar =
+            similar.map(|(peer, other)| suggest_topic(&nobody(), peer, "produces", &other));
         let alone = || self.discovery().alone();
         let unannounced = || Some(unannounced(name, &self.unannounced()?));
         Some(
@@ -123,13 +125,13 @@ impl Inner {
     }
 
     /// Logs one warning for each long period without a producer. Runs until dropped.
-    pub(super) async fn report_lonely(&self, intake: &Arc<ReceiveQueue>) {
-        let mut status = intake.status();
+    pub(super) async fn warn_without_producer(&self, receive_queue: &Arc<ReceiveQueue>) {
+        let mut status = receive_queue.status();
         loop {
             let online = status.wait_for(|status| status.online);
             let late = || {
-                if let Some(why) = self.why_consumer_waits(intake) {
-                    warn!(topic = intake.topic().name, %why, "the consumer waits for a producer");
+                if let Some(why) = self.why_consumer_waits(receive_queue) {
+                    warn!(topic = receive_queue.topic().name, %why, "the consumer waits for a producer");
                 }
             };
             let found = Patience::new(self.tasks()).wait(online, late).await.is_ok();
@@ -143,43 +145,48 @@ impl Inner {
     /// Boxed so that the future is not compiled in every crate that sends datums.
     pub(super) fn await_consumers<'a>(
         &'a self,
-        hub: &'a TopicProducer,
+        topic_producer: &'a TopicProducer,
         patience: &'a mut Patience<'_>,
         changed: Pin<&'a mut Notified<'_>>,
     ) -> BoxFuture<'a, ()> {
-        let late = || self.report_producer(hub);
+        let late = || self.report_producer(topic_producer);
         Box::pin(patience.wait(changed, late))
     }
 
     /// Logs why a producer waits for consumers.
-    pub(super) fn report_producer(&self, hub: &TopicProducer) {
-        if let Some(why) = self.why_producer_waits(hub) {
-            warn!(topic = hub.topic().name, %why, "the producer waits for consumers");
+    pub(super) fn report_producer(&self, topic_producer: &TopicProducer) {
+        if let Some(why) = self.why_producer_waits(topic_producer) {
+            warn!(topic = topic_producer.topic().name, %why, "the producer waits for consumers");
         }
     }
 }
 
-impl Waiting {
+impl WatchedHandle {
     /// Logs why the awaited condition does not hold.
     pub(super) fn report(&self, streams: &Inner) {
         let (topic, connected) = match self {
-            Self::Producer(hub) => {
-                let Some(hub) = hub.upgrade() else { return };
-                if !hub.status().borrow().online {
-                    return streams.report_producer(&hub);
-                }
-                (hub.topic().clone(), hub.status().borrow().subscribers.len())
-            }
-            Self::Consumer(intake) => {
-                let Some(intake) = intake.upgrade() else {
+            Self::Producer(topic_producer) => {
+                let Some(topic_producer) = topic_producer.upgrade() else {
                     return;
                 };
-                let connected = intake.status().borrow().subscribers.len();
+                if !topic_producer.status().borrow().online {
+                    return streams.report_producer(&topic_producer);
+                }
+                (
+                    topic_producer.topic().clone(),
+                    topic_producer.status().borrow().subscribers.len(),
+                )
+            }
+            Self::Consumer(receive_queue) => {
+                let Some(receive_queue) = receive_queue.upgrade() else {
+                    return;
+                };
+                let connected = receive_queue.status().borrow().subscribers.len();
                 // `warn_without_producer` already covers this case.
                 if connected == 0 {
                     return;
                 }
-                (intake.topic().clone(), connected)
+                (receive_queue.topic().clone(), connected)
             }
         };
         let why = format!(
@@ -194,7 +201,7 @@ fn unannounced(name: &str, reason: &str) -> String {
 }
 
 /// Suggests the topic that the user probably meant.
-fn meant(nobody: &str, peer: PeerId, does: &str, other: &str) -> String {
+fn suggest_topic(nobody: &str, peer: PeerId, does: &str, other: &str) -> String {
     format!(
         "{nobody}, but {} {does} `{other}`; if the two are one topic, declare it on both sides with the same \
          `name = \"…\"`",

@@ -56,16 +56,16 @@ struct State {
     turns: VecDeque<PeerId>,
     /// Departed producers, oldest first. An unreachable producer may return, and the gap must then
     /// be reported.
-    gone: VecDeque<Gone>,
+    gone: VecDeque<DepartedProducer>,
     closed: bool,
 }
 
 /// The resume state of a departed producer.
 #[derive(Debug)]
-struct Gone {
+struct DepartedProducer {
     peer: PeerId,
     position: Position,
-    unsettled: bool,
+    may_have_missed: bool,
 }
 
 #[derive(Debug)]
@@ -75,9 +75,9 @@ struct Source {
     has_turn: bool,
     position: Option<Position>,
     /// True until the producer confirms that no datums follow `position`.
-    unsettled: bool,
+    may_have_missed: bool,
     received: u64,
-    meter: Arc<ConsumedBytes>,
+    consumed_bytes: Arc<ConsumedBytes>,
     state: ChannelState,
     counters: Arc<Counters>,
     /// Whether the source's session has ended.
@@ -97,14 +97,14 @@ pub(crate) enum Taken {
 #[derive(Debug)]
 pub(crate) struct Delivery {
     pub(crate) peer: PeerId,
-    pub(crate) meter: Arc<ConsumedBytes>,
+    pub(crate) consumed_bytes: Arc<ConsumedBytes>,
     pub(crate) item: Item,
 }
 
 /// The initial state of a subscription.
 #[derive(Debug)]
 pub(crate) struct Start {
-    pub(crate) meter: Arc<ConsumedBytes>,
+    pub(crate) consumed_bytes: Arc<ConsumedBytes>,
     pub(crate) counters: Arc<Counters>,
     /// The position to resume from.
     pub(crate) position: Option<Position>,
@@ -175,10 +175,10 @@ impl ReceiveQueue {
         source.ended = false;
         if let (None, Some(returned)) = (source.position, returned) {
             source.position = Some(returned.position);
-            source.unsettled = returned.unsettled;
+            source.may_have_missed = returned.may_have_missed;
         }
         Start {
-            meter: source.meter.clone(),
+            consumed_bytes: source.consumed_bytes.clone(),
             counters: source.counters.clone(),
             position: source.position,
             held: source.held(),
@@ -192,19 +192,19 @@ impl ReceiveQueue {
             let source = state.source(peer);
             source.state = ChannelState::Connected;
             source.position = Some(position);
-            source.unsettled = true;
-            state.give(peer, Item::Joined);
+            source.may_have_missed = true;
+            state.enqueue(peer, Item::Joined);
             state.miss(peer, missed);
         }
         self.refresh();
     }
 
     /// Records that the producer's epoch ended `missed` datums after the current position.
-    pub(crate) fn over(&self, peer: PeerId, missed: u64) {
+    pub(crate) fn epoch_ended(&self, peer: PeerId, missed: u64) {
         {
             let mut state = self.state();
             let source = state.source(peer);
-            source.unsettled = false;
+            source.may_have_missed = false;
             if let Some(position) = &mut source.position {
                 position.next = position.next.saturating_add(missed);
             }
@@ -214,24 +214,24 @@ impl ReceiveQueue {
     }
 
     /// Records that the producer has no more datums, or no longer knows the epoch.
-    pub(crate) fn settled(&self, peer: PeerId) {
-        self.state().source(peer).unsettled = false;
+    pub(crate) fn mark_complete(&self, peer: PeerId) {
+        self.state().source(peer).may_have_missed = false;
     }
 
     /// Departed producers that may still have datums or a gap to report.
-    pub(crate) fn unsettled(&self) -> Vec<PeerId> {
+    pub(crate) fn may_have_missed(&self) -> Vec<PeerId> {
         let state = self.state();
-        let unsettled = state.gone.iter().filter(|gone| gone.unsettled);
-        unsettled.map(|gone| gone.peer).collect()
+        let may_have_missed = state.gone.iter().filter(|gone| gone.may_have_missed);
+        may_have_missed.map(|gone| gone.peer).collect()
     }
 
     /// Whether the producer may still have datums or a gap to report.
-    pub(crate) fn is_unsettled(&self, peer: PeerId) -> bool {
+    pub(crate) fn may_have_missed_from(&self, peer: PeerId) -> bool {
         let state = self.state();
         let mut gone = state.gone.iter();
         let source = state.sources.get(&peer);
-        source.is_some_and(|source| source.unsettled)
-            || gone.any(|gone| gone.peer == peer && gone.unsettled)
+        source.is_some_and(|source| source.may_have_missed)
+            || gone.any(|gone| gone.peer == peer && gone.may_have_missed)
     }
 
     /// Queues a batch or a gap, and advances the position by `count` datums.
@@ -247,7 +247,7 @@ impl ReceiveQueue {
                 source.received += records.len() as u64;
                 source.counters.add(count, records.len());
             }
-            state.give(peer, item);
+            state.enqueue(peer, item);
         }
         self.waker.wake();
     }
@@ -265,7 +265,7 @@ impl ReceiveQueue {
             let was_connected = source.state == ChannelState::Connected;
             source.state = next;
             if was_connected {
-                state.give(peer, Item::Left);
+                state.enqueue(peer, Item::Left);
             }
             was_connected
         };
@@ -313,10 +313,10 @@ impl ReceiveQueue {
             };
             let item = source.queue.pop_front();
             source.has_turn = !source.queue.is_empty();
-            let (meter, ended) = (source.meter.clone(), source.ended);
+            let (consumed_bytes, ended) = (source.consumed_bytes.clone(), source.ended);
             if !matches!(item, Some(Item::Datums(_))) {
                 // An event frees window space immediately. Records free it as they are consumed.
-                meter.wake();
+                consumed_bytes.wake();
             }
             if source.has_turn {
                 state.turns.push_back(peer);
@@ -324,7 +324,11 @@ impl ReceiveQueue {
                 state.forget(peer);
             }
             if let Some(item) = item {
-                return Taken::Item(Delivery { peer, meter, item });
+                return Taken::Item(Delivery {
+                    peer,
+                    consumed_bytes,
+                    item,
+                });
             }
         }
         if state.closed {
@@ -337,18 +341,18 @@ impl ReceiveQueue {
     /// Waits until the peer's records take up less than the window.
     pub(crate) async fn has_room(&self, peer: PeerId) {
         loop {
-            let meter = {
+            let consumed_bytes = {
                 let state = self.state();
                 match state.sources.get(&peer) {
-                    Some(source) => source.meter.clone(),
+                    Some(source) => source.consumed_bytes.clone(),
                     None => return,
                 }
             };
-            meter.watch();
+            consumed_bytes.watch();
             if self.held(peer) < self.window {
                 return;
             }
-            meter.woken().await;
+            consumed_bytes.woken().await;
         }
     }
 
@@ -396,9 +400,9 @@ impl State {
             queue: VecDeque::new(),
             has_turn: false,
             position: None,
-            unsettled: false,
+            may_have_missed: false,
             received: 0,
-            meter: Arc::default(),
+            consumed_bytes: Arc::default(),
             state: ChannelState::Connecting,
             counters: Arc::default(),
             ended: false,
@@ -414,10 +418,10 @@ impl State {
             if self.gone.len() == MAX_GONE {
                 self.gone.pop_front();
             }
-            self.gone.push_back(Gone {
+            self.gone.push_back(DepartedProducer {
                 peer,
                 position,
-                unsettled: source.unsettled,
+                may_have_missed: source.may_have_missed,
             });
         }
     }
@@ -425,11 +429,11 @@ impl State {
     fn miss(&mut self, peer: PeerId, missed: u64) {
         if missed > 0 {
             metrics::missed(missed);
-            self.give(peer, Item::Lagged(missed));
+            self.enqueue(peer, Item::Lagged(missed));
         }
     }
 
-    fn give(&mut self, peer: PeerId, item: Item) {
+    fn enqueue(&mut self, peer: PeerId, item: Item) {
         if self.closed {
             return;
         }
@@ -446,7 +450,7 @@ impl State {
 impl Source {
     /// Bytes of records received but not yet consumed.
     fn lag(&self) -> u64 {
-        self.received.saturating_sub(self.meter.taken())
+        self.received.saturating_sub(self.consumed_bytes.consumed())
     }
 
     /// Bytes of the window in use.
@@ -535,7 +539,7 @@ impl From<Bytes> for Records {
 mod tests {
     use super::*;
 
-    fn intake() -> (ReceiveQueue, PeerId) {
+    fn receive_queue() -> (ReceiveQueue, PeerId) {
         let topic = Arc::new(Topic::raw("test"));
         (
             ReceiveQueue::new(topic, 100, None),
@@ -551,9 +555,9 @@ mod tests {
         Position { epoch: 1, next }
     }
 
-    fn all(intake: &ReceiveQueue) -> Vec<String> {
+    fn all(receive_queue: &ReceiveQueue) -> Vec<String> {
         let mut items = vec![];
-        while let Taken::Item(delivery) = intake.take() {
+        while let Taken::Item(delivery) = receive_queue.take() {
             items.push(match delivery.item {
                 Item::Datums(records) => format!("{:?}", records.into_bytes()),
                 item => format!("{item:?}"),
@@ -563,75 +567,78 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_comes_and_goes_fills_no_queue() {
-        let (intake, peer) = intake();
-        intake.begin(peer);
-        intake.joined(peer, at(0), 0);
-        intake.left(peer, ChannelState::Reconnecting);
-        assert_eq!(all(&intake), Vec::<String>::new());
-        intake.joined(peer, at(0), 0);
-        intake.deliver(peer, 1, datums(b"x"));
-        intake.left(peer, ChannelState::Reconnecting);
+    fn flapping_producer_does_not_fill_queue() {
+        let (receive_queue, peer) = receive_queue();
+        receive_queue.begin(peer);
+        receive_queue.joined(peer, at(0), 0);
+        receive_queue.left(peer, ChannelState::Reconnecting);
+        assert_eq!(all(&receive_queue), Vec::<String>::new());
+        receive_queue.joined(peer, at(0), 0);
+        receive_queue.deliver(peer, 1, datums(b"x"));
+        receive_queue.left(peer, ChannelState::Reconnecting);
         for round in 0..1_000 {
-            intake.joined(peer, at(round), 2);
-            intake.left(peer, ChannelState::Reconnecting);
+            receive_queue.joined(peer, at(round), 2);
+            receive_queue.left(peer, ChannelState::Reconnecting);
         }
-        assert_eq!(all(&intake), ["Joined", "b\"x\"", "Left", "Lagged(2000)"]);
+        assert_eq!(
+            all(&receive_queue),
+            ["Joined", "b\"x\"", "Left", "Lagged(2000)"]
+        );
     }
 
     #[test]
-    fn the_position_of_a_producer_that_is_gone_is_kept() {
-        let (intake, peer) = intake();
-        intake.begin(peer);
-        intake.joined(peer, at(7), 0);
-        intake.left(peer, ChannelState::Reconnecting);
-        all(&intake);
-        intake.end(peer);
-        assert!(intake.channels().is_empty());
-        assert_eq!(intake.begin(peer).position, Some(at(7)));
+    fn departed_producer_keeps_position() {
+        let (receive_queue, peer) = receive_queue();
+        receive_queue.begin(peer);
+        receive_queue.joined(peer, at(7), 0);
+        receive_queue.left(peer, ChannelState::Reconnecting);
+        all(&receive_queue);
+        receive_queue.end(peer);
+        assert!(receive_queue.channels().is_empty());
+        assert_eq!(receive_queue.begin(peer).position, Some(at(7)));
     }
 
     #[test]
-    fn what_is_taken_late_counts_for_the_life_it_came_in() {
-        let (intake, peer) = intake();
-        intake.begin(peer);
-        intake.joined(peer, at(0), 0);
-        intake.deliver(peer, 1, datums(b"x"));
-        intake.left(peer, ChannelState::Reconnecting);
-        intake.end(peer);
-        let mut meters = vec![];
-        while let Taken::Item(delivery) = intake.take() {
-            meters.push(delivery.meter);
+    fn late_consumption_counts_for_old_source() {
+        let (receive_queue, peer) = receive_queue();
+        receive_queue.begin(peer);
+        receive_queue.joined(peer, at(0), 0);
+        receive_queue.deliver(peer, 1, datums(b"x"));
+        receive_queue.left(peer, ChannelState::Reconnecting);
+        receive_queue.end(peer);
+        let mut byte_counters = vec![];
+        while let Taken::Item(delivery) = receive_queue.take() {
+            byte_counters.push(delivery.consumed_bytes);
         }
-        let start = intake.begin(peer);
-        meters[0].take(1);
-        assert_eq!((start.meter.taken(), start.held), (0, 0));
+        let start = receive_queue.begin(peer);
+        byte_counters[0].take(1);
+        assert_eq!((start.consumed_bytes.consumed(), start.held), (0, 0));
     }
 
     #[test]
-    fn what_nobody_takes_costs_no_more_than_the_window() {
-        let (intake, peer) = intake();
-        intake.begin(peer);
-        intake.joined(peer, at(0), 0);
+    fn unread_items_are_bounded_by_window() {
+        let (receive_queue, peer) = receive_queue();
+        receive_queue.begin(peer);
+        receive_queue.joined(peer, at(0), 0);
         // Deliver single datums, then alternate them with gaps as a faulty producer might.
         let mut count = 0;
-        while intake.held(peer) < 100_000 {
-            intake.deliver(peer, 1, datums(b"12345"));
+        while receive_queue.held(peer) < 100_000 {
+            receive_queue.deliver(peer, 1, datums(b"12345"));
             count += 1;
         }
-        let items = intake.state().sources[&peer].queue.len();
+        let items = receive_queue.state().sources[&peer].queue.len();
         assert!(count > 15_000 && items < 50, "{count} in {items} items");
         let mut alternating = 0;
-        while intake.held(peer) < 200_000 {
-            intake.deliver(peer, 1, Item::Lagged(1));
-            intake.deliver(peer, 1, datums(b"12345"));
+        while receive_queue.held(peer) < 200_000 {
+            receive_queue.deliver(peer, 1, Item::Lagged(1));
+            receive_queue.deliver(peer, 1, datums(b"12345"));
             alternating += 2;
         }
         assert!(alternating < 1_000, "{alternating} items");
         let whole = Bytes::from(vec![0; 2048]);
-        intake.deliver(peer, 1, Item::Datums(whole.clone().into()));
+        receive_queue.deliver(peer, 1, Item::Datums(whole.clone().into()));
         let mut last = None;
-        while let Taken::Item(delivery) = intake.take() {
+        while let Taken::Item(delivery) = receive_queue.take() {
             last = Some(delivery.item);
         }
         let Some(Item::Datums(Records::Whole(last))) = last else {
@@ -641,20 +648,20 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_intake_gives_what_was_there_and_then_nothing_for_ever() {
-        let (intake, peer) = intake();
-        intake.begin(peer);
-        intake.joined(peer, at(0), 0);
-        intake.deliver(peer, 1, datums(b"x"));
-        intake.close();
-        assert!(!intake.status().borrow().online);
-        assert_eq!(all(&intake), ["Joined", "b\"x\""]);
-        assert!(matches!(intake.take(), Taken::Closed));
+    fn closed_queue_drains_then_stays_closed() {
+        let (receive_queue, peer) = receive_queue();
+        receive_queue.begin(peer);
+        receive_queue.joined(peer, at(0), 0);
+        receive_queue.deliver(peer, 1, datums(b"x"));
+        receive_queue.close();
+        assert!(!receive_queue.status().borrow().online);
+        assert_eq!(all(&receive_queue), ["Joined", "b\"x\""]);
+        assert!(matches!(receive_queue.take(), Taken::Closed));
         // Sessions may keep running briefly after the close.
-        intake.deliver(peer, 1, datums(b"y"));
-        intake.joined(peer, at(0), 3);
-        assert!(!intake.status().borrow().online);
-        intake.left(peer, ChannelState::Reconnecting);
-        assert!(matches!(intake.take(), Taken::Closed));
+        receive_queue.deliver(peer, 1, datums(b"y"));
+        receive_queue.joined(peer, at(0), 3);
+        assert!(!receive_queue.status().borrow().online);
+        receive_queue.left(peer, ChannelState::Reconnecting);
+        assert!(matches!(receive_queue.take(), Taken::Closed));
     }
 }

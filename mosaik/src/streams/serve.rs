@@ -11,7 +11,7 @@ use tracing::{debug, warn};
 
 use super::{
     channels::Identity,
-    closed_producers::Found,
+    closed_producers::ProducerLookup,
     handle::Inner,
     proto::{
         credit::Sending,
@@ -83,10 +83,10 @@ async fn stream(
             subscribed(streams, connection, link, request).await
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
-            let Some(hub) = streams.hub(&topic) else {
+            let Some(topic_producer) = streams.topic_producer(&topic) else {
                 return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
             };
-            let topic = hub.topic();
+            let topic = topic_producer.topic();
             let description = ProducerMessage::Description {
                 name: topic.name.clone(),
                 schema: topic.schema.as_ref().map(Schema::encode),
@@ -124,11 +124,11 @@ async fn refuse(link: ConsumerLink, code: CloseCode, text: &str) -> Result<(), L
 
 /// Sends a single response and finishes the stream. Times out if the peer does not read it.
 async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(), LinkError> {
-    let tell = async {
+    let send_and_finish = async {
         link.tx.send(message).await?;
         link.tx.finish().await
     };
-    rt::timeout(END_TIMEOUT, tell)
+    rt::timeout(END_TIMEOUT, send_and_finish)
         .await
         .unwrap_or(Err(LinkError::Truncated))
 }
@@ -137,16 +137,16 @@ async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(),
 async fn admit(
     streams: &Inner,
     peer: PeerId,
-    hub: &TopicProducer,
+    topic_producer: &TopicProducer,
     schema: Option<&[u8]>,
 ) -> Result<Option<Authorization>, (CloseCode, String)> {
     let schema = schema.map(Schema::decode).transpose();
     let schema = schema.map_err(|error| (CloseCode::Malformed, error.to_string()))?;
-    let topic = hub.topic();
+    let topic = topic_producer.topic();
     let admitted = match topic.compare(schema.as_ref()) {
         Ok(()) => {
-            let right = streams.right(&peer, topic).await;
-            right.map_err(|why| (CloseCode::TicketExpired, why.to_string()))
+            let authorization = streams.authorization(&peer, topic).await;
+            authorization.map_err(|why| (CloseCode::TicketExpired, why.to_string()))
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
@@ -164,60 +164,63 @@ async fn subscribed(
     request: Subscribe,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
-    let hub = match streams.find(&request.topic, request.resume) {
-        Found::Hub(hub) => hub,
-        Found::Over { next } => return answer(link, &ProducerMessage::Over { next }).await,
-        Found::Nothing => return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await,
+    let topic_producer = match streams.find(&request.topic, request.resume) {
+        ProducerLookup::Serving(topic_producer) => topic_producer,
+        ProducerLookup::EpochEnded { next } => {
+            return answer(link, &ProducerMessage::EpochEnded { next }).await;
+        }
+        ProducerLookup::Nothing => return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await,
     };
-    let right = match admit(streams, peer, &hub, request.schema.as_deref()).await {
-        Ok(right) => right,
+    let authorization = match admit(streams, peer, &topic_producer, request.schema.as_deref()).await
+    {
+        Ok(authorization) => authorization,
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
     let consumer = Identity {
         peer,
         consumer: request.consumer,
     };
-    let seat = match hub.attach(consumer, request.resume, None) {
-        Ok(seat) => seat,
+    let slot = match topic_producer.attach(consumer, request.resume, None) {
+        Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
     let accept = Accept {
-        epoch: hub.epoch(),
-        first: seat.first,
-        ack_every: hub.ack_every(),
+        epoch: topic_producer.epoch(),
+        first: slot.first,
+        ack_every: topic_producer.ack_every(),
     };
     link.tx.send(&ProducerMessage::Accept(accept)).await?;
-    debug!(peer = %peer.short(), topic = hub.topic().name, "consumer subscribed");
+    debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");
     let sending = Mutex::new(Sending::new(request.limit));
     let mut half = link.tx.into_half();
     let left = tokio::select! {
         biased;
-        written = write(&seat, &sending, &mut half) => match written {
+        written = write(&slot, &sending, &mut half) => match written {
             // The end record or a reset was sent. Wait for the consumer to leave.
-            Ok(()) => acks(&seat, &sending, connection, &mut link.rx, true).await,
+            Ok(()) => acks(&slot, &sending, connection, &mut link.rx, true).await,
             // Process the acknowledgements that arrived before the connection closed.
             Err(error @ LinkError::Connection(_)) => {
-                acks(&seat, &sending, connection, &mut link.rx, true)
+                acks(&slot, &sending, connection, &mut link.rx, true)
                     .await
                     .and(Err(error))
             }
             Err(error) => Err(error),
         },
-        acked = acks(&seat, &sending, connection, &mut link.rx, false) => acked,
-        denial = streams.lost(right) => {
-            warn!(peer = %peer.short(), topic = hub.topic().name, %denial, "a consumer is cut off");
+        acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
+        denial = streams.lost(authorization) => {
+            warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "a consumer is cut off");
             half.reset(CloseCode::TicketExpired);
             link.rx.stop(CloseCode::TicketExpired);
             Ok(())
         }
     };
     match left {
-        Ok(()) => seat.leave(),
+        Ok(()) => slot.leave(),
         // A graceful shutdown ends all of the peer's subscriptions.
         Err(LinkError::Connection(Closed {
             code: CloseCode::ShuttingDown,
             ..
-        })) => seat.leave(),
+        })) => slot.leave(),
         Err(error) => return Err(error),
     }
     Ok(())
@@ -225,7 +228,7 @@ async fn subscribed(
 
 /// Writes batches as credit allows, until the producer ends the channel.
 async fn write(
-    seat: &SubscriberSlot,
+    slot: &SubscriberSlot,
     sending: &Mutex<Sending>,
     half: &mut SendHalf,
 ) -> Result<(), LinkError> {
@@ -234,8 +237,8 @@ async fn write(
     let mut chunks: Vec<Bytes> = Vec::new();
     loop {
         let limit = locked().credit().min(WRITE_SIZE);
-        match seat.read(limit, &mut batches) {
-            Next::Go if batches.is_empty() => seat.wake.notified().await,
+        match slot.read(limit, &mut batches) {
+            Next::Go if batches.is_empty() => slot.wake.notified().await,
             Next::Go => {
                 let (mut datums, mut bytes) = (0, 0);
                 for batch in batches.drain(..) {
@@ -247,7 +250,7 @@ async fn write(
                 tokio::select! {
                     biased;
                     written = half.write_chunks(&mut chunks) => written?,
-                    (code, _) = seat.forced() => {
+                    (code, _) = slot.forced() => {
                         // The write is blocked in the middle of a datum, so only a reset can end
                         // the stream.
                         half.reset(code);
@@ -255,7 +258,7 @@ async fn write(
                     }
                 }
                 chunks.clear();
-                seat.counters.add(datums, bytes);
+                slot.counters.add(datums, bytes);
                 metrics::sent(datums, bytes);
                 if bytes < SMALL_WRITE {
                     // The datum that woke this task is already sent. Yielding lets a busy producer
@@ -263,15 +266,15 @@ async fn write(
                     tokio::task::yield_now().await;
                 }
             }
-            Next::Idle => seat.wake.notified().await,
-            Next::End(code, reason) => return finish(seat, half, code, reason).await,
+            Next::Idle => slot.wake.notified().await,
+            Next::End(code, reason) => return finish(slot, half, code, reason).await,
         }
     }
 }
 
 /// Sends the end record and waits for its delivery, as long as the consumer makes progress.
 async fn finish(
-    seat: &SubscriberSlot,
+    slot: &SubscriberSlot,
     half: &mut SendHalf,
     code: CloseCode,
     reason: &str,
@@ -281,15 +284,15 @@ async fn finish(
         reason: reason.into(),
     };
     let record = end.to_record()?;
-    let tell = async {
+    let send_and_finish = async {
         half.write_all(&record).await?;
         half.finish().await
     };
     let stuck = async {
-        let mut progress = seat.progress();
+        let mut progress = slot.progress();
         loop {
             rt::sleep(END_TIMEOUT).await;
-            let before = std::mem::replace(&mut progress, seat.progress());
+            let before = std::mem::replace(&mut progress, slot.progress());
             if before == progress || progress.is_none() {
                 return;
             }
@@ -297,7 +300,7 @@ async fn finish(
     };
     tokio::select! {
         biased;
-        told = tell => return told,
+        finished = send_and_finish => return finished,
         () = stuck => {}
     }
     // A stalled consumer gets the code from the reset when it next reads.
@@ -308,7 +311,7 @@ async fn finish(
 /// Processes acknowledgements until the consumer leaves. If `ended` is set, a timeout or error also
 /// counts as leaving.
 async fn acks(
-    seat: &SubscriberSlot,
+    slot: &SubscriberSlot,
     sending: &Mutex<Sending>,
     connection: &Connection,
     rx: &mut LinkReceiver<ConsumerMessage>,
@@ -326,15 +329,15 @@ async fn acks(
         };
         match message {
             Ok(Some(ConsumerMessage::Ack(ack))) => {
-                seat.ack(ack.received, ack.taken);
+                slot.ack(ack.received, ack.consumed);
                 sending
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .on_limit(ack.limit);
                 if let Some(rtt) = connection.rtt() {
-                    seat.counters.set_rtt(rtt);
+                    slot.counters.set_rtt(rtt);
                 }
-                seat.wake.notify_one();
+                slot.wake.notify_one();
             }
             Ok(Some(other)) => {
                 warn!(peer = %connection.peer().short(), ?other, "unexpected message");

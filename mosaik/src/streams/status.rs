@@ -47,33 +47,41 @@ pub(crate) struct Refused {
 
 impl StreamsStatus {
     pub(super) fn new(
-        hubs: &[Arc<TopicProducer>],
-        intakes: &[Arc<ReceiveQueue>],
+        topic_producers: &[Arc<TopicProducer>],
+        receive_queues: &[Arc<ReceiveQueue>],
         refusals: Vec<Refused>,
         unannounced: Option<String>,
         waits: Vec<String>,
     ) -> Self {
-        let producer = |hub: &Arc<TopicProducer>| {
+        let producer = |topic_producer: &Arc<TopicProducer>| {
             // The producer publishes its status under its lock. Release the status borrow before
             // taking that lock.
-            let online = hub.status().borrow().online;
+            let online = topic_producer.status().borrow().online;
             ProducerStatus {
-                topic: hub.topic().name.clone(),
-                online_when: hub.topic().options.online_when,
+                topic: topic_producer.topic().name.clone(),
+                online_when: topic_producer.topic().options.online_when,
                 online,
-                ended: hub.is_closing(),
-                unchecked: hub.topic().unchecked.as_ref().map(ToString::to_string),
-                channels: hub.channels(),
+                ended: topic_producer.is_closing(),
+                unchecked: topic_producer
+                    .topic()
+                    .unchecked
+                    .as_ref()
+                    .map(ToString::to_string),
+                channels: topic_producer.channels(),
             }
         };
-        let consumer = |intake: &Arc<ReceiveQueue>| ConsumerStatus {
-            topic: intake.topic().name.clone(),
-            unchecked: intake.topic().unchecked.as_ref().map(ToString::to_string),
-            channels: intake.channels(),
+        let consumer = |receive_queue: &Arc<ReceiveQueue>| ConsumerStatus {
+            topic: receive_queue.topic().name.clone(),
+            unchecked: receive_queue
+                .topic()
+                .unchecked
+                .as_ref()
+                .map(ToString::to_string),
+            channels: receive_queue.channels(),
         };
         Self {
-            producers: hubs.iter().map(producer).collect(),
-            consumers: intakes.iter().map(consumer).collect(),
+            producers: topic_producers.iter().map(producer).collect(),
+            consumers: receive_queues.iter().map(consumer).collect(),
             refusals,
             unannounced,
             waits,

@@ -7,7 +7,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     channels::Identity,
-    closed_producers::Found,
+    closed_producers::ProducerLookup,
     driver::Active,
     handle::Inner,
     info::ChannelState,
@@ -49,7 +49,7 @@ const BACKOFF_LAST: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     pub(super) streams: Inner,
-    pub(super) intake: Arc<ReceiveQueue>,
+    pub(super) receive_queue: Arc<ReceiveQueue>,
     pub(super) peer: PeerId,
     /// Cancelled when the consumer is dropped.
     pub(super) consumer: Tasks,
@@ -58,13 +58,13 @@ pub(super) struct Session {
 
 /// How an attempt ended.
 #[derive(Debug)]
-enum Ended {
+enum AttemptEnd {
     /// The consumer was dropped.
     Dropped,
     /// The producer ended the subscription.
     Finished(CloseCode),
     /// The epoch that the consumer tried to resume had already ended.
-    Over,
+    EpochEnded,
     /// Either side refused the subscription.
     Refused(CloseCode, String),
     /// The stream or connection failed.
@@ -72,7 +72,7 @@ enum Ended {
     Unreachable(ConnectError),
 }
 
-impl Ended {
+impl AttemptEnd {
     /// Whether either side lacks a valid ticket.
     fn is_for_tickets(&self) -> bool {
         matches!(self, Self::Refused(CloseCode::TicketExpired, _))
@@ -88,11 +88,11 @@ impl Ended {
     }
 
     /// Whether the producer has no remaining datums or gap to report.
-    fn is_settled(&self) -> bool {
+    fn is_complete(&self) -> bool {
         match self {
             Self::Finished(code) => !matches!(code, CloseCode::TooSlow | CloseCode::Duplicate),
             Self::Refused(code, _) => *code == CloseCode::NotFound,
-            Self::Over => true,
+            Self::EpochEnded => true,
             Self::Dropped | Self::Broken(_) | Self::Unreachable(_) => false,
         }
     }
@@ -102,35 +102,35 @@ impl Session {
     /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
     pub(super) async fn run(self) {
         let mut backoff = BACKOFF_FIRST;
-        let mut told = None;
+        let mut last_logged = None;
         loop {
             let boot = self.streams.boot_of(&self.peer);
             let ended = self.attempt().await;
             let next = match &ended {
-                Ended::Refused(_, reason) => ChannelState::Refused(reason.clone()),
-                Ended::Unreachable(error @ ConnectError::Refused { .. }) => {
+                AttemptEnd::Refused(_, reason) => ChannelState::Refused(reason.clone()),
+                AttemptEnd::Unreachable(error @ ConnectError::Refused { .. }) => {
                     ChannelState::Refused(error.to_string())
                 }
                 _ => ChannelState::Reconnecting,
             };
-            let was_connected = self.intake.left(self.peer, next.clone());
-            if matches!(ended, Ended::Dropped) {
+            let was_connected = self.receive_queue.left(self.peer, next.clone());
+            if matches!(ended, AttemptEnd::Dropped) {
                 break;
             }
-            self.note(&ended, next, &mut told);
-            if ended.is_settled() {
-                self.intake.settled(self.peer);
+            self.log_attempt(&ended, next, &mut last_logged);
+            if ended.is_complete() {
+                self.receive_queue.mark_complete(self.peer);
             }
             if was_connected {
                 backoff = BACKOFF_FIRST;
             }
             let wanted = || {
                 let (streams, peer) = (&self.streams, &self.peer);
-                let wanted = streams.produces(peer, &self.intake.topic().id)
-                    || (streams.is_live(peer) && self.intake.is_unsettled(*peer));
+                let wanted = streams.produces(peer, &self.receive_queue.topic().id)
+                    || (streams.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
                 if !wanted {
                     // Do this under the lock, before a new session with the peer can start.
-                    self.intake.end(self.peer);
+                    self.receive_queue.end(self.peer);
                 }
                 wanted
             };
@@ -142,126 +142,147 @@ impl Session {
                 tokio::select! {
                     biased;
                     () = self.consumer.cancelled() => break,
-                    () = self.intake.has_room(self.peer) => {}
+                    () = self.receive_queue.has_room(self.peer) => {}
                 }
             }
             tokio::select! {
                 biased;
                 () = self.consumer.cancelled() => break,
                 () = self.streams.rebooted(&self.peer, boot) => backoff = BACKOFF_FIRST,
-                () = self.streams.reentered(&self.peer), if ended.is_for_tickets() => {
+                () = self.streams.entry_changed(&self.peer), if ended.is_for_tickets() => {
                     backoff = BACKOFF_FIRST;
                 }
                 () = rt::sleep(rt::jitter(backoff)) => backoff = (backoff * 2).min(BACKOFF_LAST),
             }
         }
-        self.intake.end(self.peer);
+        self.receive_queue.end(self.peer);
     }
 
     /// Logs how an attempt ended. Repeats of the same refusal are logged once.
-    fn note(&self, ended: &Ended, next: ChannelState, told: &mut Option<ChannelState>) {
-        let (peer, topic) = (self.peer.short(), &self.intake.topic().name);
+    fn log_attempt(
+        &self,
+        ended: &AttemptEnd,
+        next: ChannelState,
+        last_logged: &mut Option<ChannelState>,
+    ) {
+        let (peer, topic) = (self.peer.short(), &self.receive_queue.topic().name);
         match ended {
-            Ended::Dropped => {}
+            AttemptEnd::Dropped => {}
             // A producer that has just closed is normal and needs no warning.
-            Ended::Refused(CloseCode::NotFound | CloseCode::ShuttingDown, reason) => {
+            AttemptEnd::Refused(CloseCode::NotFound | CloseCode::ShuttingDown, reason) => {
                 debug!(%peer, reason, "producer gone");
             }
-            Ended::Refused(code, reason) => {
+            AttemptEnd::Refused(code, reason) => {
                 metrics::subscription_refused();
-                if *told != Some(next.clone()) {
+                if *last_logged != Some(next.clone()) {
                     warn!(%peer, topic, %code, reason, "subscription refused");
-                    *told = Some(next);
+                    *last_logged = Some(next);
                 }
             }
-            Ended::Unreachable(error) => debug!(%peer, %error, "producer unreachable"),
-            Ended::Broken(error) => info!(%peer, topic, %error, "connection to the producer lost"),
-            Ended::Finished(code) => debug!(%peer, %code, "producer finished"),
-            Ended::Over => debug!(%peer, "producer had finished"),
+            AttemptEnd::Unreachable(error) => debug!(%peer, %error, "producer unreachable"),
+            AttemptEnd::Broken(error) => {
+                info!(%peer, topic, %error, "connection to the producer lost")
+            }
+            AttemptEnd::Finished(code) => debug!(%peer, %code, "producer finished"),
+            AttemptEnd::EpochEnded => debug!(%peer, "producer had finished"),
         }
     }
 
-    async fn attempt(&self) -> Ended {
+    async fn attempt(&self) -> AttemptEnd {
         if self.peer == self.streams.peer() {
             return self.local().await;
         }
         let Some(addr) = self.streams.addr_of(&self.peer) else {
-            return Ended::Unreachable(ConnectError::NoAddress);
+            return AttemptEnd::Unreachable(ConnectError::NoAddress);
         };
         let connection = tokio::select! {
             biased;
-            () = self.consumer.cancelled() => return Ended::Dropped,
+            () = self.consumer.cancelled() => return AttemptEnd::Dropped,
             connected = self.streams.pool().connect(&addr) => match connected {
                 Ok(connection) => connection,
-                Err(error) => return Ended::Unreachable(error),
+                Err(error) => return AttemptEnd::Unreachable(error),
             },
         };
-        let right = match self.streams.right(&self.peer, self.intake.topic()).await {
-            Ok(right) => right,
-            Err(why) => return Ended::Refused(CloseCode::TicketExpired, why.to_string()),
+        let authorization = match self
+            .streams
+            .authorization(&self.peer, self.receive_queue.topic())
+            .await
+        {
+            Ok(authorization) => authorization,
+            Err(why) => return AttemptEnd::Refused(CloseCode::TicketExpired, why.to_string()),
         };
         // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
         // producer, which must be released explicitly.
         match self.ask(&connection).await {
-            Ok(records) => records.run(&connection, right).await,
+            Ok(records) => records.run(&connection, authorization).await,
             Err(ended) => ended,
         }
     }
 
     /// Reads datums directly from the ring of a local producer.
-    async fn local(&self) -> Ended {
-        let start = self.intake.begin(self.peer);
-        let hub = match self.streams.find(&self.intake.topic().id, start.position) {
-            Found::Hub(hub) => hub,
-            Found::Over { next } => return self.over(next, &start),
-            Found::Nothing => return Ended::Finished(CloseCode::NotFound),
+    async fn local(&self) -> AttemptEnd {
+        let start = self.receive_queue.begin(self.peer);
+        let topic_producer = match self
+            .streams
+            .find(&self.receive_queue.topic().id, start.position)
+        {
+            ProducerLookup::Serving(topic_producer) => topic_producer,
+            ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
+            ProducerLookup::Nothing => return AttemptEnd::Finished(CloseCode::NotFound),
         };
-        if let Err(difference) = hub.topic().compare(self.intake.topic().schema.as_ref()) {
-            return Ended::Refused(CloseCode::SchemaMismatch, difference);
+        if let Err(difference) = topic_producer
+            .topic()
+            .compare(self.receive_queue.topic().schema.as_ref())
+        {
+            return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
         }
         let consumer = Identity {
             peer: self.peer,
-            consumer: self.intake.id(),
+            consumer: self.receive_queue.id(),
         };
-        let seat = match hub.attach(consumer, start.position, Some(start.meter.clone())) {
-            Ok(seat) => seat,
-            Err((code, reason)) => return Ended::Refused(code, reason.into()),
+        let slot = match topic_producer.attach(
+            consumer,
+            start.position,
+            Some(start.consumed_bytes.clone()),
+        ) {
+            Ok(slot) => slot,
+            Err((code, reason)) => return AttemptEnd::Refused(code, reason.into()),
         };
-        self.joined(hub.epoch(), seat.first, &start);
-        let mut received = seat.first;
+        self.joined(topic_producer.epoch(), slot.first, &start);
+        let mut received = slot.first;
         let mut batches = Vec::new();
         loop {
-            let held = self.intake.held(self.peer);
-            let limit = self.intake.window().saturating_sub(held);
-            match seat.read(limit, &mut batches) {
+            let held = self.receive_queue.held(self.peer);
+            let limit = self.receive_queue.window().saturating_sub(held);
+            match slot.read(limit, &mut batches) {
                 Next::Go if !batches.is_empty() => {
                     for batch in batches.drain(..) {
                         received += batch.count;
-                        seat.counters.add(batch.count, batch.records.len());
+                        slot.counters.add(batch.count, batch.records.len());
                         let records = Item::Datums(batch.records.into());
-                        self.intake.deliver(self.peer, batch.count, records);
+                        self.receive_queue.deliver(self.peer, batch.count, records);
                     }
-                    seat.ack(received, 0);
+                    slot.ack(received, 0);
                     // Yield, because a producer on another thread may keep this loop busy
                     // indefinitely.
                     tokio::task::consume_budget().await;
                     if self.consumer.is_cancelled() {
-                        seat.leave();
-                        return Ended::Dropped;
+                        slot.leave();
+                        return AttemptEnd::Dropped;
                     }
                 }
                 Next::Go | Next::Idle => tokio::select! {
                     biased;
                     () = self.consumer.cancelled() => {
-                        seat.leave();
-                        return Ended::Dropped;
+                        slot.leave();
+                        return AttemptEnd::Dropped;
                     }
-                    () = seat.wake.notified() => {}
-                    () = start.meter.woken() => {}
+                    () = slot.wake.notified() => {}
+                    () = start.consumed_bytes.woken() => {}
                 },
                 Next::End(code, _) => {
-                    seat.leave();
-                    return Ended::Finished(code);
+                    slot.leave();
+                    return AttemptEnd::Finished(code);
                 }
             }
         }
@@ -270,25 +291,25 @@ impl Session {
     fn joined(&self, epoch: u64, first: u64, start: &Start) {
         let position = Position { epoch, next: first };
         let missed = position.missed_since(start.position);
-        self.intake.joined(self.peer, position, missed);
+        self.receive_queue.joined(self.peer, position, missed);
     }
 
     /// Reports the gap up to `next`, the sequence number at which the consumer's epoch ended.
-    fn over(&self, next: u64, start: &Start) -> Ended {
+    fn epoch_ended(&self, next: u64, start: &Start) -> AttemptEnd {
         let position = start.position;
         let missed = position.map_or(0, |position| next.saturating_sub(position.next));
-        self.intake.over(self.peer, missed);
-        Ended::Over
+        self.receive_queue.epoch_ended(self.peer, missed);
+        AttemptEnd::EpochEnded
     }
 
-    async fn ask(&self, connection: &Connection) -> Result<Records<'_>, Ended> {
-        let start = self.intake.begin(self.peer);
-        let window = self.intake.window();
-        let topic = self.intake.topic();
+    async fn ask(&self, connection: &Connection) -> Result<ActiveSubscription<'_>, AttemptEnd> {
+        let start = self.receive_queue.begin(self.peer);
+        let window = self.receive_queue.window();
+        let topic = self.receive_queue.topic();
         let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
         let request = Subscribe {
             topic: topic.id,
-            consumer: self.intake.id(),
+            consumer: self.receive_queue.id(),
             schema: topic.schema_for(announced).map(|schema| schema.encode()),
             filter: Filter::All,
             resume: start.position,
@@ -303,27 +324,27 @@ impl Session {
         };
         let (link, answer) = match rt::timeout(ANSWER_TIMEOUT, ask).await {
             Ok(Ok(asked)) => asked,
-            Ok(Err(error)) => return Err(Ended::Broken(error)),
-            Err(_) => return Err(Ended::Unreachable(ConnectError::TimedOut)),
+            Ok(Err(error)) => return Err(AttemptEnd::Broken(error)),
+            Err(_) => return Err(AttemptEnd::Unreachable(ConnectError::TimedOut)),
         };
         let accept = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => accept,
-            Some(ProducerMessage::Over { next }) if next <= MAX_SEQUENCE => {
-                return Err(self.over(next, &start));
+            Some(ProducerMessage::EpochEnded { next }) if next <= MAX_SEQUENCE => {
+                return Err(self.epoch_ended(next, &start));
             }
             Some(ProducerMessage::Refuse { code, reason }) => {
-                return Err(Ended::Refused(CloseCode::from_code(code), reason));
+                return Err(AttemptEnd::Refused(CloseCode::from_code(code), reason));
             }
             _ => {
                 let reason = "an answer out of place".into();
-                return Err(Ended::Refused(CloseCode::Malformed, reason));
+                return Err(AttemptEnd::Refused(CloseCode::Malformed, reason));
             }
         };
         self.joined(accept.epoch, accept.first, &start);
-        let (first, taken) = (accept.first, start.meter.taken());
-        let flow = Receiving::new(first, start.held, taken, window, accept.ack_every);
+        let (first, consumed) = (accept.first, start.consumed_bytes.consumed());
+        let flow = Receiving::new(first, start.held, consumed, window, accept.ack_every);
         let (half, buffer) = link.rx.into_half();
-        Ok(Records {
+        Ok(ActiveSubscription {
             session: self,
             start,
             flow,
@@ -335,7 +356,7 @@ impl Session {
 }
 
 /// An established subscription to a remote producer.
-struct Records<'a> {
+struct ActiveSubscription<'a> {
     session: &'a Session,
     start: Start,
     flow: Receiving,
@@ -344,29 +365,33 @@ struct Records<'a> {
     tx: LinkSender<ConsumerMessage>,
 }
 
-impl Records<'_> {
-    async fn run(mut self, connection: &Connection, right: Option<Authorization>) -> Ended {
+impl ActiveSubscription<'_> {
+    async fn run(
+        mut self,
+        connection: &Connection,
+        authorization: Option<Authorization>,
+    ) -> AttemptEnd {
         let streams = self.session.streams.clone();
-        let mut lost = pin!(streams.lost(right));
+        let mut lost = pin!(streams.lost(authorization));
         let mut ack_at: Option<Instant> = None;
         loop {
             match self.split() {
                 Ok(None) => {}
-                Ok(Some(code)) => return self.leave(Ended::Finished(code)).await,
+                Ok(Some(code)) => return self.leave(AttemptEnd::Finished(code)).await,
                 Err(error) => {
                     warn!(peer = %self.session.peer.short(), %error, "producer sent garbage");
                     metrics::malformed();
                     self.half.stop(CloseCode::Malformed);
-                    return Ended::Refused(CloseCode::Malformed, error.to_string());
+                    return AttemptEnd::Refused(CloseCode::Malformed, error.to_string());
                 }
             }
             // If no acknowledgement is scheduled, the next consumed datum must wake this task.
-            let taken = match ack_at {
-                None => self.start.meter.watch(),
-                Some(_) => self.start.meter.taken(),
+            let consumed = match ack_at {
+                None => self.start.consumed_bytes.watch(),
+                Some(_) => self.start.consumed_bytes.consumed(),
             };
-            let held = self.session.intake.held(self.session.peer);
-            self.flow.on_taken(held, taken);
+            let held = self.session.receive_queue.held(self.session.peer);
+            self.flow.on_taken(held, consumed);
             match self.flow.due() {
                 Due::Never => ack_at = None,
                 Due::Soon => {
@@ -377,9 +402,9 @@ impl Records<'_> {
             if ack_at.is_some_and(|at| at <= rt::now()) {
                 ack_at = None;
                 self.measure(connection);
-                let ack = ConsumerMessage::Ack(self.flow.tell());
+                let ack = ConsumerMessage::Ack(self.flow.next_ack());
                 if let Err(error) = self.tx.send(&ack).await {
-                    return Ended::Broken(error);
+                    return AttemptEnd::Broken(error);
                 }
                 // Loop again to call `watch` before sleeping.
                 continue;
@@ -392,22 +417,22 @@ impl Records<'_> {
             };
             tokio::select! {
                 biased;
-                () = self.session.consumer.cancelled() => return self.leave(Ended::Dropped).await,
+                () = self.session.consumer.cancelled() => return self.leave(AttemptEnd::Dropped).await,
                 () = ack_due => {}
                 denial = &mut lost => {
-                    let ended = Ended::Refused(CloseCode::TicketExpired, denial.to_string());
+                    let ended = AttemptEnd::Refused(CloseCode::TicketExpired, denial.to_string());
                     return self.leave(ended).await;
                 }
                 read = self.half.read_buf(&mut self.buffer), if self.flow.has_room() => match read {
-                    Ok(0) => return Ended::Broken(LinkError::Truncated),
+                    Ok(0) => return AttemptEnd::Broken(LinkError::Truncated),
                     Ok(_) => {}
-                    Err(error) => return Ended::Broken(error),
+                    Err(error) => return AttemptEnd::Broken(error),
                 },
                 // Reads are paused while the window is full, so watch for the close separately.
                 closed = connection.closed(), if !self.flow.has_room() => {
-                    return Ended::Broken(LinkError::Connection(closed));
+                    return AttemptEnd::Broken(LinkError::Connection(closed));
                 }
-                () = self.start.meter.woken() => {}
+                () = self.start.consumed_bytes.woken() => {}
             }
         }
     }
@@ -423,17 +448,17 @@ impl Records<'_> {
 
     /// Queues all complete records. Returns the close code if an end record is found.
     fn split(&mut self) -> Result<Option<CloseCode>, LinkError> {
-        let (intake, peer) = (&self.session.intake, self.session.peer);
+        let (receive_queue, peer) = (&self.session.receive_queue, self.session.peer);
         loop {
             match record::split_front(&mut self.buffer)? {
                 Front::Datums { count, records } => {
                     self.flow.on_received(count, records.len());
                     metrics::received(count, records.len());
-                    intake.deliver(peer, count, Item::Datums(records.into()));
+                    receive_queue.deliver(peer, count, Item::Datums(records.into()));
                 }
                 Front::Control(Control::Gap { missed }) => {
                     self.flow.on_gap(missed);
-                    intake.deliver(peer, missed, Item::Lagged(missed));
+                    receive_queue.deliver(peer, missed, Item::Lagged(missed));
                 }
                 Front::Control(Control::End { code, .. }) => {
                     return Ok(Some(CloseCode::from_code(code)));
@@ -450,10 +475,10 @@ impl Records<'_> {
     }
 
     /// Sends the final acknowledgement and finishes the stream.
-    async fn leave(mut self, ended: Ended) -> Ended {
+    async fn leave(mut self, ended: AttemptEnd) -> AttemptEnd {
         let goodbye = async {
             self.tx
-                .send(&ConsumerMessage::Ack(self.flow.tell()))
+                .send(&ConsumerMessage::Ack(self.flow.next_ack()))
                 .await?;
             self.tx.finish().await
         };

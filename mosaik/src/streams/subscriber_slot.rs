@@ -19,7 +19,7 @@ use crate::{rt, transport::CloseCode};
 /// the consumer for up to the topic's `stall`. [`SubscriberSlot::leave`] releases the slot.
 #[derive(Debug)]
 pub(crate) struct SubscriberSlot {
-    hub: Arc<TopicProducer>,
+    topic_producer: Arc<TopicProducer>,
     cursor: CursorId,
     /// Sequence number of the first datum to read.
     pub(crate) first: u64,
@@ -40,9 +40,9 @@ pub(crate) enum Next {
 }
 
 impl SubscriberSlot {
-    pub(super) fn new(hub: Arc<TopicProducer>, attached: Attached) -> Self {
+    pub(super) fn new(topic_producer: Arc<TopicProducer>, attached: Attached) -> Self {
         Self {
-            hub,
+            topic_producer,
             cursor: attached.cursor,
             first: attached.first,
             wake: attached.wake,
@@ -53,7 +53,7 @@ impl SubscriberSlot {
     /// Appends available batches until `limit` bytes are reached. Each call makes one pass, so
     /// datums written meanwhile form a larger batch for the next call.
     pub(crate) fn read(&self, limit: u64, batches: &mut Vec<Batch>) -> Next {
-        let mut state = self.hub.state();
+        let mut state = self.topic_producer.state();
         if let Some((code, reason)) = state.forced_end(self.cursor) {
             return Next::End(code, reason);
         }
@@ -71,17 +71,17 @@ impl SubscriberSlot {
         if let Some((code, reason)) = state.closing {
             return Next::End(code, reason);
         }
-        state.rest(self.cursor);
+        state.mark_idle(self.cursor);
         Next::Idle
     }
 
     /// Completes when the channel must close early, because it stalled or was replaced.
     pub(crate) async fn forced(&self) -> (CloseCode, &'static str) {
         loop {
-            let changed = self.hub.changed();
+            let changed = self.topic_producer.changed();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if let Some(end) = self.hub.state().forced_end(self.cursor) {
+            if let Some(end) = self.topic_producer.state().forced_end(self.cursor) {
                 return end;
             }
             changed.await;
@@ -89,40 +89,44 @@ impl SubscriberSlot {
     }
 
     /// Records the consumer's received position and consumed bytes.
-    pub(crate) fn ack(&self, received: u64, taken: u64) {
-        if self.hub.state().ack(self.cursor, received, taken) {
-            self.hub.wake_waiting();
+    pub(crate) fn ack(&self, received: u64, consumed: u64) {
+        if self
+            .topic_producer
+            .state()
+            .ack(self.cursor, received, consumed)
+        {
+            self.topic_producer.wake_waiting();
         }
     }
 
     /// The acknowledged position and consumed bytes, for detecting a stall. `None` once the slot is
     /// released.
     pub(crate) fn progress(&self) -> Option<(u64, u64)> {
-        self.hub.state().progress(self.cursor)
+        self.topic_producer.state().progress(self.cursor)
     }
 
     /// Releases the slot. A consumer disconnected for stalling keeps its reservation, because it
     /// did not choose to leave.
     pub(crate) fn leave(self) {
         {
-            let mut state = self.hub.state();
+            let mut state = self.topic_producer.state();
             let channel = state.get_mut(self.cursor);
             if channel.is_some_and(|channel| channel.state == SubscriberState::Connected) {
                 state.remove(self.cursor);
             }
         }
-        self.hub.refresh();
+        self.topic_producer.refresh();
     }
 }
 
 impl Drop for SubscriberSlot {
     fn drop(&mut self) {
-        let until = rt::now() + self.hub.topic().options.stall;
-        let lost = self.hub.state().lose(self.cursor, until);
+        let until = rt::now() + self.topic_producer.topic().options.stall;
+        let lost = self.topic_producer.state().lose(self.cursor, until);
         if let Some(peer) = lost {
             let peer = peer.short();
             info!(%peer, "consumer lost; reserving its slot");
         }
-        self.hub.refresh();
+        self.topic_producer.refresh();
     }
 }

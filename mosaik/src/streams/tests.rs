@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 
 use super::{
-    ChannelState, Consumer, Event, Place, SendError, Streams, TrySendError,
+    ChannelState, Consumer, Event, ReceivedRange, SendError, Streams, TrySendError,
     proto::{
         credit::Ack,
         record::{self, Control},
@@ -117,7 +117,9 @@ impl Bare {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("test deadline exceeded")
+    rt::timeout(DEADLINE, future)
+        .await
+        .expect("test deadline exceeded")
 }
 
 fn frame<T: serde::Serialize>(message: &T) -> Vec<u8> {
@@ -146,7 +148,7 @@ fn datum(value: u64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_producer_survives_whatever_a_consumer_asks() {
+async fn producer_survives_malformed_requests() {
     let fabric = Fabric::default();
     let (producing, streams) = Bare::good(&fabric, &[]).await;
     let (consuming, consumer_streams) = Bare::good(&fabric, &[&producing]).await;
@@ -159,7 +161,7 @@ async fn a_producer_survives_whatever_a_consumer_asks() {
     let ack_first = frame(&ConsumerMessage::Ack(Ack {
         received: 1,
         limit: 1,
-        taken: 0,
+        consumed: 0,
     }));
     let bad_schema = frame(&ConsumerMessage::Subscribe(Subscribe {
         topic: TopicId::from_name(TOPIC),
@@ -204,7 +206,7 @@ async fn a_producer_survives_whatever_a_consumer_asks() {
         let ack = ConsumerMessage::Ack(Ack {
             received,
             limit,
-            taken: limit,
+            consumed: limit,
         });
         link.tx.send(&ack).await.unwrap();
     }
@@ -227,7 +229,7 @@ async fn stop(node: &Bare, streams: &Streams) {
 
 /// The producer learns the final position even if the consumer's node stops right after receiving.
 #[tokio::test]
-async fn who_stops_has_acknowledged_what_it_received() {
+async fn stopping_consumer_sends_final_ack() {
     for drops in [true, false] {
         let fabric = Fabric::default();
         let (producing, streams) = Bare::good(&fabric, &[]).await;
@@ -244,7 +246,7 @@ async fn who_stops_has_acknowledged_what_it_received() {
         let held = (!drops).then_some(consumer);
         within(stop(&consuming, &consumer_streams)).await;
         within(producer.when().subscribed().not()).await;
-        let place = Place {
+        let place = ReceivedRange {
             first: 0,
             received: 3,
             open: false,
@@ -279,7 +281,7 @@ async fn flush_after_lost_consumer_reports_datums_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_and_does_not_read_the_answer_is_given_up() {
+async fn unread_response_times_out() {
     let fabric = Fabric::default();
     let (producing, streams) = Bare::good(&fabric, &[]).await;
     let _producer = streams.topic::<u64>(TOPIC).produce();
@@ -344,7 +346,7 @@ async fn state(consumer: &Consumer<u64>, peer: &Bare, wanted: impl Fn(&ChannelSt
 }
 
 #[tokio::test]
-async fn a_consumer_names_what_a_faulty_producer_answers_and_serves_the_others() {
+async fn faulty_producer_is_reported_and_isolated() {
     let accept = frame(&ProducerMessage::Accept(Accept {
         epoch: 1,
         first: 0,
@@ -374,7 +376,7 @@ async fn a_consumer_names_what_a_faulty_producer_answers_and_serves_the_others()
 }
 
 #[tokio::test]
-async fn a_datum_that_cannot_be_decoded_is_reported_in_its_place() {
+async fn undecodable_datum_is_reported_as_gap() {
     let accept = frame(&ProducerMessage::Accept(Accept {
         epoch: 1,
         first: 0,
@@ -421,7 +423,7 @@ async fn a_datum_that_cannot_be_decoded_is_reported_in_its_place() {
 }
 
 #[tokio::test]
-async fn a_producer_that_ignores_its_credit_fills_no_more_than_the_window() {
+async fn producer_ignoring_credit_is_bounded_by_window() {
     const WINDOW: usize = 64 * 1024;
     let fabric = Fabric::default();
     let accept = frame(&ProducerMessage::Accept(Accept {
@@ -453,7 +455,7 @@ async fn a_producer_that_ignores_its_credit_fills_no_more_than_the_window() {
 }
 
 #[tokio::test]
-async fn producer_beyond_the_limit_is_refused_with_the_reason() {
+async fn producer_over_topic_limit_is_refused() {
     let (_bare, streams) = Bare::good(&Fabric::default(), &[]).await;
     let produce = |i: usize| streams.topic::<u64>(format!("topic {i}")).produce();
     let producers: Vec<_> = (0..MAX_TOPICS).map(produce).collect();

@@ -6,7 +6,8 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     declare::{
-        self, Fingerprint, Known, Schema, SchemaError, SchemaSource, TopicDecl, TopicOptions, once,
+        self, Fingerprint, Schema, SchemaError, SchemaSource, TopicDecl, TopicOptions, TypeCache,
+        once,
     },
     discovery::MAX_LISTED,
     id::TopicId,
@@ -169,13 +170,15 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
 
 /// Traces each type once.
 fn traced<T: DeserializeOwned + 'static>() -> Result<Schema, SchemaError> {
-    static TRACED: LazyLock<Known<Result<Schema, SchemaError>>> = LazyLock::new(Known::default);
+    static TRACED: LazyLock<TypeCache<Result<Schema, SchemaError>>> =
+        LazyLock::new(TypeCache::default);
     once(&TRACED, TypeId::of::<T>(), Schema::trace::<T>)
 }
 
 /// Checks, once per type, that the wire format supports a type with a stated schema.
 fn checked<T: DeserializeOwned + 'static>() -> Result<(), SchemaError> {
-    static CHECKED: LazyLock<Known<Result<(), SchemaError>>> = LazyLock::new(Known::default);
+    static CHECKED: LazyLock<TypeCache<Result<(), SchemaError>>> =
+        LazyLock::new(TypeCache::default);
     once(&CHECKED, TypeId::of::<T>(), Schema::check_stated::<T>)
 }
 
@@ -232,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_with_aliases_match_those_of_the_first_release() {
+    fn aliased_topics_match_first_release() {
         let ours = topic::<Order>();
         let released = ours.schema.clone().map(|schema| schema.encode());
         let released = released.map(|schema| Schema::decode(&schema).unwrap());

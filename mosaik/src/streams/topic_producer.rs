@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 #[cfg(any(feature = "cli", test))]
-use super::channels::Place;
+use super::channels::ReceivedRange;
 use super::{
     channels::{Channels, Identity},
     condition::{Status, Subscriber},
@@ -24,7 +24,7 @@ use super::{
     },
     subscriber_slot::SubscriberSlot,
     topic::Topic,
-    writing::Writing,
+    writing::DatumEncoder,
 };
 use crate::{
     rt::{self, Instant, watch},
@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Consumers acknowledge every `capacity / ACK_DIVISOR` datums.
-const ACK_PART: usize = 8;
+const ACK_DIVISOR: usize = 8;
 
 /// The producers of a topic on this node.
 #[derive(Debug)]
@@ -85,13 +85,13 @@ impl TopicProducer {
 
     /// The number of datums after which a consumer should acknowledge.
     pub(crate) fn ack_every(&self) -> u64 {
-        (self.topic.options.capacity / ACK_PART).max(1) as u64
+        (self.topic.options.capacity / ACK_DIVISOR).max(1) as u64
     }
 
     pub(crate) fn try_push<T: Serialize>(
         &self,
         datum: &T,
-        writing: &Writing,
+        writing: &DatumEncoder,
     ) -> Result<(), Refusal> {
         if let Some(reason) = &self.refused {
             return Err(Refusal::Refused(reason.clone()));
@@ -135,9 +135,9 @@ impl TopicProducer {
 
     /// Registers a writer as waiting for room. The `stall` timer keeps running while the guard
     /// lives.
-    pub(crate) fn wait(&self) -> Waiting<'_> {
+    pub(crate) fn wait(&self) -> BlockedWriter<'_> {
         self.state().waiting += 1;
-        Waiting(self)
+        BlockedWriter(self)
     }
 
     /// Completes on the next state change. Enable the future before checking the state.
@@ -175,7 +175,7 @@ impl TopicProducer {
         self: &Arc<Self>,
         consumer: Identity,
         resume: Option<Position>,
-        meter: Option<Arc<ConsumedBytes>>,
+        consumed_bytes: Option<Arc<ConsumedBytes>>,
     ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
@@ -184,13 +184,13 @@ impl TopicProducer {
             if let (Some(closing), None) = (state.closing, resume) {
                 return Err(closing);
             }
-            if !state.has_seat_for(consumer, self.topic.options.max_consumers) {
+            if !state.has_slot_for(consumer, self.topic.options.max_consumers) {
                 return Err((
                     CloseCode::NoCapacity,
                     "the producer serves as many consumers as it may",
                 ));
             }
-            state.attach(consumer, resume, meter)
+            state.attach(consumer, resume, consumed_bytes)
         };
         self.refresh();
         Ok(SubscriberSlot::new(self.clone(), attached))
@@ -240,7 +240,7 @@ impl TopicProducer {
 
     /// The ranges received by current and recently departed consumers.
     #[cfg(any(feature = "cli", test))]
-    pub(crate) fn places(&self) -> Vec<Place> {
+    pub(crate) fn places(&self) -> Vec<ReceivedRange> {
         self.state().places()
     }
 
@@ -293,9 +293,9 @@ impl TopicProducer {
 
 /// A writer that waits for room.
 #[derive(Debug)]
-pub(crate) struct Waiting<'a>(&'a TopicProducer);
+pub(crate) struct BlockedWriter<'a>(&'a TopicProducer);
 
-impl Drop for Waiting<'_> {
+impl Drop for BlockedWriter<'_> {
     fn drop(&mut self) {
         self.0.state().waited();
     }
@@ -307,7 +307,9 @@ pub(crate) enum Refusal {
     /// Too few consumers.
     Offline,
     /// The ring is full. The slowest consumer is disconnected if it is still stalled at `deadline`.
-    Full { deadline: Instant },
+    Full {
+        deadline: Instant,
+    },
     Closed,
     /// The handle was refused from the start.
     Refused(String),
@@ -324,14 +326,14 @@ mod tests {
         declare::TopicOptions,
         id::PeerId,
         streams::{
-            closed_producers::{ClosedProducers, Found},
+            closed_producers::{ClosedProducers, ProducerLookup},
             info::ChannelState,
             subscriber_slot::Next,
         },
         transport::SHORT_BREAK,
     };
 
-    fn hub(max_consumers: usize, online_when: usize) -> Arc<TopicProducer> {
+    fn topic_producer(max_consumers: usize, online_when: usize) -> Arc<TopicProducer> {
         let mut topic = Topic::raw("test");
         topic.options = TopicOptions {
             max_consumers,
@@ -341,8 +343,8 @@ mod tests {
         Arc::new(TopicProducer::new(Arc::new(topic), None))
     }
 
-    fn push(hub: &TopicProducer, datum: u64) -> Result<(), Refusal> {
-        hub.try_push(&datum, &Writing::default())
+    fn push(topic_producer: &TopicProducer, datum: u64) -> Result<(), Refusal> {
+        topic_producer.try_push(&datum, &DatumEncoder::default())
     }
 
     fn of(peer: u8, consumer: u64) -> Identity {
@@ -350,52 +352,66 @@ mod tests {
         Identity { peer, consumer }
     }
 
-    fn at(hub: &TopicProducer, next: u64) -> Option<Position> {
-        let epoch = hub.epoch();
+    fn at(topic_producer: &TopicProducer, next: u64) -> Option<Position> {
+        let epoch = topic_producer.epoch();
         Some(Position { epoch, next })
     }
 
     #[tokio::test]
-    async fn a_consumer_that_comes_back_finds_its_own_seat_at_a_full_table() {
-        let hub = hub(1, 1);
-        let first = hub.attach(of(1, 7), None, None).unwrap();
-        push(&hub, 1).unwrap();
+    async fn reconnect_at_consumer_limit_reuses_slot() {
+        let topic_producer = topic_producer(1, 1);
+        let first = topic_producer.attach(of(1, 7), None, None).unwrap();
+        push(&topic_producer, 1).unwrap();
         // The consumer notices the lost connection before the producer does.
-        let again = hub.attach(of(1, 7), at(&hub, 0), None).unwrap();
+        let again = topic_producer
+            .attach(of(1, 7), at(&topic_producer, 0), None)
+            .unwrap();
         assert_eq!(again.first, 0, "nothing is missed");
         assert!(
-            hub.attach(of(2, 1), None, None).is_err(),
+            topic_producer.attach(of(2, 1), None, None).is_err(),
             "all slots are in use"
         );
         drop(first);
-        assert_eq!(hub.status().borrow().subscribers.len(), 1);
+        assert_eq!(topic_producer.status().borrow().subscribers.len(), 1);
         again.leave();
-        assert!(!hub.status().borrow().online);
-        assert!(matches!(push(&hub, 2), Err(Refusal::Offline)));
+        assert!(!topic_producer.status().borrow().online);
+        assert!(matches!(push(&topic_producer, 2), Err(Refusal::Offline)));
     }
 
     #[tokio::test]
-    async fn seats_that_are_only_kept_give_way_and_do_not_pile_up() {
-        let hub = hub(4, 0);
+    async fn reserved_slots_are_evicted_at_limit() {
+        let topic_producer = topic_producer(4, 0);
         for consumer in 0..100 {
-            drop(hub.attach(of(1, consumer), None, None).unwrap());
-            assert!(hub.channels().len() <= 4);
+            drop(topic_producer.attach(of(1, consumer), None, None).unwrap());
+            assert!(topic_producer.channels().len() <= 4);
         }
-        let seats: Vec<_> = (0..4).map(|n| hub.attach(of(2, n), None, None)).collect();
-        assert!(seats.iter().all(Result::is_ok));
-        assert!(hub.attach(of(3, 0), None, None).is_err());
-        assert_eq!(hub.state().idle(), 0);
+        let slots: Vec<_> = (0..4)
+            .map(|n| topic_producer.attach(of(2, n), None, None))
+            .collect();
+        assert!(slots.iter().all(Result::is_ok));
+        assert!(topic_producer.attach(of(3, 0), None, None).is_err());
+        assert_eq!(topic_producer.state().idle(), 0);
         let mut batches = vec![];
-        for seat in seats.iter().flatten() {
-            assert!(matches!(seat.read(1, &mut batches), Next::Idle));
-            assert!(matches!(seat.read(1, &mut batches), Next::Idle));
+        for slot in slots.iter().flatten() {
+            assert!(matches!(slot.read(1, &mut batches), Next::Idle));
+            assert!(matches!(slot.read(1, &mut batches), Next::Idle));
         }
-        assert_eq!(hub.state().idle(), 4, "each channel is listed once");
-        drop(seats);
+        assert_eq!(
+            topic_producer.state().idle(),
+            4,
+            "each channel is listed once"
+        );
+        drop(slots);
         tokio::time::pause();
         tokio::time::advance(TopicOptions::DEFAULT.stall * 2).await;
-        hub.sweep();
-        assert_eq!((hub.channels().len(), hub.state().idle()), (0, 0));
+        topic_producer.sweep();
+        assert_eq!(
+            (
+                topic_producer.channels().len(),
+                topic_producer.state().idle()
+            ),
+            (0, 0)
+        );
     }
 
     const STALL: Duration = Duration::from_secs(1);
@@ -412,140 +428,165 @@ mod tests {
         Arc::new(TopicProducer::new(Arc::new(topic), None))
     }
 
-    fn fill(hub: &TopicProducer) {
-        while push(hub, 0).is_ok() {}
+    fn fill(topic_producer: &TopicProducer) {
+        while push(topic_producer, 0).is_ok() {}
     }
 
-    fn read(seat: &SubscriberSlot) -> (u64, Next) {
+    fn read(slot: &SubscriberSlot) -> (u64, Next) {
         let mut batches = vec![];
-        let mut next = seat.read(u64::MAX, &mut batches);
+        let mut next = slot.read(u64::MAX, &mut batches);
         if matches!(next, Next::Go) {
-            next = seat.read(u64::MAX, &mut batches);
+            next = slot.read(u64::MAX, &mut batches);
         }
         (batches.iter().map(|batch| batch.count).sum(), next)
     }
 
     #[track_caller]
-    fn check(hub: &TopicProducer, states: &[ChannelState]) {
-        let channels = hub.channels();
+    fn check(topic_producer: &TopicProducer, states: &[ChannelState]) {
+        let channels = topic_producer.channels();
         let found: Vec<_> = channels.into_iter().map(|channel| channel.state).collect();
         assert_eq!(found, states);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_consumer_whose_program_takes_something_is_not_cut() {
-        let hub = small();
-        let meter = Arc::new(ConsumedBytes::default());
-        let remote = hub.attach(of(1, 1), None, None).unwrap();
-        let local = hub.attach(of(2, 1), None, Some(meter.clone())).unwrap();
-        fill(&hub);
-        let _waiting = hub.wait();
-        for taken in 1..20 {
+    async fn progressing_consumer_is_not_cut() {
+        let topic_producer = small();
+        let consumed_bytes = Arc::new(ConsumedBytes::default());
+        let remote = topic_producer.attach(of(1, 1), None, None).unwrap();
+        let local = topic_producer
+            .attach(of(2, 1), None, Some(consumed_bytes.clone()))
+            .unwrap();
+        fill(&topic_producer);
+        let _waiting = topic_producer.wait();
+        for consumed in 1..20 {
             tokio::time::advance(STALL * 9 / 10).await;
             // The window is full, so no datum arrives, but the application keeps reading.
-            remote.ack(0, taken);
-            meter.take(1);
-            assert!(matches!(push(&hub, 0), Err(Refusal::Full { .. })));
-            check(&hub, &[ChannelState::Connected, ChannelState::Connected]);
+            remote.ack(0, consumed);
+            consumed_bytes.take(1);
+            assert!(matches!(
+                push(&topic_producer, 0),
+                Err(Refusal::Full { .. })
+            ));
+            check(
+                &topic_producer,
+                &[ChannelState::Connected, ChannelState::Connected],
+            );
         }
         tokio::time::advance(STALL).await;
-        meter.take(1);
-        assert!(matches!(push(&hub, 0), Err(Refusal::Full { .. })));
-        check(&hub, &[ChannelState::Cut, ChannelState::Connected]);
+        consumed_bytes.take(1);
+        assert!(matches!(
+            push(&topic_producer, 0),
+            Err(Refusal::Full { .. })
+        ));
+        check(
+            &topic_producer,
+            &[ChannelState::Cut, ChannelState::Connected],
+        );
         tokio::time::advance(STALL).await;
-        push(&hub, 0).unwrap();
-        check(&hub, &[ChannelState::Cut, ChannelState::Cut]);
+        push(&topic_producer, 0).unwrap();
+        check(&topic_producer, &[ChannelState::Cut, ChannelState::Cut]);
         drop((remote, local));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_time_in_which_somebody_waits_counts_as_stall() {
-        let hub = small();
-        let _seat = hub.attach(of(1, 1), None, None).unwrap();
-        fill(&hub);
+    async fn stall_timer_runs_only_while_writer_waits() {
+        let topic_producer = small();
+        let _seat = topic_producer.attach(of(1, 1), None, None).unwrap();
+        fill(&topic_producer);
         // A send is cancelled, followed by a long idle period.
-        let waiting = hub.wait();
+        let waiting = topic_producer.wait();
         tokio::time::advance(STALL / 2).await;
-        assert!(push(&hub, 0).is_err());
+        assert!(push(&topic_producer, 0).is_err());
         drop(waiting);
         tokio::time::advance(STALL * 10).await;
-        assert!(matches!(push(&hub, 0), Err(Refusal::Full { .. })));
-        check(&hub, &[ChannelState::Connected]);
+        assert!(matches!(
+            push(&topic_producer, 0),
+            Err(Refusal::Full { .. })
+        ));
+        check(&topic_producer, &[ChannelState::Connected]);
         // A writer that keeps retrying counts as waiting.
         for _ in 0..10 {
             tokio::time::advance(STALL / 10).await;
-            check(&hub, &[ChannelState::Connected]);
-            drop(push(&hub, 0));
+            check(&topic_producer, &[ChannelState::Connected]);
+            drop(push(&topic_producer, 0));
         }
-        check(&hub, &[ChannelState::Cut]);
+        check(&topic_producer, &[ChannelState::Cut]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cut_consumer_that_is_soon_back_misses_only_what_had_to_go() {
-        let hub = small();
-        let slow = hub.attach(of(1, 1), None, None).unwrap();
-        fill(&hub);
-        let _waiting = hub.wait();
+    async fn cut_consumer_misses_only_evicted_datums() {
+        let topic_producer = small();
+        let slow = topic_producer.attach(of(1, 1), None, None).unwrap();
+        fill(&topic_producer);
+        let _waiting = topic_producer.wait();
         tokio::time::advance(STALL).await;
-        assert_eq!(hub.buffered_bytes(), 4 * 5);
-        hub.state().cut_stalled(STALL);
-        check(&hub, &[ChannelState::Cut]);
-        assert!(hub.is_flushed(4), "flush ignores a cut consumer");
+        assert_eq!(topic_producer.buffered_bytes(), 4 * 5);
+        topic_producer.state().cut_stalled(STALL);
+        check(&topic_producer, &[ChannelState::Cut]);
+        assert!(topic_producer.is_flushed(4), "flush ignores a cut consumer");
         assert!(matches!(read(&slow).1, Next::End(CloseCode::TooSlow, _)));
         slow.leave();
-        check(&hub, &[ChannelState::Cut]);
-        let place = Place {
+        check(&topic_producer, &[ChannelState::Cut]);
+        let place = ReceivedRange {
             first: 0,
             received: 0,
             open: true,
         };
-        assert_eq!(hub.places(), [place]);
-        let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
+        assert_eq!(topic_producer.places(), [place]);
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, 0), None)
+            .unwrap();
         assert_eq!((back.first, read(&back).0), (0, 4), "nothing was evicted");
         tokio::time::advance(STALL).await;
-        push(&hub, 0).unwrap();
+        push(&topic_producer, 0).unwrap();
         back.leave();
-        check(&hub, &[ChannelState::Cut]);
-        let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
+        check(&topic_producer, &[ChannelState::Cut]);
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, 0), None)
+            .unwrap();
         assert_eq!((back.first, read(&back).0), (4, 1), "four were evicted");
         tokio::time::advance(STALL * 2).await;
-        hub.sweep();
-        check(&hub, &[ChannelState::Connected]);
+        topic_producer.sweep();
+        check(&topic_producer, &[ChannelState::Connected]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn lost_consumer_finds_what_there_was_room_for() {
-        let hub = small();
+    async fn lost_consumer_resumes_from_buffered_datums() {
+        let topic_producer = small();
         let expire = async |kept| {
             tokio::time::advance(kept).await;
-            hub.sweep();
-            check(&hub, &[]);
+            topic_producer.sweep();
+            check(&topic_producer, &[]);
         };
-        drop(hub.attach(of(1, 1), None, None).unwrap());
-        push(&hub, 0).unwrap();
+        drop(topic_producer.attach(of(1, 1), None, None).unwrap());
+        push(&topic_producer, 0).unwrap();
         expire(STALL).await;
-        (0..3).for_each(|_| push(&hub, 0).unwrap());
-        let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
+        (0..3).for_each(|_| push(&topic_producer, 0).unwrap());
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, 0), None)
+            .unwrap();
         assert_eq!((back.first, read(&back).0), (0, 4), "all fits");
         drop(back);
         expire(STALL).await;
-        push(&hub, 0).unwrap();
-        let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
+        push(&topic_producer, 0).unwrap();
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, 0), None)
+            .unwrap();
         assert_eq!((back.first, read(&back).0), (4, 1), "four were evicted");
         drop(back);
         expire(STALL).await;
-        assert!(hub.buffered_bytes() > 0 && !hub.is_empty());
+        assert!(topic_producer.buffered_bytes() > 0 && !topic_producer.is_empty());
         expire(SHORT_BREAK).await;
-        assert!(hub.buffered_bytes() == 0 && hub.is_empty());
+        assert!(topic_producer.buffered_bytes() == 0 && topic_producer.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn flush_gives_a_lost_consumer_up_only_if_datums_are_lost_with_it() {
+    async fn flush_releases_lost_slot_only_on_data_loss() {
         for has_other in [true, false] {
-            let hub = small();
-            let lost = hub.attach(of(1, 1), None, None).unwrap();
-            let other = hub.attach(of(2, 1), None, None).unwrap();
-            push(&hub, 0).unwrap();
+            let topic_producer = small();
+            let lost = topic_producer.attach(of(1, 1), None, None).unwrap();
+            let other = topic_producer.attach(of(2, 1), None, None).unwrap();
+            push(&topic_producer, 0).unwrap();
             assert_eq!(read(&other).0, 1);
             drop(lost);
             if has_other {
@@ -554,132 +595,163 @@ mod tests {
                 other.leave();
             }
             tokio::time::advance(STALL).await;
-            hub.sweep();
-            assert!(hub.is_flushed(1));
-            assert_eq!(hub.undelivered_before(1), u64::from(!has_other));
-            let back = hub.attach(of(1, 1), at(&hub, 0), None).unwrap();
+            topic_producer.sweep();
+            assert!(topic_producer.is_flushed(1));
+            assert_eq!(topic_producer.undelivered_before(1), u64::from(!has_other));
+            let back = topic_producer
+                .attach(of(1, 1), at(&topic_producer, 0), None)
+                .unwrap();
             assert_eq!(read(&back).0, u64::from(has_other));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn datums_without_surviving_consumer_are_undelivered() {
-        let hub = small();
-        let send = |count: usize| (0..count).for_each(|_| push(&hub, 0).unwrap());
+        let topic_producer = small();
+        let send = |count: usize| (0..count).for_each(|_| push(&topic_producer, 0).unwrap());
         let give_up = async || {
             tokio::time::advance(STALL).await;
-            hub.sweep();
-            hub.undelivered_before(hub.next())
+            topic_producer.sweep();
+            topic_producer.undelivered_before(topic_producer.next())
         };
         send(1);
-        assert_eq!(hub.undelivered(), 0, "nobody was connected");
-        let lost = hub.attach(of(1, 1), None, None).unwrap();
+        assert_eq!(topic_producer.undelivered(), 0, "nobody was connected");
+        let lost = topic_producer.attach(of(1, 1), None, None).unwrap();
         send(2);
         drop(lost);
         send(1);
-        assert_eq!(hub.undelivered(), 0, "the consumer may come back");
+        assert_eq!(
+            topic_producer.undelivered(),
+            0,
+            "the consumer may come back"
+        );
         assert_eq!(give_up().await, 2, "the last was sent to nobody");
 
         let (lost, other) = (
-            hub.attach(of(1, 1), None, None),
-            hub.attach(of(2, 1), None, None),
+            topic_producer.attach(of(1, 1), None, None),
+            topic_producer.attach(of(2, 1), None, None),
         );
         let (lost, other) = (lost.unwrap(), other.unwrap());
         send(3);
         assert_eq!(read(&other).0, 3);
-        other.ack(hub.next() - 1, 0);
+        other.ack(topic_producer.next() - 1, 0);
         drop(lost);
         assert_eq!(give_up().await, 2, "another consumer may get the last");
         other.leave();
-        assert_eq!(hub.undelivered_before(hub.next()), 3);
+        assert_eq!(topic_producer.undelivered_before(topic_producer.next()), 3);
 
-        let lost = hub.attach(of(1, 1), None, None).unwrap();
+        let lost = topic_producer.attach(of(1, 1), None, None).unwrap();
         send(2);
         assert_eq!(read(&lost).0, 2);
         drop(lost);
-        let back = hub.attach(of(1, 1), at(&hub, hub.next()), None).unwrap();
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, topic_producer.next()), None)
+            .unwrap();
         back.leave();
-        assert_eq!(hub.undelivered(), 3, "received but unacknowledged datums are not lost");
+        assert_eq!(
+            topic_producer.undelivered(),
+            3,
+            "received but unacknowledged datums are not lost"
+        );
 
-        let _cut = hub.attach(of(1, 1), None, None).unwrap();
-        fill(&hub);
-        let _waiting = hub.wait();
+        let _cut = topic_producer.attach(of(1, 1), None, None).unwrap();
+        fill(&topic_producer);
+        let _waiting = topic_producer.wait();
         tokio::time::advance(STALL).await;
-        hub.state().cut_stalled(STALL);
-        check(&hub, &[ChannelState::Cut]);
+        topic_producer.state().cut_stalled(STALL);
+        check(&topic_producer, &[ChannelState::Cut]);
         assert_eq!(give_up().await, 3, "a cut consumer is reported separately");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_hub_that_has_closed_serves_the_places_it_keeps() {
-        let hub = small();
-        let lost = hub.attach(of(1, 1), None, None).unwrap();
-        let cut = hub.attach(of(2, 1), None, None).unwrap();
-        push(&hub, 0).unwrap();
+    async fn closed_producer_serves_reserved_slots() {
+        let topic_producer = small();
+        let lost = topic_producer.attach(of(1, 1), None, None).unwrap();
+        let cut = topic_producer.attach(of(2, 1), None, None).unwrap();
+        push(&topic_producer, 0).unwrap();
         assert_eq!(read(&lost).0, 1);
         drop(lost);
-        fill(&hub);
-        let last = hub.next();
-        hub.close(CloseCode::Done, "dropped");
-        assert!(hub.attach(of(3, 1), None, None).is_err(), "new consumers are refused");
-        let back = hub.attach(of(1, 1), at(&hub, 1), None).unwrap();
+        fill(&topic_producer);
+        let last = topic_producer.next();
+        topic_producer.close(CloseCode::Done, "dropped");
+        assert!(
+            topic_producer.attach(of(3, 1), None, None).is_err(),
+            "new consumers are refused"
+        );
+        let back = topic_producer
+            .attach(of(1, 1), at(&topic_producer, 1), None)
+            .unwrap();
         let (count, next) = read(&back);
         assert_eq!(count, last - 1);
         assert!(matches!(next, Next::End(CloseCode::Done, _)));
         back.ack(last, 0);
-        hub.sweep();
+        topic_producer.sweep();
         tokio::time::advance(STALL).await;
-        hub.sweep();
-        check(&hub, &[ChannelState::Cut, ChannelState::Connected]);
+        topic_producer.sweep();
+        check(
+            &topic_producer,
+            &[ChannelState::Cut, ChannelState::Connected],
+        );
         assert_eq!(cut.progress(), Some((0, 0)));
         back.leave();
         tokio::time::advance(STALL).await;
-        hub.sweep();
-        assert!(hub.is_empty());
-        assert_eq!(
-            cut.progress(),
-            None,
-            "a released slot reports no progress"
-        );
+        topic_producer.sweep();
+        assert!(topic_producer.is_empty());
+        assert_eq!(cut.progress(), None, "a released slot reports no progress");
         cut.leave();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_ended_is_served_from_its_remains_and_then_known_by_its_length() {
-        let hub = small();
-        let resume = at(&hub, 0).unwrap();
-        let mut past = ClosedProducers::default();
-        let topic = hub.topic().id;
-        drop(hub.attach(of(1, 1), None, None).unwrap());
-        fill(&hub);
-        let last = hub.next();
-        hub.close(CloseCode::Done, "dropped");
-        past.push(hub.clone());
-        assert!(matches!(past.find(&topic, resume), Found::Hub(_)));
+    async fn closed_producer_keeps_datums_then_only_length() {
+        let topic_producer = small();
+        let resume = at(&topic_producer, 0).unwrap();
+        let mut closed_producers = ClosedProducers::default();
+        let topic = topic_producer.topic().id;
+        drop(topic_producer.attach(of(1, 1), None, None).unwrap());
+        fill(&topic_producer);
+        let last = topic_producer.next();
+        topic_producer.close(CloseCode::Done, "dropped");
+        closed_producers.push(topic_producer.clone());
+        assert!(matches!(
+            closed_producers.find(&topic, resume),
+            ProducerLookup::Serving(_)
+        ));
         let other = Position { epoch: 0, next: 0 };
-        assert!(matches!(past.find(&topic, other), Found::Nothing));
+        assert!(matches!(
+            closed_producers.find(&topic, other),
+            ProducerLookup::Nothing
+        ));
         for kept in [STALL, SHORT_BREAK] {
-            assert!(matches!(past.find(&topic, resume), Found::Hub(_)));
+            assert!(matches!(
+                closed_producers.find(&topic, resume),
+                ProducerLookup::Serving(_)
+            ));
             tokio::time::advance(kept).await;
-            hub.sweep();
-            past.sweep();
+            topic_producer.sweep();
+            closed_producers.sweep();
         }
-        assert!(past.hubs().is_empty());
-        let Found::Over { next } = past.find(&topic, resume) else {
+        assert!(closed_producers.topic_producers().is_empty());
+        let ProducerLookup::EpochEnded { next } = closed_producers.find(&topic, resume) else {
             panic!("the sequence length must be remembered");
         };
         assert_eq!(next, last);
-        let all = at(&hub, last).unwrap();
-        assert!(matches!(past.find(&topic, all), Found::Nothing));
+        let all = at(&topic_producer, last).unwrap();
+        assert!(matches!(
+            closed_producers.find(&topic, all),
+            ProducerLookup::Nothing
+        ));
         // The number of retained producers is bounded.
         for _ in 0..2_000 {
-            let hub = small();
-            drop(hub.attach(of(1, 1), None, None).unwrap());
-            fill(&hub);
-            hub.close(CloseCode::Done, "dropped");
-            past.push(hub);
+            let topic_producer = small();
+            drop(topic_producer.attach(of(1, 1), None, None).unwrap());
+            fill(&topic_producer);
+            topic_producer.close(CloseCode::Done, "dropped");
+            closed_producers.push(topic_producer);
         }
-        assert_eq!(past.hubs().len(), 64);
-        assert!(matches!(past.find(&topic, resume), Found::Nothing));
+        assert_eq!(closed_producers.topic_producers().len(), 64);
+        assert!(matches!(
+            closed_producers.find(&topic, resume),
+            ProducerLookup::Nothing
+        ));
     }
 }

@@ -8,19 +8,19 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    declare::{Known, Schema, SchemaError, once},
+    declare::{Schema, SchemaError, TypeCache, once},
     wire::{self, EncodeError, ReadBack, Rules},
 };
 
 /// The encoding rules for one type. The default is plain postcard.
 #[derive(Debug, Default)]
-pub(crate) struct Writing {
+pub(crate) struct DatumEncoder {
     rules: Rules,
     /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
     read_back: Option<ReadBack>,
 }
 
-impl Writing {
+impl DatumEncoder {
     /// Returns the encoder for `T`, computed once per type. A type with a stated schema is traced
     /// with only a few samples.
     ///
@@ -30,8 +30,8 @@ impl Writing {
     where
         T: Serialize + DeserializeOwned + 'static,
     {
-        static FOUND: LazyLock<Known<Result<Arc<Writing>, SchemaError>>> =
-            LazyLock::new(Known::default);
+        static FOUND: LazyLock<TypeCache<Result<Arc<DatumEncoder>, SchemaError>>> =
+            LazyLock::new(TypeCache::default);
         once(&FOUND, TypeId::of::<T>(), || {
             let (schema, rules) = Schema::trace_written::<T>(is_stated);
             if let Err(error) = schema
@@ -93,9 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn datums_of_a_type_without_a_schema_are_read_back() {
+    fn untraced_type_is_read_back() {
         type Datum = (Code, Side, HashMap<u8, u8>);
-        let writing = Writing::of::<Datum>(false).unwrap();
+        let writing = DatumEncoder::of::<Datum>(false).unwrap();
         let write = |side| {
             let fees = (0..50).map(|n| (n, n + 100));
             let datum: Datum = (Code("XNAS".into()), side, fees.collect());
@@ -113,8 +113,8 @@ mod tests {
     }
 
     #[test]
-    fn datums_of_a_type_with_a_schema_are_not_read_back() {
-        let writing = Writing::of::<Side>(false).unwrap();
+    fn traced_type_is_not_read_back() {
+        let writing = DatumEncoder::of::<Side>(false).unwrap();
         assert!(writing.read_back.is_none());
         let mut out = Vec::new();
         writing.write(&Side::Cancel, &mut out).unwrap();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn types_with_a_stated_schema_may_panic_on_samples() {
+    fn stated_schema_tolerates_sample_panics() {
         /// Panics when serializing zero. `Port` below panics when deserializing most strings.
         #[derive(Debug, PartialEq)]
         struct Level(u8);
@@ -155,7 +155,7 @@ mod tests {
         ) {
             Schema::check_stated::<T>().unwrap();
             let mut out = Vec::new();
-            let writing = Writing::of::<T>(true).unwrap();
+            let writing = DatumEncoder::of::<T>(true).unwrap();
             writing.write(&datum, &mut out).unwrap();
             assert_eq!(wire::decode(&out), Ok(datum));
         }

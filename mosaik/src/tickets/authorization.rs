@@ -13,10 +13,10 @@ use crate::{
 };
 
 /// How long to wait for a requesting peer to appear in the catalog.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bounds on the delay before rechecking tickets, because the wall clock may be adjusted.
-const LONGEST: Duration = Duration::from_secs(30);
-const SHORTEST: Duration = Duration::from_millis(10);
+const MAX_RECHECK_DELAY: Duration = Duration::from_secs(30);
+const MIN_RECHECK_DELAY: Duration = Duration::from_millis(10);
 
 /// The result of a successful check of a peer's tickets.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl Authorization {
                 }
             }
         };
-        let known = rt::timeout(PATIENCE, known).await;
+        let known = rt::timeout(CATALOG_TIMEOUT, known).await;
         known.unwrap_or(Err(NotAdmitted::Unknown))
     }
 
@@ -111,7 +111,7 @@ impl Authorization {
                         return pending().await;
                     }
                 }
-                () = look_at(self.until) => {}
+                () = sleep_until_recheck(self.until) => {}
             }
         }
     }
@@ -119,9 +119,9 @@ impl Authorization {
 
 /// Sleeps until tickets should be rechecked. `then` is the next time that a ticket expires or
 /// becomes valid.
-pub(crate) async fn look_at(then: Option<SystemTime>) {
+pub(crate) async fn sleep_until_recheck(then: Option<SystemTime>) {
     match then {
-        Some(then) => rt::sleep(until(then).clamp(SHORTEST, LONGEST)).await,
+        Some(then) => rt::sleep(until(then).clamp(MIN_RECHECK_DELAY, MAX_RECHECK_DELAY)).await,
         None => pending().await,
     }
 }

@@ -174,8 +174,8 @@ impl Parties {
         audience: Option<&str>,
     ) -> Result<(), Fault> {
         let subject = self.sub.as_deref().ok_or(Fault::Missing("sub"))?;
-        let is_from = is_asked(self.iss.as_ref(), issuer).ok_or(Fault::Missing("iss"))?;
-        let is_for = is_asked(self.aud.as_ref(), audience).ok_or(Fault::Missing("aud"))?;
+        let is_from = claim_matches(self.iss.as_ref(), issuer).ok_or(Fault::Missing("iss"))?;
+        let is_for = claim_matches(self.aud.as_ref(), audience).ok_or(Fault::Missing("aud"))?;
         if subject != holder.to_string() {
             return Err(Fault::Subject);
         }
@@ -196,7 +196,7 @@ impl Parties {
 
 /// Whether the claim contains the required name, if any. `None` if a required claim is missing or
 /// malformed.
-fn is_asked(claim: Option<&Value>, asked: Option<&str>) -> Option<bool> {
+fn claim_matches(claim: Option<&Value>, asked: Option<&str>) -> Option<bool> {
     match asked {
         Some(asked) => Some(names(claim?)?.contains(&asked)),
         None => Some(true),

@@ -41,7 +41,7 @@ mod required;
 
 use std::time::SystemTime;
 
-pub(crate) use authorization::{Authorization, NotAdmitted, look_at};
+pub(crate) use authorization::{Authorization, NotAdmitted, sleep_until_recheck};
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_carries_one_of_each_may_take_part_until_the_first_ends() {
+    fn all_classes_required_earliest_expiry_applies() {
         let both = required(&["a", "b"]);
         let check = |tickets: &[(&str, &str)]| both.check(&holder(tickets), at(100));
         assert_eq!(check(&[("a", "200"), ("b", "150")]), Ok(Some(at(150))));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_the_one_that_is_valid_longest_counts() {
+    fn longest_valid_ticket_of_class_applies() {
         let one = required(&["a"]);
         let check = |tickets: &[(&str, &str)]| one.check(&holder(tickets), at(100));
         assert_eq!(check(&[("a", "110"), ("a", "130")]), Ok(Some(at(130))));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_ended_or_not_begun_is_told_with_its_time() {
+    fn expired_or_future_ticket_reports_time() {
         let one = required(&["a"]);
         let check = |tickets: &[(&str, &str)], now| one.check(&holder(tickets), at(now));
         // A ticket is already invalid at its exact expiry time.
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_validator_that_panics_rejects() {
+    fn validator_panic_rejects_ticket() {
         let one = required(&["a"]);
         let denial = one.check(&holder(&[("a", "panic")]), at(100)).unwrap_err();
         assert_eq!(denial.why, "its validator panicked");

@@ -50,7 +50,7 @@ pub(crate) struct Closed {
 impl Closed {
     /// Truncates a peer-supplied reason and replaces its control characters, so that it is safe to
     /// print to a terminal.
-    pub(super) fn told(code: CloseCode, reason: &str) -> Self {
+    pub(super) fn sanitized(code: CloseCode, reason: &str) -> Self {
         let shown = reason.chars().take(MAX_REASON);
         let shown = shown.map(|c| {
             if is_control(c) {
@@ -161,7 +161,7 @@ impl Connection {
     /// Waits until the connection is closed.
     pub(crate) async fn closed(&self) -> Closed {
         let Closed { code, reason } = carried!(&self.carrier, c => c.closed().await);
-        Closed::told(code, &reason)
+        Closed::sanitized(code, &reason)
     }
 
     /// Whether this end has not yet observed a close.
@@ -273,14 +273,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_of_peers_are_fit_for_a_terminal() {
-        let told = |reason: &str| Closed::told(CloseCode::Done, reason).reason;
-        assert_eq!(told("another network; é ✓"), "another network; é ✓");
-        let shown = told("\x1b]0;owned\x07\r\n\u{202e}txt\u{9b}2J");
+    fn peer_reason_is_sanitized() {
+        let sanitized = |reason: &str| Closed::sanitized(CloseCode::Done, reason).reason;
+        assert_eq!(sanitized("another network; é ✓"), "another network; é ✓");
+        let shown = sanitized("\x1b]0;owned\x07\r\n\u{202e}txt\u{9b}2J");
         assert_eq!(
             shown,
             "\u{fffd}]0;owned\u{fffd}\u{fffd}\u{fffd}\u{fffd}txt\u{fffd}2J"
         );
-        assert_eq!(told(&"x".repeat(10_000)).len(), MAX_REASON);
+        assert_eq!(sanitized(&"x".repeat(10_000)).len(), MAX_REASON);
     }
 }

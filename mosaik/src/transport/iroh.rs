@@ -30,19 +30,19 @@ use crate::{
 /// Exporter label of the keying material used for admission.
 const KEYING_LABEL: &[u8] = b"EXPORTER-mosaik-admission-1";
 /// How long an abandoned handshake may continue.
-const LAST_HANDSHAKES: Duration = Duration::from_millis(500);
+const HANDSHAKE_GRACE: Duration = Duration::from_millis(500);
 /// How often a probe checks for a response.
-const LOOK: Duration = Duration::from_millis(5);
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An iroh endpoint.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
-    shared: Arc<Shared>,
+    shared: Arc<EndpointShared>,
     addr: watch::Receiver<PeerAddr>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct EndpointShared {
     /// `None` once closed. The sockets close with the last clone of the iroh endpoint, so handles
     /// that outlive the network must not retain it.
     inner: Mutex<Option<endpoint::Endpoint>>,
@@ -52,7 +52,7 @@ struct Shared {
     reach: Reach,
 }
 
-impl Drop for Shared {
+impl Drop for EndpointShared {
     fn drop(&mut self) {
         self.tasks.cancel();
         self.handshakes.0.cancel();
@@ -78,7 +78,7 @@ impl Handshakes {
         self.0.spawn(async move {
             let given_up = async {
                 sender.closed().await;
-                rt::sleep(LAST_HANDSHAKES).await;
+                rt::sleep(HANDSHAKE_GRACE).await;
             };
             let done = tokio::select! {
                 biased;
@@ -95,7 +95,7 @@ impl Handshakes {
 
     /// Waits up to `HANDSHAKE_GRACE` for running handshakes, then cancels the rest.
     async fn end(&self) {
-        if rt::timeout(LAST_HANDSHAKES, self.0.wait()).await.is_err() {
+        if rt::timeout(HANDSHAKE_GRACE, self.0.wait()).await.is_err() {
             tracing::debug!("timed out waiting for handshakes");
         }
         self.0.cancel();
@@ -147,7 +147,7 @@ impl Endpoint {
         });
         let inner = Mutex::new(Some(inner));
         let handshakes = Handshakes(Tasks::new(tracing::Span::current()));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(EndpointShared {
             inner,
             tasks,
             handshakes,
@@ -292,7 +292,7 @@ impl Connection {
         }
         let arrives = async {
             while self.activity() <= before && self.close_reason().is_none() {
-                rt::sleep(LOOK).await;
+                rt::sleep(PROBE_POLL_INTERVAL).await;
             }
         };
         // Exclude time in which this process is suspended, because no response can be seen then.
@@ -422,7 +422,7 @@ fn endpoint_addr(addr: &PeerAddr, reach: &Reach) -> Result<EndpointAddr, Connect
 
 fn closed(error: ConnectionError) -> Closed {
     match error {
-        ConnectionError::ApplicationClosed(frame) => Closed::told(
+        ConnectionError::ApplicationClosed(frame) => Closed::sanitized(
             code_of(frame.error_code),
             &String::from_utf8_lossy(&frame.reason),
         ),
@@ -435,7 +435,7 @@ fn closed(error: ConnectionError) -> Closed {
             reason: "the peer went silent".into(),
         },
         // This text may also come from the peer.
-        other => Closed::told(CloseCode::Other(u32::MAX), &other.to_string()),
+        other => Closed::sanitized(CloseCode::Other(u32::MAX), &other.to_string()),
     }
 }
 
@@ -473,7 +473,7 @@ fn describe(bind: &[SocketAddr]) -> String {
 
 /// Like `chain`, but sanitized, because the error may contain text from a peer.
 fn shown(error: &(dyn std::error::Error + 'static)) -> String {
-    Closed::told(CloseCode::Done, &chain(error)).reason
+    Closed::sanitized(CloseCode::Done, &chain(error)).reason
 }
 
 /// An error with all its causes, on one line.
@@ -548,7 +548,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dialer_closes_soon_after_it_gave_a_dial_up() {
+    async fn close_after_cancelled_dial_is_fast() {
         is_soon(async || {
             let (dialer, acceptor, incoming) = half_open().await;
             let (_accepted, first) = tokio::join!(handshake(incoming), close(&dialer));
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_close_soon_while_a_connection_is_accepted() {
+    async fn close_during_accept_is_fast() {
         is_soon(async || {
             let (dialer, acceptor, incoming) = half_open().await;
             let mut accepting = Box::pin(handshake(incoming));
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dialer_closes_soon_after_an_acceptor_that_did_not_answer() {
+    async fn close_after_unanswered_dial_is_fast() {
         is_soon(async || {
             let (dialer, acceptor) = (endpoint().await, endpoint().await);
             let addr = acceptor.addr().borrow().clone();
@@ -586,7 +586,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_follows_the_addresses_of_a_closed_endpoint() {
+    async fn close_stops_address_watcher() {
         let endpoint = endpoint().await;
         assert_eq!(endpoint.shared.tasks.len(), 1);
         endpoint.close(Duration::from_secs(20)).await;

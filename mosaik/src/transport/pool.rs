@@ -31,11 +31,11 @@ const REDIAL_WAIT: Duration = Duration::from_millis(20);
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
 /// Delay before redialing after `IdentityInUse`. A process is often started before its predecessor
 /// has fully exited.
-const FAREWELL_WAIT: Duration = Duration::from_millis(250);
+const IDENTITY_RETRY_WAIT: Duration = Duration::from_millis(250);
 /// Maximum attempts for a dial that loses a tie-break or conflicts with an earlier incarnation.
 const MAX_REDIALS: usize = 4;
 /// Maximum number of additional addresses queued for a running dial.
-const MAX_PLACES: usize = 4;
+const MAX_EXTRA_ADDRS: usize = 4;
 
 /// The connections of one protocol. Clones share them.
 ///
@@ -71,14 +71,14 @@ struct Slot {
 /// A dial in progress.
 #[derive(Debug)]
 struct Dial {
-    outcome: watch::Receiver<Option<Outcome>>,
+    outcome: watch::Receiver<Option<DialResult>>,
     /// The addresses already given to this dial.
     known: PeerAddr,
     /// Passes additional addresses to the dial task.
-    places: mpsc::Sender<PeerAddr>,
+    extra_addrs: mpsc::Sender<PeerAddr>,
 }
 
-type Outcome = Result<Connection, ConnectError>;
+type DialResult = Result<Connection, ConnectError>;
 
 impl Pool {
     /// An empty pool, and the stream of its new connections, dialed and accepted alike, for the
@@ -116,11 +116,11 @@ impl Pool {
                 }
                 None => {
                     let (sender, outcome) = watch::channel(None);
-                    let (places, more) = mpsc::channel(MAX_PLACES);
+                    let (extra_addrs, more) = mpsc::channel(MAX_EXTRA_ADDRS);
                     slot.dial = Some(Dial {
                         outcome: outcome.clone(),
                         known: addr.clone(),
-                        places,
+                        extra_addrs,
                     });
                     let (inner, addr) = (self.inner.clone(), addr.clone());
                     self.inner.tasks.spawn(async move {
@@ -197,7 +197,7 @@ impl Inner {
     }
 
     /// Dials `addr` and any additional addresses concurrently. The first connection wins.
-    async fn dial(&self, addr: PeerAddr, mut places: mpsc::Receiver<PeerAddr>) -> Outcome {
+    async fn dial(&self, addr: PeerAddr, mut extra_addrs: mpsc::Receiver<PeerAddr>) -> DialResult {
         let peer = addr.peer;
         // Serialize admission. Two connections admitted at once could replace each other in a
         // different order at each end.
@@ -212,14 +212,14 @@ impl Inner {
             // An incoming connection from the peer ends the dial, unless our own admission
             // handshake is in progress.
             if let Ok(_free) = turn.try_lock()
-                && let Some(connection) = self.settle_if_open(peer)
+                && let Some(connection) = self.finish_dial_if_open(peer)
             {
                 return Ok(connection);
             }
             let outcome = tokio::select! {
                 biased;
                 () = installed => continue,
-                Some(addr) = places.recv() => {
+                Some(addr) = extra_addrs.recv() => {
                     attempts.push(self.attempt(addr, &turn));
                     continue;
                 }
@@ -230,7 +230,7 @@ impl Inner {
                 Ok(connection) => {
                     drop(attempts);
                     let connection = self.install(connection).await;
-                    self.settle(peer);
+                    self.finish_dial(peer);
                     return Ok(connection);
                 }
                 Err(error) => error,
@@ -240,7 +240,7 @@ impl Inner {
                 failure = Some(error.clone());
             }
             if attempts.is_empty() {
-                match self.settle_or_go_on(peer, &mut places) {
+                match self.next_addr_or_finish(peer, &mut extra_addrs) {
                     Some(addr) => attempts.push(self.attempt(addr, &turn)),
                     None => return Err(failure.unwrap_or(error)),
                 }
@@ -249,7 +249,7 @@ impl Inner {
     }
 
     /// Dials one address. The returned connection is admitted but not yet installed.
-    async fn attempt(&self, addr: PeerAddr, turn: &Turn<()>) -> Outcome {
+    async fn attempt(&self, addr: PeerAddr, turn: &Turn<()>) -> DialResult {
         let mut tries = 0;
         loop {
             let refused = match self.endpoint.connect(&addr, self.alpn, turn).await {
@@ -276,7 +276,7 @@ impl Inner {
                 ConnectError::Refused {
                     code: CloseCode::IdentityInUse,
                     ..
-                } => rt::sleep(FAREWELL_WAIT).await,
+                } => rt::sleep(IDENTITY_RETRY_WAIT).await,
                 _ => return Err(refused),
             }
             tries += 1;
@@ -317,7 +317,7 @@ impl Inner {
             }
             // After simultaneous dials, both ends must keep the same connection regardless of
             // arrival order.
-            if let Some(old) = old.filter(|old| self.stands_against(old, &connection)) {
+            if let Some(old) = old.filter(|old| self.wins_against(old, &connection)) {
                 connection.close(CloseCode::Duplicate, "another connection stands");
                 return old;
             }
@@ -341,21 +341,21 @@ impl Inner {
 
     /// Between two connections to the same incarnation, the connection dialed by the lower peer id
     /// wins.
-    fn stands_against(&self, old: &Connection, new: &Connection) -> bool {
+    fn wins_against(&self, old: &Connection, new: &Connection) -> bool {
         let lower_is_me = self.endpoint.peer() < old.peer();
         let by_lower = |connection: &Connection| connection.dialed() == lower_is_me;
         old.boot() == new.boot() && by_lower(old) && !by_lower(new)
     }
 
     /// Marks the dial to a peer as done.
-    fn settle(&self, peer: PeerId) {
+    fn finish_dial(&self, peer: PeerId) {
         if let Some(slot) = self.slots().get_mut(&peer) {
             slot.dial = None;
         }
     }
 
     /// If a connection to the peer is open, marks the dial as done and returns the connection.
-    fn settle_if_open(&self, peer: PeerId) -> Option<Connection> {
+    fn finish_dial_if_open(&self, peer: PeerId) -> Option<Connection> {
         let mut slots = self.slots();
         let slot = slots.get_mut(&peer)?;
         let connection = slot.open()?;
@@ -364,20 +364,20 @@ impl Inner {
     }
 
     /// Returns the next queued address, or marks the dial as done if there is none.
-    fn settle_or_go_on(
+    fn next_addr_or_finish(
         &self,
         peer: PeerId,
-        places: &mut mpsc::Receiver<PeerAddr>,
+        extra_addrs: &mut mpsc::Receiver<PeerAddr>,
     ) -> Option<PeerAddr> {
         // Hold the lock so that no caller joins the dial between the last check and its end.
         let mut slots = self.slots();
-        let place = places.try_recv().ok();
-        if place.is_none()
+        let next_addr = extra_addrs.try_recv().ok();
+        if next_addr.is_none()
             && let Some(slot) = slots.get_mut(&peer)
         {
             slot.dial = None;
         }
-        place
+        next_addr
     }
 }
 
@@ -388,7 +388,7 @@ impl Dial {
         if ips.is_subset(&self.known.ips) && relays.is_subset(&self.known.relays) {
             return;
         }
-        if self.places.try_send(addr.clone()).is_ok() {
+        if self.extra_addrs.try_send(addr.clone()).is_ok() {
             self.known.ips.extend(ips);
             self.known.relays.extend(relays.iter().cloned());
         }
@@ -457,7 +457,7 @@ async fn is_alive(connections: &[Connection]) -> bool {
 impl Inner {
     /// Refuses an incoming connection if our own dial to the peer takes precedence.
     async fn tie_break(&self, peer: PeerId, boot: u64) -> Result<(), (CloseCode, &'static str)> {
-        const MINE_STANDS: (CloseCode, &str) =
+        const LOCAL_DIAL_WINS: (CloseCode, &str) =
             (CloseCode::Duplicate, "this peer's own dial stands");
         if self.endpoint.peer() > peer {
             return Ok(());
@@ -466,7 +466,7 @@ impl Inner {
             let mut slots = self.slots();
             let slot = slots.entry(peer).or_default();
             if slot.open().is_some_and(|c| c.dialed() && c.boot() == boot) {
-                return Err(MINE_STANDS);
+                return Err(LOCAL_DIAL_WINS);
             }
             slot.dial.as_ref().map(|dial| dial.outcome.clone())
         };
@@ -474,7 +474,9 @@ impl Inner {
         // out.
         let Some(mut dial) = dial else { return Ok(()) };
         match rt::timeout(DIAL_GRACE, dial.wait_for(Option::is_some)).await {
-            Ok(Ok(outcome)) if matches!(&*outcome, Some(Ok(c)) if c.is_open()) => Err(MINE_STANDS),
+            Ok(Ok(outcome)) if matches!(&*outcome, Some(Ok(c)) if c.is_open()) => {
+                Err(LOCAL_DIAL_WINS)
+            }
             _ => Ok(()),
         }
     }

@@ -86,11 +86,11 @@ fn local_resolver() -> DnsResolver {
 /// Publishes only the relay and the external addresses, because the DNS record is public.
 fn published(external: BTreeSet<SocketAddr>) -> AddrFilter {
     AddrFilter::new(move |addrs| {
-        let is_told = |addr: &&TransportAddr| match addr {
+        let is_published = |addr: &&TransportAddr| match addr {
             TransportAddr::Ip(ip) => external.contains(ip),
             other => other.is_relay(),
         };
-        Cow::Owned(addrs.iter().filter(is_told).cloned().collect())
+        Cow::Owned(addrs.iter().filter(is_published).cloned().collect())
     })
 }
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_urls_of_relays_are_read() {
+    fn parse_relay_accepts_only_http_urls() {
         for (text, url) in [
             ("https://relay.example", "https://relay.example/"),
             ("http://10.0.0.7:3340/", "http://10.0.0.7:3340/"),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_is_dialed_through_given_relays_only_unless_public_services_are_used() {
+    fn offline_dial_uses_only_configured_relays() {
         let check = |outside: bool, given: Option<Vec<RelayUrl>>, expected: &[&str]| {
             let reach = Reach {
                 outside,
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn dns_names_relay_and_external_addresses_only() {
+    fn dns_publishes_only_relay_and_external_addrs() {
         let ip = |text: &str| TransportAddr::Ip(text.parse().unwrap());
         let relay = TransportAddr::Relay(parse_relay("https://relay.example").unwrap());
         let (external, local) = (ip("203.0.113.7:4000"), ip("10.0.0.1:4000"));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn port_mapping_is_off_without_public_services_and_on_loopback() {
+    fn port_mapping_is_off_offline_or_on_loopback() {
         let is_on = |outside: bool, bind: &[&str]| {
             let bind: Vec<_> = bind.iter().map(|addr| addr.parse().unwrap()).collect();
             let reach = Reach {

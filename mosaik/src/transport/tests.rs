@@ -91,7 +91,9 @@ fn carriers() -> [CarrierConfig; 2] {
 }
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    rt::timeout(DEADLINE, future).await.expect("test deadline exceeded")
+    rt::timeout(DEADLINE, future)
+        .await
+        .expect("test deadline exceeded")
 }
 
 /// A raw stream from `a` to `b`, both ends.
@@ -160,7 +162,7 @@ async fn bad_frames_are_named_errors() {
 }
 
 #[tokio::test]
-async fn closing_tells_code_and_reason() {
+async fn close_delivers_code_and_reason() {
     for carrier in carriers() {
         let (_a, _b, out, _near, back, mut far) = streams(carrier).await;
         out.close(CloseCode::ShuttingDown, "good night");
@@ -174,7 +176,7 @@ async fn closing_tells_code_and_reason() {
 }
 
 #[tokio::test]
-async fn what_a_peer_says_when_it_closes_is_fit_for_a_terminal() {
+async fn received_close_reason_is_sanitized() {
     for carrier in carriers() {
         let (_a, _b, out, _near, back, _far) = streams(carrier).await;
         out.close(CloseCode::ShuttingDown, "good\x1b[2Jnight");
@@ -183,7 +185,7 @@ async fn what_a_peer_says_when_it_closes_is_fit_for_a_terminal() {
 }
 
 #[tokio::test]
-async fn peers_of_another_network_or_secret_are_refused_with_a_reason() {
+async fn wrong_network_or_secret_is_refused() {
     for carrier in carriers() {
         let (server, _s) = node(carrier.clone(), "right", Some("secret")).await;
         for (network, secret, code) in [
@@ -210,7 +212,7 @@ async fn peers_of_another_network_or_secret_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn what_is_no_hello_is_refused_and_silence_times_out() {
+async fn invalid_or_missing_hello_is_refused() {
     let other_version = {
         // The first variant, the magic, then a version that does not exist.
         let mut body = vec![0];
@@ -251,7 +253,7 @@ async fn what_is_no_hello_is_refused_and_silence_times_out() {
 }
 
 #[tokio::test]
-async fn who_is_not_admitted_is_named_and_why() {
+async fn failed_admission_reports_peer_and_reason() {
     for carrier in carriers() {
         let (server, _s) = bound(carrier.clone(), "n", Some("secret")).await;
         for (network, secret, silent, expected) in [
@@ -276,8 +278,8 @@ async fn who_is_not_admitted_is_named_and_why() {
                 }
             };
             let both = Box::pin(async { tokio::join!(accepted, dialed) });
-            let (refused, told) = within(both).await;
-            assert_eq!(told, expected);
+            let (refused, reported) = within(both).await;
+            assert_eq!(reported, expected);
             let refused = refused.unwrap_err();
             assert_eq!(refused.peer, Some(client.endpoint.peer()));
             assert!(
@@ -315,7 +317,7 @@ fn pools(node: &Node) -> (Vec<Pool>, Vec<mpsc::Receiver<Connection>>) {
 }
 
 #[test]
-fn protocols_are_known_by_their_names() {
+fn alpn_names_round_trip() {
     for alpn in Alpn::ALL {
         assert_eq!(Alpn::from_name(alpn.name().as_bytes()), Some(alpn));
     }
@@ -325,7 +327,7 @@ fn protocols_are_known_by_their_names() {
 }
 
 #[tokio::test]
-async fn each_protocol_has_a_connection_of_its_own() {
+async fn protocols_use_separate_connections() {
     for carrier in carriers() {
         let (a, _) = bound(carrier.clone(), "n", None).await;
         let (b, _) = bound(carrier, "n", None).await;
@@ -350,7 +352,7 @@ async fn each_protocol_has_a_connection_of_its_own() {
 }
 
 #[tokio::test]
-async fn what_a_peer_does_not_serve_is_refused() {
+async fn unserved_protocol_is_refused() {
     for carrier in carriers() {
         let (a, _) = bound(carrier.clone(), "n", None).await;
         let (b, mut fresh) = node(carrier, "n", None).await;
@@ -377,7 +379,7 @@ fn nowhere(peer: PeerId) -> (PeerAddr, std::net::UdpSocket) {
 }
 
 #[tokio::test]
-async fn a_dial_to_where_a_peer_was_learns_where_it_is() {
+async fn stale_dial_picks_up_new_address() {
     for carrier in carriers() {
         let (a, mut fresh) = node(carrier.clone(), "n", None).await;
         let (b, _fresh_b) = node(carrier, "n", None).await;
@@ -394,7 +396,7 @@ async fn a_dial_to_where_a_peer_was_learns_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_dial_to_where_a_peer_was_ends_when_it_comes_by_itself() {
+async fn stale_dial_ends_on_incoming_connection() {
     for carrier in carriers() {
         for lower in [true, false] {
             let (a, _fresh_a) = node(carrier.clone(), "n", None).await;
@@ -414,7 +416,7 @@ async fn a_dial_to_where_a_peer_was_ends_when_it_comes_by_itself() {
 }
 
 #[tokio::test]
-async fn two_ways_to_a_peer_leave_one_connection() {
+async fn two_addresses_yield_one_connection() {
     for carrier in carriers() {
         if let CarrierConfig::Memory { fabric, .. } = &carrier {
             fabric.set_latency(Duration::from_millis(5));
@@ -446,7 +448,7 @@ async fn two_ways_to_a_peer_leave_one_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_its_turn_has_proved_nothing_yet() {
+async fn queued_dial_does_not_start_admission() {
     let carrier = CarrierConfig::memory(Fabric::default());
     let (a, _fresh) = node(carrier.clone(), "n", None).await;
     let (b, mut fresh_b) = node(carrier, "n", None).await;
@@ -462,16 +464,16 @@ async fn who_waits_for_its_turn_has_proved_nothing_yet() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_is_not_used_before_its_subsystem_can_be_told() {
+async fn full_backlog_delays_new_connection() {
     let carrier = CarrierConfig::memory(Fabric::default());
     let (a, mut fresh) = node(carrier.clone(), "n", None).await;
     let (b, _fresh_b) = node(carrier, "n", None).await;
     let (addr, peer) = (b.addr().await, b.endpoint.peer());
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     // Fill the backlog.
-    while told.len() < fresh.max_capacity() {
+    while reported.len() < fresh.max_capacity() {
         let connection = within(a.pool.connect(&addr)).await.unwrap();
-        told.push(connection.stable_id());
+        reported.push(connection.stable_id());
         connection.close(CloseCode::Done, "");
         b.pool
             .connections()
@@ -481,13 +483,13 @@ async fn a_connection_is_not_used_before_its_subsystem_can_be_told() {
     // Paused time advances only when all tasks are idle, so this waits for quiescence.
     let waits = rt::timeout(Duration::from_secs(1), a.pool.connect(&addr)).await;
     assert!(waits.is_err() && a.pool.get(&peer).is_none());
-    assert_eq!(within(fresh.recv()).await.unwrap().stable_id(), told[0]);
+    assert_eq!(within(fresh.recv()).await.unwrap().stable_id(), reported[0]);
     let connection = within(a.pool.connect(&addr)).await.unwrap();
     assert!(connection.is_open());
 }
 
 #[tokio::test]
-async fn a_connection_to_an_earlier_boot_gives_way() {
+async fn earlier_incarnation_is_superseded() {
     let carrier = CarrierConfig::memory(Fabric::default());
     let (a, _fresh) = node(carrier.clone(), "n", None).await;
     let (b, _fresh_b) = node(carrier, "n", None).await;
@@ -501,7 +503,7 @@ async fn a_connection_to_an_earlier_boot_gives_way() {
 }
 
 #[tokio::test]
-async fn nothing_is_left_after_close() {
+async fn close_leaves_no_tasks_or_connections() {
     for carrier in carriers() {
         let (a, _b, _out, _near, back, _far) = streams(carrier).await;
         a.tasks.cancel();

@@ -64,12 +64,12 @@ pub(crate) fn write_to<T: Serialize + ?Sized, W: io::Write>(
 pub(crate) struct Written {
     /// The encoding without variant indices. An omitted field is a zero byte.
     pub(crate) bytes: Vec<u8>,
-    pub(crate) parts: Parts,
+    pub(crate) parts: SampleParts,
 }
 
 /// The structure of a sample, in serialization order.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct SampleParts {
     /// Enum variants, as (enum name, variant index, variant name).
     pub(crate) variants: Vec<(&'static str, u32, &'static str)>,
     /// Tuple structs and tuple variants.
@@ -84,10 +84,10 @@ pub(crate) struct Parts {
     left_out: Vec<usize>,
 }
 
-impl Parts {
+impl SampleParts {
     /// Whether the field at this position in `fields` was omitted.
-    pub(crate) fn is_left_out(&self, place: usize) -> bool {
-        self.left_out.binary_search(&place).is_ok()
+    pub(crate) fn is_left_out(&self, position: usize) -> bool {
+        self.left_out.binary_search(&position).is_ok()
     }
 }
 
@@ -179,7 +179,7 @@ struct Checks<'a> {
     /// Whether plain postcard would have written different bytes.
     differs: bool,
     /// Collects the structure if the value is a sample.
-    parts: Option<&'a mut Parts>,
+    parts: Option<&'a mut SampleParts>,
 }
 
 impl Checks<'_> {
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn without_rules_the_bytes_are_those_of_postcard() {
+    fn default_rules_match_postcard() {
         fn check<T: Serialize>(value: &T) {
             let expected = postcard::to_stdvec(value).unwrap();
             assert_eq!(written(value, &Rules::default()), Ok(expected));
@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_the_released_version_are_those_of_postcard() {
+    fn released_encoding_matches_postcard() {
         fn check<T: Serialize>(value: &T, differs: bool) {
             let (mut bytes, mut released) = (Vec::new(), Vec::new());
             assert_eq!(write_compared(value, &rules(), &mut bytes), Ok(differs));
@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_get_the_variants_that_were_written() {
+    fn renumbered_variants_round_trip() {
         let sides = vec![
             Side::Buy,
             Side::Sell(1, "x".into()),
@@ -585,7 +585,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_is_left_out_is_written_as_empty_or_refused() {
+    fn omitted_field_is_written_empty_or_refused() {
         let client = Client {
             id: 1,
             desk: None,
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[test]
-    fn what_serialize_says_is_kept() {
+    fn serialize_error_message_is_kept() {
         let error = written(&Side::Internal, &rules()).unwrap_err().to_string();
         assert!(
             error.contains("Side::Internal cannot be serialized"),
@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_is_noted_part_by_part() {
+    fn sample_structure_is_recorded() {
         let sample = (
             Side::Sell(1, String::new()),
             Client {

@@ -16,7 +16,7 @@ mod rules;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use encoder::{Parts, Written, write, write_compared, write_released, write_to};
+pub(crate) use encoder::{SampleParts, Written, write, write_compared, write_released, write_to};
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};
 
@@ -147,9 +147,7 @@ pub(crate) enum DecodeError {
     Malformed(#[source] postcard::Error),
     /// The sender is faulty or of another version; the connection is closed.
     #[error("number {value} is out of range")]
-    OutOfRange {
-        value: u64,
-    },
+    OutOfRange { value: u64 },
     /// The sender is faulty or of another version; the connection is closed.
     #[error("{extra} bytes left over after a value")]
     Trailing {
@@ -188,12 +186,12 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_bytes_is_no_frame() {
+    fn empty_value_cannot_be_framed() {
         assert_eq!(encode_frame(&(), 8), Err(EncodeError::Empty));
     }
 
     #[test]
-    fn frames_follow_one_another_and_none_is_half_there() {
+    fn frames_append_and_error_clears_buffer() {
         let mut frames = encode_frame("first", 8).unwrap();
         encode_frame_onto("other", 8, &mut frames).unwrap();
         let apart = [encode_frame("first", 8), encode_frame("other", 8)];
@@ -205,7 +203,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_the_decoder(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic_decoder(bytes: Vec<u8>) {
             let _ = decode::<(String, Vec<Option<u64>>, std::collections::BTreeMap<u8, String>)>(&bytes);
         }
 

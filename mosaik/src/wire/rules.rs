@@ -19,7 +19,7 @@ pub(crate) type Field = (&'static str, &'static str, &'static str);
 pub(crate) type Tuple = (&'static str, &'static str, usize);
 
 /// Number of hash buckets for names. Names that collide may need a slower lookup.
-const PLACES: usize = 64;
+const BUCKETS: usize = 64;
 /// Marks a bucket whose tuples may have any number of fields.
 const ANY: u32 = u32::MAX;
 /// Marks a bucket in which the number of fields must be looked up.
@@ -28,19 +28,19 @@ const MIXED: u32 = u32::MAX - 1;
 /// Hashes a name to its bucket. Derived code passes literal names, so the compiler computes this at
 /// compile time.
 #[inline]
-fn place(name: &str) -> usize {
+fn bucket(name: &str) -> usize {
     match name.as_bytes() {
         [] => 0,
         [first, .., last] => {
-            (name.len() * 5 + usize::from(*first) * 3 + usize::from(*last)) % PLACES
+            (name.len() * 5 + usize::from(*first) * 3 + usize::from(*last)) % BUCKETS
         }
-        [only] => usize::from(*only) % PLACES,
+        [only] => usize::from(*only) % BUCKETS,
     }
 }
 
 #[inline]
-fn place_of_tuple((name, variant, _): &Tuple) -> usize {
-    (place(name) + place(variant)) % PLACES
+fn tuple_bucket((name, variant, _): &Tuple) -> usize {
+    (bucket(name) + bucket(variant)) % BUCKETS
 }
 
 /// Corrections and checks for encoding a set of types. The default makes no corrections, like plain
@@ -49,10 +49,10 @@ fn place_of_tuple((name, variant, _): &Tuple) -> usize {
 pub(crate) struct Rules {
     /// For each [`bucket`] of enum names, the variant index below which `Serialize` and readers
     /// agree.
-    plain: [u32; PLACES],
+    plain: [u32; BUCKETS],
     /// The field count of the tuples in each [`bucket`]; [`ANY`] if there are no tuples, [`MIXED`]
     /// if the counts differ.
-    arity: [u32; PLACES],
+    arity: [u32; BUCKETS],
     enums: Vec<Numbering>,
     tuples: Vec<Tuple>,
     /// Fields that are omitted when they are empty.
@@ -99,8 +99,8 @@ impl Rules {
     /// Rules without a fast path, so that every variant and tuple is checked.
     pub(super) const fn strict() -> Self {
         Self {
-            plain: [0; PLACES],
-            arity: [MIXED; PLACES],
+            plain: [0; BUCKETS],
+            arity: [MIXED; BUCKETS],
             enums: Vec::new(),
             tuples: Vec::new(),
             omissible: BTreeSet::new(),
@@ -115,8 +115,8 @@ impl Rules {
     /// Rules that encode exactly like plain postcard. Readers may decode a different value.
     pub(super) const fn none() -> Self {
         let mut none = Self::strict();
-        none.plain = [u32::MAX; PLACES];
-        none.arity = [ANY; PLACES];
+        none.plain = [u32::MAX; BUCKETS];
+        none.arity = [ANY; BUCKETS];
         none.omits = true;
         none
     }
@@ -161,7 +161,7 @@ impl Rules {
     }
 
     /// Whether values of the type with this number are read back.
-    pub(crate) fn reads_back_those_of(&self, number: u64) -> bool {
+    pub(crate) fn reads_back_type(&self, number: u64) -> bool {
         self.read_back.contains_key(&number)
     }
 
@@ -173,14 +173,14 @@ impl Rules {
 
     /// Rebuilds the bucket tables that let most variants and tuples skip the lookup.
     fn summarize(&mut self) {
-        self.plain = [u32::MAX; PLACES];
+        self.plain = [u32::MAX; BUCKETS];
         for known in &self.enums {
-            let plain = &mut self.plain[place(known.name)];
+            let plain = &mut self.plain[bucket(known.name)];
             *plain = known.plain().min(*plain);
         }
-        self.arity = [ANY; PLACES];
+        self.arity = [ANY; BUCKETS];
         for tuple in &self.tuples {
-            let arity = &mut self.arity[place_of_tuple(tuple)];
+            let arity = &mut self.arity[tuple_bucket(tuple)];
             let fields = tuple.2 as u32;
             *arity = match *arity {
                 ANY => fields,
@@ -193,13 +193,13 @@ impl Rules {
     /// Fast check that readers use the same variant index as `Serialize`. May give false negatives.
     #[inline]
     pub(super) fn is_plain(&self, name: &str, index: u32) -> bool {
-        index < self.plain[place(name)]
+        index < self.plain[bucket(name)]
     }
 
     /// Fast check that a tuple has all its fields. May give false negatives.
     #[inline]
     pub(super) fn is_whole(&self, tuple: &Tuple) -> bool {
-        let arity = self.arity[place_of_tuple(tuple)];
+        let arity = self.arity[tuple_bucket(tuple)];
         arity == ANY || arity as usize == tuple.2
     }
 
@@ -289,7 +289,9 @@ impl Numbering {
         let position = self.accepted.iter().position(|name| *name == variant)?;
         // Skipped variants only lower the readers' index, so a higher position must include
         // aliases.
-        let position = u32::try_from(position).ok().filter(|position| *position <= index);
+        let position = u32::try_from(position)
+            .ok()
+            .filter(|position| *position <= index);
         Some(position.filter(|_| !self.aliased).unwrap_or(index))
     }
 }
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn enums_of_one_name_are_told_apart_or_refused() {
+    fn same_named_enums_are_distinguished_or_refused() {
         let other = Numbering {
             sampled: vec![(0, "Ask", 0), (1, "Sell", 1)],
             ..unsampled(&["Ask", "Sell"], false)
@@ -425,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn tuples_and_fields_that_lack_something_are_refused() {
+    fn incomplete_tuples_and_structs_are_refused() {
         let tuples = vec![("Pair", "", 2), ("Side", "Limit", 3)];
         let mut rules = Rules::new(Vec::new(), tuples, vec![("Client", "", "desk")]);
         assert_eq!(rules.check_tuple(("Pair", "", 2)), Ok(()));
@@ -460,10 +462,10 @@ mod tests {
     }
 
     #[test]
-    fn only_values_of_a_type_without_a_schema_are_read_back() {
+    fn only_registered_types_are_read_back() {
         let mut rules = Rules::default();
         rules.add_read_back(1, |_, _| Ok(()));
-        assert!(rules.reads_back_those_of(1));
-        assert!(!rules.reads_back_those_of(2));
+        assert!(rules.reads_back_type(1));
+        assert!(!rules.reads_back_type(2));
     }
 }

@@ -14,7 +14,7 @@ use super::{
     state::{
         State,
         exchange::{self, Exchanged},
-        shared::Shared,
+        shared::Stamped,
         stamp::Mark,
     },
     store::Store,
@@ -80,7 +80,7 @@ pub enum CellChange<T> {
 
 impl<T: Value> CellChange<T> {
     fn of(change: state::CellChange<T>) -> Self {
-        let owned = |value: Shared<T>| value.value().clone();
+        let owned = |value: Stamped<T>| value.value().clone();
         match change {
             state::CellChange::Set { old, new } => Self::Set {
                 old: old.map(owned),
@@ -167,7 +167,7 @@ impl<T: Value> CellWriter<T> {
         async move {
             let guess =
                 |cell: &CellState<T>, origin| exchange::guess(cell.get(), origin, current.as_ref());
-            let guess = this.0.0.look_at(guess);
+            let guess = this.0.0.read_with_origin(guess);
             let exchange = |guess| this.exchange(guess, &new);
             this.0.0.exchange_value(guess, current, exchange).await
         }
@@ -190,9 +190,9 @@ impl<T: Value> CellWriter<T> {
     {
         let this = self.clone();
         async move {
-            let first = this.0.0.look_at(|cell, origin| {
+            let first = this.0.0.read_with_origin(|cell, origin| {
                 let mark = exchange::mark(cell.get(), origin);
-                (mark, update(cell.get().map(Shared::value)))
+                (mark, update(cell.get().map(Stamped::value)))
             });
             let exchange = |seen, new: &_| this.exchange(seen, new);
             this.0.0.update_value(first, update, exchange).await
@@ -226,7 +226,7 @@ impl<T: Value> CellWriter<T> {
 impl<T: Value> CellView<T> {
     /// Returns the value, or `None` if the cell was empty.
     pub fn get(&self) -> Option<&T> {
-        self.0.get().map(Shared::value)
+        self.0.get().map(Stamped::value)
     }
 }
 

@@ -5,16 +5,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     State, Value,
     changes::Changes,
-    codec::{Newest, Unsound},
+    codec::{InvalidSnapshot, Newest},
     exchange::{self, Exchanged},
-    shared::Shared,
+    shared::Stamped,
     stamp::{Mark, Stamp, Stamps},
 };
 
 /// The replicated state of a cell: an optional value.
 #[derive(Clone, Debug)]
 pub struct CellState<T> {
-    value: Option<Shared<T>>,
+    value: Option<Stamped<T>>,
 }
 
 /// A write command for a cell.
@@ -52,14 +52,14 @@ pub enum CellChange<T> {
     /// A value was written.
     Set {
         /// The previous value, if any.
-        old: Option<Shared<T>>,
+        old: Option<Stamped<T>>,
         /// The new value.
-        new: Shared<T>,
+        new: Stamped<T>,
     },
     /// The value was removed.
     Cleared {
         /// The removed value.
-        old: Shared<T>,
+        old: Stamped<T>,
     },
 }
 
@@ -69,24 +69,24 @@ pub struct CellRead(Option<Option<Stamp>>);
 
 impl CellRead {
     /// Records a read of `value`. Only the first read is kept.
-    pub(crate) fn note<T>(&mut self, value: Option<&Shared<T>>) {
-        self.0.get_or_insert(value.map(Shared::stamp));
+    pub(crate) fn record_read<T>(&mut self, value: Option<&Stamped<T>>) {
+        self.0.get_or_insert(value.map(Stamped::stamp));
     }
 
     /// Whether the recorded read is still valid, given the current `value`.
-    pub(crate) fn is_still<T>(&self, value: Option<&Shared<T>>) -> bool {
-        self.0.is_none_or(|seen| seen == value.map(Shared::stamp))
+    pub(crate) fn is_valid<T>(&self, value: Option<&Stamped<T>>) -> bool {
+        self.0.is_none_or(|seen| seen == value.map(Stamped::stamp))
     }
 }
 
 impl<T: Value> CellState<T> {
-    pub(crate) fn get(&self) -> Option<&Shared<T>> {
+    pub(crate) fn get(&self) -> Option<&Stamped<T>> {
         self.value.as_ref()
     }
 
     /// Returns the value and records the read in the read set.
-    pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Shared<T>> {
-        read.note(self.get());
+    pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Stamped<T>> {
+        read.record_read(self.get());
         self.get()
     }
 
@@ -95,19 +95,19 @@ impl<T: Value> CellState<T> {
         value: T,
         stamps: &mut Stamps,
         changes: &mut Changes<CellChange<T>>,
-    ) -> Option<Shared<T>> {
-        let new = Shared::new(stamps.take(), value);
+    ) -> Option<Stamped<T>> {
+        let new = Stamped::new(stamps.take(), value);
         let old = self.value.replace(new.clone());
-        changes.tell(|| CellChange::Set {
+        changes.record(|| CellChange::Set {
             old: old.clone(),
             new,
         });
         old
     }
 
-    fn clear(&mut self, changes: &mut Changes<CellChange<T>>) -> Option<Shared<T>> {
+    fn clear(&mut self, changes: &mut Changes<CellChange<T>>) -> Option<Stamped<T>> {
         let old = self.value.take()?;
-        changes.tell(|| CellChange::Cleared { old: old.clone() });
+        changes.record(|| CellChange::Cleared { old: old.clone() });
         Some(old)
     }
 
@@ -117,7 +117,7 @@ impl<T: Value> CellState<T> {
         new: Option<T>,
         stamps: &mut Stamps,
         changes: &mut Changes<CellChange<T>>,
-    ) -> Exchanged<Shared<T>> {
+    ) -> Exchanged<Stamped<T>> {
         exchange::check(self.get(), current, stamps)?;
         Ok(match new {
             Some(new) => self.put(new, stamps, changes),
@@ -133,7 +133,7 @@ pub struct SetAgain;
 impl<T: Value> State for CellState<T> {
     type Layout = (SetAgain, Option<T>);
     type Write = CellWrite<T>;
-    type Wrote = CellWrote<Shared<T>>;
+    type Wrote = CellWrote<Stamped<T>>;
     type Answer = CellWrote<T>;
     type Read = CellRead;
     type Change = CellChange<T>;
@@ -158,11 +158,11 @@ impl<T: Value> State for CellState<T> {
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_still(self.get())
+        read.is_valid(self.get())
     }
 
     fn last_stamp(&self) -> Stamp {
-        self.get().map_or(Stamp::NEVER, Shared::stamp)
+        self.get().map_or(Stamp::NEVER, Stamped::stamp)
     }
 }
 
@@ -188,7 +188,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for CellState<T> {
 
 /// Encodes the stamp and the value, if there is one.
 pub(crate) fn serialize<T: Serialize, S: Serializer>(
-    value: Option<&Shared<T>>,
+    value: Option<&Stamped<T>>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     let value = value.map(|value| (value.stamp(), value));
@@ -198,15 +198,15 @@ pub(crate) fn serialize<T: Serialize, S: Serializer>(
 /// The inverse of [`serialize`].
 pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
-) -> Result<Option<Shared<T>>, D::Error> {
+) -> Result<Option<Stamped<T>>, D::Error> {
     let read = <Option<(Stamp, T)>>::deserialize(deserializer)?;
     let checked = read.map(|(stamp, value)| {
         Newest::default().check(stamp)?;
-        Ok(Shared::new(stamp, value))
+        Ok(Stamped::new(stamp, value))
     });
     checked
         .transpose()
-        .map_err(|error: Unsound| de::Error::custom(error))
+        .map_err(|error: InvalidSnapshot| de::Error::custom(error))
 }
 
 #[cfg(test)]
@@ -243,7 +243,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_answers_as_an_option(
+        fn writes_match_option_model(
             writes in writes(),
             exchanges in prop::collection::vec((prop::option::of(0..4u8), any::<bool>()), 20),
         ) {
@@ -290,12 +290,12 @@ mod tests {
         }
 
         #[test]
-        fn replicas_agree(writes in writes(), midst: Index) {
-            testing::check_replicas::<CellState<u8>>(&writes, midst);
+        fn replicas_agree(writes in writes(), split: Index) {
+            testing::check_replicas::<CellState<u8>>(&writes, split);
         }
 
         #[test]
-        fn what_is_spoilt_is_refused_or_sound(
+        fn corrupt_snapshot_is_rejected_or_valid(
             writes in writes(), mutations in testing::mutations(), later in writes(),
         ) {
             testing::check_mutated(&writes, &mutations, &later, |state: &CellState<u8>| {
@@ -304,12 +304,12 @@ mod tests {
         }
 
         #[test]
-        fn transactions_see_what_they_saw(
+        fn reads_are_valid_while_stamps_match(
             writes in writes(), later in writes(), probes in prop::collection::vec(Just(()), 0..2),
         ) {
             let read = |state: &CellState<u8>, (): &(), read: &mut CellRead| {
                 let value = state.read(read);
-                (value.map(Shared::stamp), value.map(|value| **value))
+                (value.map(Stamped::stamp), value.map(|value| **value))
             };
             testing::check_reads(&writes, &later, &probes, read);
         }

@@ -6,11 +6,11 @@ use super::state::{CellRead, CellState, CellWrite};
 use crate::collections::{
     Value,
     once::state::{OnceState, OnceWrite, OnceWrote},
-    state::shared::Shared,
+    state::shared::Stamped,
     transaction::Draft,
 };
 
-/// A [`Cell`](crate::collections::Cell) in a transaction. See the [module documentation](super) for
+/// A [`Cell`](crate::collections::Cell) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 pub struct CellTransaction<T> {
     pub(in crate::collections) draft: Draft<CellState<T>, CellRead>,
@@ -26,8 +26,8 @@ impl<T: Value> CellTransaction<T> {
         self.read().map(|value| value.value().clone())
     }
 
-    fn read(&self) -> Option<&Shared<T>> {
-        self.draft.look(|now, base, read| {
+    fn read(&self) -> Option<&Stamped<T>> {
+        self.draft.track_read(|now, base, read| {
             let value = now.get();
             if !value.is_some_and(|value| self.draft.is_own(value.stamp())) {
                 base.read(read);
@@ -67,7 +67,7 @@ impl<T> fmt::Debug for CellTransaction<T> {
     }
 }
 
-/// A [`Once`](crate::collections::Once) in a transaction. See the [module documentation](super) for
+/// A [`Once`](crate::collections::Once) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 pub struct OnceTransaction<T> {
     pub(in crate::collections) draft: Draft<OnceState<T>, CellRead>,
@@ -95,8 +95,8 @@ impl<T: Value> OnceTransaction<T> {
         set
     }
 
-    fn read(&self) -> Option<&Shared<T>> {
-        self.draft.look(|now, base, read| {
+    fn read(&self) -> Option<&Stamped<T>> {
+        self.draft.track_read(|now, base, read| {
             base.read(read);
             now.get()
         })

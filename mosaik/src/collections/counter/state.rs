@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     State,
     changes::Changes,
-    codec::Unsound,
+    codec::InvalidSnapshot,
     stamp::{Stamp, Stamps},
 };
 
@@ -77,7 +77,7 @@ impl State for CounterState {
         if new != old {
             self.value = new;
             self.changed = stamps.take();
-            changes.tell(|| CounterChange { old, new });
+            changes.record(|| CounterChange { old, new });
         }
         CounterWrote(answer)
     }
@@ -108,7 +108,7 @@ impl<'de> Deserialize<'de> for CounterState {
         let (value, changed) = <(i128, Stamp)>::deserialize(deserializer)?;
         let is_sound = changed != Stamp::MAX && (value == 0 || changed > Stamp::NEVER);
         if !is_sound {
-            return Err(de::Error::custom(Unsound::Stamps));
+            return Err(de::Error::custom(InvalidSnapshot::Stamps));
         }
         Ok(Self { value, changed })
     }
@@ -139,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_answers_as_a_number(writes in writes()) {
+        fn writes_match_integer_model(writes in writes()) {
             let mut replica = Replica::<CounterState>::default();
             let (model, mut followed) = (Cell::new(0_i128), 0);
             for write in writes {
@@ -160,12 +160,12 @@ mod tests {
         }
 
         #[test]
-        fn replicas_agree(writes in writes(), midst: Index) {
-            testing::check_replicas::<CounterState>(&writes, midst);
+        fn replicas_agree(writes in writes(), split: Index) {
+            testing::check_replicas::<CounterState>(&writes, split);
         }
 
         #[test]
-        fn what_is_spoilt_is_refused_or_sound(
+        fn corrupt_snapshot_is_rejected_or_valid(
             writes in writes(), mutations in testing::mutations(), later in writes(),
         ) {
             testing::check_mutated(&writes, &mutations, &later, |state: &CounterState| {
@@ -174,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn transactions_see_what_they_saw(
+        fn reads_are_valid_while_stamps_match(
             writes in writes(), later in writes(), probes in prop::collection::vec(Just(()), 0..2),
         ) {
             let read = |state: &CounterState, (): &(), read: &mut CounterRead| {

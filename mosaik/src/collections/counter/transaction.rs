@@ -18,7 +18,7 @@ impl CounterTransaction {
 
     /// Returns the value. Reads the counter.
     pub fn get(&self) -> i128 {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read(read);
             now.get()
         })

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{
     LockHolder,
-    guard::{LockGuard, LockHandle, RENEWED_AFTER, settled, was},
+    guard::{LockGuard, LockHandle, RENEWED_AFTER, await_outcome, was_held},
     state::{Holder, LockWrite, LockWrote},
 };
 use crate::{
@@ -63,7 +63,7 @@ async fn take(handle: &LockHandle, lease: Duration) -> Result<(Holder, bool), Gr
         LockWrote::Held(holder, is_own) => Some((holder, is_own)),
         LockWrote::Was(_) => None,
     });
-    settled(taken).await
+    await_outcome(taken).await
 }
 
 /// Renews a lease that began at or after `since` until most of it is left, at most `MAX_RENEWALS`
@@ -83,7 +83,7 @@ async fn with_most_left(
             token,
             lease: millis(lease),
         };
-        if !settled(handle.write(&renew, was)).await? {
+        if !await_outcome(handle.write(&renew, was_held)).await? {
             return Ok(None);
         }
         since = asked;

@@ -53,16 +53,16 @@ impl LockGuard {
         let lost = CancellationToken::new();
         let end = Arc::new(Mutex::new(end_of(since, lease)));
         let (stop, stopped) = oneshot::channel();
-        let keeper = Keeper {
+        let lease_task = LeaseTask {
             handle: handle.clone(),
             token,
             lease,
             end: end.clone(),
         };
         // The drop guard also signals the loss if a network shutdown cancels the task.
-        let told = lost.clone().drop_guard();
+        let notify = lost.clone().drop_guard();
         let tasks = handle.store().group().tasks().clone();
-        tasks.spawn(keeper.run(since, stopped, told));
+        tasks.spawn(lease_task.run(since, stopped, notify));
         Self {
             handle,
             token,
@@ -99,10 +99,10 @@ impl LockGuard {
     /// lock then becomes free when its lease expires.
     pub fn release(self) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
         let Self { lost, stop, .. } = self;
-        let (told, released) = oneshot::channel();
+        let (notify, released) = oneshot::channel();
         lost.cancel();
         // The send fails only if the network has shut down.
-        let _ = stop.send(told);
+        let _ = stop.send(notify);
         async move { released.await.unwrap_or(Err(GroupError::Closed)) }
     }
 }
@@ -124,15 +124,15 @@ impl fmt::Debug for LockGuard {
 }
 
 /// Extracts from a write's result whether the lock was held with the write's token.
-pub(super) fn was(answer: LockWrote) -> Option<bool> {
+pub(super) fn was_held(answer: LockWrote) -> Option<bool> {
     match answer {
-        LockWrote::Was(was) => Some(was),
+        LockWrote::Was(was_held) => Some(was_held),
         LockWrote::Held(..) => None,
     }
 }
 
 /// Returns the outcome of a write, even if the call has timed out before.
-pub(super) async fn settled<T: Send + 'static>(
+pub(super) async fn await_outcome<T: Send + 'static>(
     written: impl Future<Output = Result<T, GroupError>>,
 ) -> Result<T, GroupError> {
     match written.await {
@@ -142,17 +142,17 @@ pub(super) async fn settled<T: Send + 'static>(
 }
 
 /// The reason why the lease is no longer renewed.
-enum End {
+enum LeaseEnd {
     /// The lock is no longer held with this token, or this node can no longer observe the lock.
     Taken,
     /// The holder's deadline for the lease has passed.
-    Over,
+    Expired,
     /// The guard was released or dropped. The sender, if any, takes the result of the release.
     Stopped(Option<oneshot::Sender<Released>>),
 }
 
 /// The background task that renews a lease and releases the lock.
-struct Keeper {
+struct LeaseTask {
     handle: LockHandle,
     token: u64,
     lease: Duration,
@@ -160,7 +160,7 @@ struct Keeper {
     end: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Keeper {
+impl LeaseTask {
     /// Holds the lock until the lease ends or the guard is released.
     async fn run(
         self,
@@ -171,10 +171,10 @@ impl Keeper {
         let end = self.keep(since, &mut stopped).await;
         drop(lost);
         match end {
-            End::Taken => {}
+            LeaseEnd::Taken => {}
             // A renewal in flight could extend the lease unnoticed, so release the lock.
-            End::Over => drop(self.release().await),
-            End::Stopped(waiting) => {
+            LeaseEnd::Expired => drop(self.release().await),
+            LeaseEnd::Stopped(waiting) => {
                 let released = self.release().await;
                 if let Some(waiting) = waiting {
                     // The caller may have stopped waiting.
@@ -193,7 +193,7 @@ impl Keeper {
         &self,
         mut since: Instant,
         stopped: &mut oneshot::Receiver<oneshot::Sender<Released>>,
-    ) -> End {
+    ) -> LeaseEnd {
         let is_other = || {
             let held = |state: &LockState| state.holder().map(|holder| holder.token);
             (self.handle.look(held) != Some(self.token)).then_some(())
@@ -210,15 +210,15 @@ impl Keeper {
             };
             tokio::select! {
                 biased;
-                waiting = &mut *stopped => return End::Stopped(waiting.ok()),
-                _ = &mut taken => return End::Taken,
-                () = ended => return End::Over,
+                waiting = &mut *stopped => return LeaseEnd::Stopped(waiting.ok()),
+                _ = &mut taken => return LeaseEnd::Taken,
+                () = ended => return LeaseEnd::Expired,
                 renewed = self.renewed(since) => match renewed {
                     Some(renewed) => {
                         since = renewed;
                         *lock(&self.end) = end_of(since, self.lease);
                     }
-                    None => return End::Taken,
+                    None => return LeaseEnd::Taken,
                 },
             }
         }
@@ -235,9 +235,11 @@ impl Keeper {
                 token: self.token,
                 lease: millis(self.lease),
             };
-            match self.handle.write(&renew, was).await {
+            match self.handle.write(&renew, was_held).await {
                 Ok(is_held) => return is_held.then_some(since),
-                Err(error) => debug!(lock = ?self.handle, %error, "failed to renew lease, retrying"),
+                Err(error) => {
+                    debug!(lock = ?self.handle, %error, "failed to renew lease, retrying")
+                }
             }
             rt::sleep((self.lease / RENEWED_AFTER / RENEWED_AFTER).max(PAUSE)).await;
         }
@@ -247,8 +249,8 @@ impl Keeper {
     async fn release(&self) -> Released {
         let release = LockWrite::Release { token: self.token };
         loop {
-            match settled(self.handle.write(&release, was)).await {
-                Err(error) if may_be_tried(&error) => {
+            match await_outcome(self.handle.write(&release, was_held)).await {
+                Err(error) if is_retryable(&error) => {
                     debug!(lock = ?self.handle, %error, "failed to release lock, retrying");
                     rt::sleep(RETRY).await;
                 }
@@ -258,7 +260,7 @@ impl Keeper {
     }
 }
 
-fn may_be_tried(error: &GroupError) -> bool {
+fn is_retryable(error: &GroupError) -> bool {
     !matches!(
         error,
         GroupError::Closed
@@ -274,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_holder_holds_a_lease_to_be_shorter_than_the_group_does() {
+    fn holder_deadline_precedes_group_deadline() {
         let now = rt::now();
         let left = |lease| end_of(now, lease).map(|end| end.duration_since(now));
         let lease = Duration::from_secs(10);

@@ -219,7 +219,9 @@ impl LockWriter {
         &self,
         token: u64,
     ) -> impl Future<Output = Result<bool, GroupError>> + Send + use<> {
-        self.0.0.write(&LockWrite::Release { token }, guard::was)
+        self.0
+            .0
+            .write(&LockWrite::Release { token }, guard::was_held)
     }
 
     /// Returns `Some` if the lock is not held with `token` in the local replica.
@@ -231,12 +233,12 @@ impl LockWriter {
     /// Makes one attempt in a separate task. If the caller stops waiting, an acquired lock is
     /// released again.
     async fn attempt(&self, lease: Duration) -> Result<Result<LockGuard, LockHolder>, GroupError> {
-        let (told, attempted) = oneshot::channel();
+        let (result_tx, attempted) = oneshot::channel();
         let handle = self.0.0.clone();
         let attempt = async move {
             let attempted = acquire::acquire(&handle, lease).await;
             // If the caller is gone, this drops the guard.
-            drop(told.send(attempted));
+            drop(result_tx.send(attempted));
         };
         self.0.0.store().group().tasks().spawn(attempt);
         // The sender is dropped when the network shuts down.

@@ -6,7 +6,7 @@ use crate::{
     collections::state::{
         State,
         changes::Changes,
-        codec::Unsound,
+        codec::InvalidSnapshot,
         stamp::{Stamp, Stamps},
         ttl::Expiry,
     },
@@ -133,7 +133,7 @@ impl LockState {
     ) {
         self.holder = holder;
         self.changed = stamps.take();
-        changes.tell(|| change);
+        changes.record(|| change);
     }
 }
 
@@ -221,7 +221,7 @@ impl<'de> Deserialize<'de> for LockState {
         let is_last = holder.is_none_or(|holder| holder.token == last);
         let has_changed = changed > Stamp::NEVER && changed < Stamp::MAX;
         if !is_last || (last > 0) != has_changed {
-            return Err(de::Error::custom(Unsound::Token));
+            return Err(de::Error::custom(InvalidSnapshot::Token));
         }
         Ok(Self {
             holder,
@@ -313,7 +313,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_holds_it_until_it_is_given_up_or_ends(
+        fn lock_is_held_until_release_or_expiry(
             writes in writes(), pauses in prop::collection::vec(0..4u64, 20),
         ) {
             let mut replica = Replica::<LockState>::default();
@@ -337,12 +337,12 @@ mod tests {
         }
 
         #[test]
-        fn replicas_agree(writes in writes(), midst: Index) {
-            testing::check_replicas::<LockState>(&writes, midst);
+        fn replicas_agree(writes in writes(), split: Index) {
+            testing::check_replicas::<LockState>(&writes, split);
         }
 
         #[test]
-        fn what_is_spoilt_is_refused_or_sound(
+        fn corrupt_snapshot_is_rejected_or_valid(
             writes in writes(), mutations in testing::mutations(), later in writes(),
         ) {
             testing::check_mutated(&writes, &mutations, &later, |state: &LockState| {
@@ -351,7 +351,7 @@ mod tests {
         }
 
         #[test]
-        fn transactions_see_what_they_saw(
+        fn reads_are_valid_while_stamps_match(
             writes in writes(), later in writes(), probes in prop::collection::vec(Just(()), 0..2),
         ) {
             let read = |state: &LockState, (): &(), read: &mut LockRead| {
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_ahead_of_those_that_were_lost() {
+    fn token_after_refounding_exceeds_lost_tokens() {
         let mut replica = Replica::<LockState>::default();
         let acquire = LockWrite::Acquire {
             peer: PEER,
@@ -374,9 +374,9 @@ mod tests {
         let behind = replica.clone();
         replica.write(&acquire);
         let lost = token(&replica);
-        let mut founded_anew = behind;
-        founded_anew.elapse(1001);
-        founded_anew.write(&acquire);
-        assert!(token(&founded_anew) > lost);
+        let mut refounded = behind;
+        refounded.elapse(1001);
+        refounded.write(&acquire);
+        assert!(token(&refounded) > lost);
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use super::state::{LockRead, LockState};
 use crate::collections::{lock::LockHolder, transaction::Draft};
 
-/// A [`Lock`](crate::collections::Lock) in a transaction. See the [module documentation](super) for
+/// A [`Lock`](crate::collections::Lock) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 pub struct LockTransaction {
     pub(in crate::collections) draft: Draft<LockState, LockRead>,
@@ -24,7 +24,7 @@ impl LockTransaction {
 
     /// Returns the holder. Reads the lock.
     pub fn holder(&self) -> Option<LockHolder> {
-        let holder = self.draft.look(|_, base, read| base.read(read));
+        let holder = self.draft.track_read(|_, base, read| base.read(read));
         holder.map(LockHolder::of)
     }
 }

@@ -20,7 +20,7 @@ use super::{
     state::{
         State,
         exchange::{self, Exchanged},
-        shared::Shared,
+        shared::Stamped,
         stamp::Mark,
         table::Span,
     },
@@ -153,7 +153,7 @@ impl<K, V: Clone, W> MapChange<K, V, W> {
     }
 
     fn of(change: state::MapChange<K, V>) -> Self {
-        let owned = |value: Shared<V>| value.value().clone();
+        let owned = |value: Stamped<V>| value.value().clone();
         match change {
             state::MapChange::Inserted { key, value } => Self::Inserted {
                 key,
@@ -313,7 +313,7 @@ macro_rules! map {
                     let guess = |map: &_, origin| {
                         exchange::guess(MapState::get(map, &key), origin, current.as_ref())
                     };
-                    let guess = this.0.0.look_at(guess);
+                    let guess = this.0.0.read_with_origin(guess);
                     let exchange = |guess| this.exchange(&key, guess, &new);
                     this.0.0.exchange_value(guess, current, exchange).await
                 }
@@ -337,10 +337,10 @@ macro_rules! map {
             {
                 let this = self.clone();
                 async move {
-                    let first = this.0.0.look_at(|map, origin| {
+                    let first = this.0.0.read_with_origin(|map, origin| {
                         let value = map.get(&key);
                         let mark = exchange::mark(value, origin);
-                        (mark, update(value.map(Shared::value)))
+                        (mark, update(value.map(Stamped::value)))
                     });
                     let exchange = |seen, new: &_| this.exchange(&key, seen, new);
                     this.0.0.update_value(first, update, exchange).await
@@ -440,7 +440,7 @@ macro_rules! map {
         impl<K: Key, V: Value> $View<K, V> {
             /// The value at a key.
             pub fn get(&self, key: &K) -> Option<&V> {
-                self.0.get(key).map(Shared::value)
+                self.0.get(key).map(Stamped::value)
             }
 
             /// Whether the map contains the key.
@@ -545,7 +545,7 @@ impl<K: Key, V: Value> SortedMapView<K, V> {
     }
 }
 
-fn cloned<K: Clone, V: Clone>((key, value): (&K, &Shared<V>)) -> (K, V) {
+fn cloned<K: Clone, V: Clone>((key, value): (&K, &Stamped<V>)) -> (K, V) {
     (key.clone(), value.value().clone())
 }
 

@@ -7,11 +7,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     Key, State, Value,
     changes::Changes,
-    codec::{self, Ascending, Each, Gather, Gathered, Newest, Unsound},
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
     exchange::{self, Exchanged},
     journal::Journaled,
     read_set::Seen,
-    shared::Shared,
+    shared::Stamped,
     stamp::{Mark, Stamp, Stamps},
     table::{self, HashTrie, Sorted, Span, Table},
     ttl::{Deadlines, Expiry},
@@ -23,15 +23,15 @@ use crate::collections::state::{
 /// key in constant time, but scans all keys for a range. The sorted table takes logarithmic time
 /// for both.
 #[derive(Clone, Debug)]
-pub struct MapState<K, V, B = HashTrie<K, Shared<V>>> {
-    entries: Journaled<B, K, Shared<V>>,
+pub struct MapState<K, V, B = HashTrie<K, Stamped<V>>> {
+    entries: Journaled<B, K, Stamped<V>>,
     deadlines: Deadlines<K>,
     /// The version stamp of the last change.
     changed: Stamp,
     types: PhantomData<fn() -> (K, V)>,
 }
 
-pub(crate) type SortedMapState<K, V> = MapState<K, V, Sorted<K, Shared<V>>>;
+pub(crate) type SortedMapState<K, V> = MapState<K, V, Sorted<K, Stamped<V>>>;
 
 /// A write command for a map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -82,23 +82,23 @@ pub enum MapChange<K, V> {
         /// The affected key.
         key: K,
         /// The new value.
-        value: Shared<V>,
+        value: Stamped<V>,
     },
     /// A key was overwritten. The new value may equal the old value.
     Updated {
         /// The affected key.
         key: K,
         /// The previous value.
-        old: Shared<V>,
+        old: Stamped<V>,
         /// The new value.
-        new: Shared<V>,
+        new: Stamped<V>,
     },
     /// A key was removed.
     Removed {
         /// The affected key.
         key: K,
         /// The previous value.
-        old: Shared<V>,
+        old: Stamped<V>,
     },
     /// All keys were removed.
     Cleared,
@@ -107,15 +107,15 @@ pub enum MapChange<K, V> {
         /// The affected key.
         key: K,
         /// The previous value.
-        old: Shared<V>,
+        old: Stamped<V>,
     },
 }
 
 /// A transaction's read set for a map.
 pub(crate) type MapRead<K> = Seen<K>;
 
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
-    pub(crate) fn get(&self, key: &K) -> Option<&Shared<V>> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
+    pub(crate) fn get(&self, key: &K) -> Option<&Stamped<V>> {
         self.entries.get(key)
     }
 
@@ -137,19 +137,19 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
     }
 
     /// All entries, in the table's order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &Shared<V>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &Stamped<V>)> {
         self.entries.iter()
     }
 
     /// All entries, by ascending key. A hashed table has to sort them first.
-    pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &Shared<V>)> {
+    pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &Stamped<V>)> {
         self.entries.ascending()
     }
 
     /// Returns a key's value and records the read in the read set.
-    pub(crate) fn read_key(&self, key: &K, read: &mut MapRead<K>) -> Option<&Shared<V>> {
+    pub(crate) fn read_key(&self, key: &K, read: &mut MapRead<K>) -> Option<&Stamped<V>> {
         let value = self.get(key);
-        read.key(key.clone(), value.map(Shared::stamp));
+        read.key(key.clone(), value.map(Stamped::stamp));
         value
     }
 
@@ -164,16 +164,16 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         value: V,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> Option<Shared<V>> {
-        let new = Shared::new(stamps.take(), value);
+    ) -> Option<Stamped<V>> {
+        let new = Stamped::new(stamps.take(), value);
         self.changed = new.stamp();
-        let told = changes.are_kept().then(|| (key.clone(), new.clone()));
+        let recorded = changes.is_recording().then(|| (key.clone(), new.clone()));
         let old = self.entries.insert(key, new);
         if let Some(old) = &old {
             self.deadlines.forget(old.stamp());
         }
-        if let Some((key, new)) = told {
-            changes.tell(|| match old.clone() {
+        if let Some((key, new)) = recorded {
+            changes.record(|| match old.clone() {
                 Some(old) => MapChange::Updated { key, old, new },
                 None => MapChange::Inserted { key, value: new },
             });
@@ -188,7 +188,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         millis: u64,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> Option<Shared<V>> {
+    ) -> Option<Stamped<V>> {
         let old = self.put(key.clone(), value, stamps, changes);
         let until = stamps.now().clock.saturating_add(millis);
         self.deadlines.set(self.changed, until, key);
@@ -196,7 +196,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
     }
 
     /// Removes a key without recording a change.
-    fn take(&mut self, key: &K, stamps: &mut Stamps) -> Option<Shared<V>> {
+    fn take(&mut self, key: &K, stamps: &mut Stamps) -> Option<Stamped<V>> {
         let old = self.entries.remove(key)?;
         self.deadlines.forget(old.stamp());
         self.changed = stamps.take();
@@ -208,10 +208,10 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         key: K,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> Option<Shared<V>> {
+    ) -> Option<Stamped<V>> {
         let old = self.take(&key, stamps)?;
         let removed = old.clone();
-        changes.tell(|| MapChange::Removed { key, old: removed });
+        changes.record(|| MapChange::Removed { key, old: removed });
         Some(old)
     }
 
@@ -220,7 +220,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         keys: Vec<K>,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> MapWrote<Shared<V>> {
+    ) -> MapWrote<Stamped<V>> {
         let before = self.len();
         for key in keys {
             self.remove(key, stamps, changes);
@@ -233,7 +233,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         entries: Vec<(K, V)>,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> MapWrote<Shared<V>> {
+    ) -> MapWrote<Stamped<V>> {
         let before = self.len();
         for (key, value) in entries {
             self.put(key, value, stamps, changes);
@@ -245,13 +245,13 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         &mut self,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> MapWrote<Shared<V>> {
+    ) -> MapWrote<Stamped<V>> {
         let removed = self.len();
         if removed > 0 {
             self.entries.clear();
             self.deadlines = Deadlines::default();
             self.changed = stamps.take();
-            changes.tell(|| MapChange::Cleared);
+            changes.record(|| MapChange::Cleared);
         }
         MapWrote::Count(removed as u64)
     }
@@ -263,7 +263,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> MapState<K, V, B> {
         new: Option<V>,
         stamps: &mut Stamps,
         changes: &mut Changes<MapChange<K, V>>,
-    ) -> Exchanged<Shared<V>> {
+    ) -> Exchanged<Stamped<V>> {
         exchange::check(self.get(&key), current, stamps)?;
         Ok(match new {
             Some(new) => self.put(key, new, stamps, changes),
@@ -276,23 +276,23 @@ impl<K: Key, V: Value> SortedMapState<K, V> {
     pub(crate) fn range<'a>(
         &'a self,
         span: Span<&K>,
-    ) -> impl DoubleEndedIterator<Item = (&'a K, &'a Shared<V>)> + use<'a, K, V> {
+    ) -> impl DoubleEndedIterator<Item = (&'a K, &'a Stamped<V>)> + use<'a, K, V> {
         table::range(&self.entries, span)
     }
 
-    pub(crate) fn first(&self) -> Option<(&K, &Shared<V>)> {
+    pub(crate) fn first(&self) -> Option<(&K, &Stamped<V>)> {
         self.entries.get_min().map(|(key, value)| (key, value))
     }
 
-    pub(crate) fn last(&self) -> Option<(&K, &Shared<V>)> {
+    pub(crate) fn last(&self) -> Option<(&K, &Stamped<V>)> {
         self.entries.get_max().map(|(key, value)| (key, value))
     }
 }
 
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     type Layout = (B::Kind, Vec<(K, V)>);
     type Write = MapWrite<K, V>;
-    type Wrote = MapWrote<Shared<V>>;
+    type Wrote = MapWrote<Stamped<V>>;
     type Answer = MapWrote<V>;
     type Read = MapRead<K>;
     type Change = MapChange<K, V>;
@@ -329,7 +329,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
         let count = due.len();
         for key in due {
             if let Some(old) = self.take(&key, stamps) {
-                changes.tell(|| MapChange::Expired { key, old });
+                changes.record(|| MapChange::Expired { key, old });
             }
         }
         count
@@ -350,8 +350,8 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
         }
     }
 
-    fn ahead(&self) -> Option<usize> {
-        self.entries.ahead()
+    fn journal_len(&self) -> Option<usize> {
+        self.entries.journal_len()
     }
 
     fn catch_up(&mut self, newer: &Self) {
@@ -361,7 +361,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> State for MapState<K, V, B> {
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_still(self.changed, |key| self.get(key).map(Shared::stamp))
+        read.is_valid(self.changed, |key| self.get(key).map(Stamped::stamp))
     }
 
     fn last_stamp(&self) -> Stamp {
@@ -382,7 +382,7 @@ impl<K, V, B: Default> Default for MapState<K, V, B> {
 
 /// Encodes the stamp of the last change, then `(key, stamp, value)` by ascending key, then the
 /// deadlines as `(time, key)` in order of expiry.
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> Serialize for MapState<K, V, B> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Serialize for MapState<K, V, B> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let entries = || {
             let entries = self.entries.ascending();
@@ -393,7 +393,7 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> Serialize for MapState<K, V, B> {
     }
 }
 
-impl<'de, K: Key, V: Value, B: Table<K, Shared<V>>> Deserialize<'de> for MapState<K, V, B> {
+impl<'de, K: Key, V: Value, B: Table<K, Stamped<V>>> Deserialize<'de> for MapState<K, V, B> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (changed, Gathered(read), ends) =
             <(Stamp, Gathered<Entries<K, V, B>>, Vec<(u64, K)>)>::deserialize(deserializer)?;
@@ -412,23 +412,23 @@ impl<'de, K: Key, V: Value, B: Table<K, Shared<V>>> Deserialize<'de> for MapStat
 
 /// The entries decoded so far.
 struct Entries<K, V, B> {
-    entries: Journaled<B, K, Shared<V>>,
+    entries: Journaled<B, K, Stamped<V>>,
     order: Ascending<K>,
     newest: Newest,
     types: PhantomData<V>,
 }
 
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> Entries<K, V, B> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Entries<K, V, B> {
     /// Validates the decoded deadlines, which must be in order of expiry.
-    fn deadlines(&self, ends: Vec<(u64, K)>) -> Result<Deadlines<K>, Unsound> {
+    fn deadlines(&self, ends: Vec<(u64, K)>) -> Result<Deadlines<K>, InvalidSnapshot> {
         let mut deadlines = Deadlines::default();
         let mut last = None;
         for (until, key) in ends {
-            let stamp = self.entries.get(&key).map(Shared::stamp);
-            let stamp = stamp.ok_or(Unsound::Deadlines)?;
+            let stamp = self.entries.get(&key).map(Stamped::stamp);
+            let stamp = stamp.ok_or(InvalidSnapshot::Deadlines)?;
             let is_next = last < Some((until, stamp));
             if !is_next || deadlines.of(stamp).is_some() {
-                return Err(Unsound::Deadlines);
+                return Err(InvalidSnapshot::Deadlines);
             }
             last = Some((until, stamp));
             deadlines.set(stamp, until, key);
@@ -437,18 +437,18 @@ impl<K: Key, V: Value, B: Table<K, Shared<V>>> Entries<K, V, B> {
     }
 }
 
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> Gather for Entries<K, V, B> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Gather for Entries<K, V, B> {
     type Item = (K, Stamp, V);
 
-    fn gather(&mut self, (key, stamp, value): Self::Item) -> Result<(), Unsound> {
+    fn gather(&mut self, (key, stamp, value): Self::Item) -> Result<(), InvalidSnapshot> {
         self.order.check(&key)?;
         self.newest.check(stamp)?;
-        self.entries.insert(key, Shared::new(stamp, value));
+        self.entries.insert(key, Stamped::new(stamp, value));
         Ok(())
     }
 }
 
-impl<K: Key, V: Value, B: Table<K, Shared<V>>> Default for Entries<K, V, B> {
+impl<K: Key, V: Value, B: Table<K, Stamped<V>>> Default for Entries<K, V, B> {
     fn default() -> Self {
         Self {
             entries: Journaled::default(),

@@ -6,11 +6,11 @@ use super::state::{MapRead, MapState, MapWrite, MapWrote, SortedMapState};
 use crate::collections::{
     Key, Value,
     map::{millis, span},
-    state::shared::Shared,
+    state::shared::Stamped,
     transaction::Draft,
 };
 
-/// A [`Map`](crate::collections::Map) in a transaction. See the [module documentation](super) for
+/// A [`Map`](crate::collections::Map) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 pub struct MapTransaction<K, V> {
     pub(in crate::collections) draft: Draft<MapState<K, V>, MapRead<K>>,
@@ -40,8 +40,8 @@ macro_rules! map {
                 self.read(key).is_some()
             }
 
-            fn read(&self, key: &K) -> Option<&Shared<V>> {
-                self.draft.look(|now, base, read| {
+            fn read(&self, key: &K) -> Option<&Stamped<V>> {
+                self.draft.track_read(|now, base, read| {
                     let value = now.get(key);
                     if !value.is_some_and(|value| self.draft.is_own(value.stamp())) {
                         base.read_key(key, read);
@@ -51,7 +51,7 @@ macro_rules! map {
             }
 
             fn whole(&self) -> &$State<K, V> {
-                self.draft.look(|now, base, read| {
+                self.draft.track_read(|now, base, read| {
                     base.read_whole(read);
                     now
                 })

@@ -11,7 +11,7 @@ use super::{
     cell::transaction::OnceTransaction,
     feed::feed,
     handle::{Handle, collection},
-    state::{State, shared::Shared},
+    state::{State, shared::Stamped},
     store::Store,
     store_layout::{Collection, Stored},
     transaction::{Draft, Outcome, transact_alone},
@@ -115,7 +115,7 @@ impl<T: Value> OnceWriter<T> {
 impl<T: Value> OnceView<T> {
     /// Returns the value, or `None` if it was not set yet.
     pub fn get(&self) -> Option<&T> {
-        self.0.get().map(Shared::value)
+        self.0.get().map(Stamped::value)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::collections::{
     state::{
         State, Value,
         changes::Changes,
-        shared::Shared,
+        shared::Stamped,
         stamp::{Stamp, Stamps},
     },
 };
@@ -15,7 +15,7 @@ use crate::collections::{
 /// The replicated state of a `Once`: a value that never changes after it is set.
 #[derive(Clone, Debug)]
 pub struct OnceState<T> {
-    value: Option<Shared<T>>,
+    value: Option<Stamped<T>>,
 }
 
 /// A write command for a `Once`.
@@ -31,16 +31,16 @@ pub struct OnceWrote<T>(pub(crate) Result<(), T>);
 
 /// The only change to a `Once`: its value was set.
 #[derive(Clone, Debug)]
-pub struct OnceChange<T>(pub(crate) Shared<T>);
+pub struct OnceChange<T>(pub(crate) Stamped<T>);
 
 impl<T: Value> OnceState<T> {
-    pub(crate) fn get(&self) -> Option<&Shared<T>> {
+    pub(crate) fn get(&self) -> Option<&Stamped<T>> {
         self.value.as_ref()
     }
 
     /// Returns the value and records the read in the read set.
-    pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Shared<T>> {
-        read.note(self.get());
+    pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Stamped<T>> {
+        read.record_read(self.get());
         self.get()
     }
 }
@@ -66,18 +66,18 @@ impl<T: Value> State for OnceState<T> {
         if self.value.is_some() {
             return OnceWrote(Err(value));
         }
-        let value = Shared::new(stamps.take(), value);
-        changes.tell(|| OnceChange(value.clone()));
+        let value = Stamped::new(stamps.take(), value);
+        changes.record(|| OnceChange(value.clone()));
         self.value = Some(value);
         OnceWrote(Ok(()))
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_still(self.get())
+        read.is_valid(self.get())
     }
 
     fn last_stamp(&self) -> Stamp {
-        self.get().map_or(Stamp::NEVER, Shared::stamp)
+        self.get().map_or(Stamp::NEVER, Stamped::stamp)
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_answers_as_std(writes in writes()) {
+        fn writes_match_std_model(writes in writes()) {
             let mut replica = Replica::<OnceState<u8>>::default();
             let (model, mut followed) = (OnceLock::new(), None);
             for write in writes {
@@ -126,18 +126,18 @@ mod tests {
                 for OnceChange(value) in changes {
                     prop_assert_eq!(followed.replace(*value), None);
                 }
-                prop_assert_eq!(replica.state.get().map(Shared::value), model.get());
+                prop_assert_eq!(replica.state.get().map(Stamped::value), model.get());
                 prop_assert_eq!(followed.as_ref(), model.get());
             }
         }
 
         #[test]
-        fn replicas_agree(writes in writes(), midst: Index) {
-            testing::check_replicas::<OnceState<u8>>(&writes, midst);
+        fn replicas_agree(writes in writes(), split: Index) {
+            testing::check_replicas::<OnceState<u8>>(&writes, split);
         }
 
         #[test]
-        fn what_is_spoilt_is_refused_or_sound(
+        fn corrupt_snapshot_is_rejected_or_valid(
             writes in writes(), mutations in testing::mutations(), later in writes(),
         ) {
             testing::check_mutated(&writes, &mutations, &later, |state: &OnceState<u8>| {
@@ -146,12 +146,12 @@ mod tests {
         }
 
         #[test]
-        fn transactions_see_what_they_saw(
+        fn reads_are_valid_while_stamps_match(
             writes in writes(), later in writes(), probes in prop::collection::vec(Just(()), 0..2),
         ) {
             let read = |state: &OnceState<u8>, (): &(), read: &mut CellRead| {
                 let value = state.read(read);
-                (value.map(Shared::stamp), value.map(|value| **value))
+                (value.map(Stamped::stamp), value.map(|value| **value))
             };
             testing::check_reads(&writes, &later, &probes, read);
         }

@@ -8,9 +8,9 @@ use crate::collections::state::{
     Key, State, Value,
     changes::Changes,
     codec,
-    journal::{TracedHashed, TracedSorted},
+    journal::{JournaledHashTrie, JournaledSorted},
     read_set::Seen,
-    shared::Shared,
+    shared::Stamped,
     stamp::{Stamp, Stamps},
     table::{self, Span},
 };
@@ -25,8 +25,8 @@ mod snapshot;
 /// among the items with the new priority.
 #[derive(Clone)]
 pub struct QueueState<P, K, V> {
-    by_key: TracedHashed<K, Arc<Queued<P, K, V>>>,
-    by_place: TracedSorted<Place<P>, Arc<Queued<P, K, V>>>,
+    by_key: JournaledHashTrie<K, Arc<Queued<P, K, V>>>,
+    by_position: JournaledSorted<QueuePosition<P>, Arc<Queued<P, K, V>>>,
     limit: Option<Limit>,
     /// The version stamp of the last change.
     changed: Stamp,
@@ -40,12 +40,12 @@ pub struct Queued<P, K, V> {
     /// The stamp of the write that positioned the item. Among equal priorities, the lowest stamp is
     /// popped first.
     pub(crate) order: Stamp,
-    pub(crate) value: Shared<V>,
+    pub(crate) value: Stamped<V>,
 }
 
 /// The sort key of an item.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place<P> {
+struct QueuePosition<P> {
     priority: P,
     order: Stamp,
 }
@@ -158,7 +158,7 @@ pub struct QueueRead<K> {
 }
 
 /// The last item that a transaction has recorded as read at each end of a queue.
-pub(crate) struct Reached<P, K, V> {
+pub(crate) struct ReadCursors<P, K, V> {
     min: Option<Arc<Queued<P, K, V>>>,
     max: Option<Arc<Queued<P, K, V>>>,
 }
@@ -194,12 +194,12 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
 
     /// All items, in `pop_min` order.
     pub(crate) fn ascending(&self) -> impl ExactSizeIterator<Item = &Queued<P, K, V>> {
-        self.by_place.iter().map(|(_, item)| item.as_ref())
+        self.by_position.iter().map(|(_, item)| item.as_ref())
     }
 
     /// All items, in `pop_max` order.
     pub(crate) fn descending(&self) -> impl Iterator<Item = &Queued<P, K, V>> {
-        let highest = self.by_place.get_max().map(|(place, _)| &place.priority);
+        let highest = self.by_position.get_max().map(|(place, _)| &place.priority);
         let next = |priority: &&P| self.next_lower(priority);
         let equals = |priority| self.range((Bound::Included(priority), Bound::Included(priority)));
         std::iter::successors(highest, next).flat_map(equals)
@@ -225,7 +225,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     pub(crate) fn read_end(
         &self,
         end: End,
-        reached: &mut Reached<P, K, V>,
+        reached: &mut ReadCursors<P, K, V>,
         is_there: impl Fn(&Queued<P, K, V>) -> bool,
         read: &mut QueueRead<K>,
     ) {
@@ -272,8 +272,8 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     fn places(
         &self,
         (start, end): Span<&P>,
-    ) -> impl DoubleEndedIterator<Item = (&Place<P>, &Arc<Queued<P, K, V>>)> {
-        let place = |priority: &P, order| Place {
+    ) -> impl DoubleEndedIterator<Item = (&QueuePosition<P>, &Arc<Queued<P, K, V>>)> {
+        let place = |priority: &P, order| QueuePosition {
             priority: priority.clone(),
             order,
         };
@@ -288,14 +288,14 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             Bound::Excluded(priority) => Bound::Excluded(place(priority, Stamp::NEVER)),
             Bound::Unbounded => Bound::Unbounded,
         };
-        table::range(&self.by_place, table::as_ref(&(start, end)))
+        table::range(&self.by_position, table::as_ref(&(start, end)))
     }
 
     /// The items that share the outermost priority at `end`, in arrival order.
     fn equals_at(&self, end: End) -> impl DoubleEndedIterator<Item = &Arc<Queued<P, K, V>>> {
         let place = match end {
-            End::Min => self.by_place.get_min(),
-            End::Max => self.by_place.get_max(),
+            End::Min => self.by_position.get_min(),
+            End::Max => self.by_position.get_max(),
         };
         let priority = place.map(|(place, _)| &place.priority);
         let equals = |priority| self.places((Bound::Included(priority), Bound::Included(priority)));
@@ -314,7 +314,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         let Some(last) = last else {
             return self.first_at(end);
         };
-        let place = |order| Place {
+        let place = |order| QueuePosition {
             priority: last.priority.clone(),
             order,
         };
@@ -324,7 +324,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             End::Max => Bound::Included(place(Stamp::MAX)),
         };
         let behind = (Bound::Excluded(place(last.order)), upto);
-        let next = table::range(&self.by_place, table::as_ref(&behind)).next();
+        let next = table::range(&self.by_position, table::as_ref(&behind)).next();
         if next.is_some() || end == End::Min {
             return next.map(|(_, item)| item);
         }
@@ -336,7 +336,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     /// The next item to pop at `end`.
     fn first_at(&self, end: End) -> Option<&Arc<Queued<P, K, V>>> {
         match end {
-            End::Min => self.by_place.get_min().map(|(_, item)| item),
+            End::Min => self.by_position.get_min().map(|(_, item)| item),
             End::Max => self.equals_at(end).next(),
         }
     }
@@ -345,7 +345,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     fn last_at(&self, end: End) -> Option<&Arc<Queued<P, K, V>>> {
         match end {
             End::Min => self.equals_at(end).next_back(),
-            End::Max => self.by_place.get_max().map(|(_, item)| item),
+            End::Max => self.by_position.get_max().map(|(_, item)| item),
         }
     }
 }
@@ -357,7 +357,7 @@ pub struct ByPriority;
 impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     type Layout = (ByPriority, Vec<(P, K, V)>);
     type Write = QueueWrite<P, K, V>;
-    type Wrote = QueueWrote<P, K, Shared<V>>;
+    type Wrote = QueueWrote<P, K, Stamped<V>>;
     type Answer = QueueWrote<P, K, V>;
     type Read = QueueRead<K>;
     type Change = QueueChange<P, K, V>;
@@ -401,13 +401,13 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
         }
     }
 
-    fn ahead(&self) -> Option<usize> {
-        Some(self.by_key.ahead()? + self.by_place.ahead()?)
+    fn journal_len(&self) -> Option<usize> {
+        Some(self.by_key.journal_len()? + self.by_position.journal_len()?)
     }
 
     fn catch_up(&mut self, newer: &Self) {
         self.by_key.catch_up(&newer.by_key);
-        self.by_place.catch_up(&newer.by_place);
+        self.by_position.catch_up(&newer.by_position);
         self.limit = newer.limit;
         self.changed = newer.changed;
     }
@@ -421,7 +421,7 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
         is_end(End::Min, &read.min)
             && is_end(End::Max, &read.max)
             && read.limit.is_none_or(|limit| limit == self.limit)
-            && read.keys.is_still(self.changed, now)
+            && read.keys.is_valid(self.changed, now)
     }
 
     fn last_stamp(&self) -> Stamp {
@@ -440,7 +440,7 @@ impl<K> Default for QueueRead<K> {
     }
 }
 
-impl<P, K, V> Default for Reached<P, K, V> {
+impl<P, K, V> Default for ReadCursors<P, K, V> {
     fn default() -> Self {
         Self {
             min: None,
@@ -452,8 +452,8 @@ impl<P, K, V> Default for Reached<P, K, V> {
 impl<P, K, V> Default for QueueState<P, K, V> {
     fn default() -> Self {
         Self {
-            by_key: TracedHashed::default(),
-            by_place: TracedSorted::default(),
+            by_key: JournaledHashTrie::default(),
+            by_position: JournaledSorted::default(),
             limit: None,
             changed: Stamp::NEVER,
         }

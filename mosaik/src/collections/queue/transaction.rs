@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, fmt, ops::RangeBounds};
 
-use super::state::{QueueRead, QueueState, QueueWrite, QueueWrote, Queued, Reached};
+use super::state::{QueueRead, QueueState, QueueWrite, QueueWrote, Queued, ReadCursors};
 use crate::collections::{End, Key, Limit, Value, map::span, transaction::Draft};
 
 /// A [`PriorityQueue`](crate::collections::PriorityQueue) in a transaction. See the [module
@@ -19,7 +19,7 @@ pub struct PriorityQueueTransaction<P, K, V> {
     was_limited: bool,
     /// Whether the transaction has cleared the queue.
     is_cleared: bool,
-    reached: RefCell<Reached<P, K, V>>,
+    reached: RefCell<ReadCursors<P, K, V>>,
 }
 
 impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
@@ -65,7 +65,7 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
 
     /// Returns the length limit, if any. Reads the limit.
     pub fn limit(&self) -> Option<Limit> {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read_limit(read);
             now.limit()
         })
@@ -84,14 +84,14 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
     }
 
     fn whole(&self) -> &QueueState<P, K, V> {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read_whole(read);
             now
         })
     }
 
     /// Records that a read after a write depends on the limit and on any evictions.
-    fn note_limit(&self, base: &QueueState<P, K, V>, read: &mut QueueRead<K>) {
+    fn record_limit(&self, base: &QueueState<P, K, V>, read: &mut QueueRead<K>) {
         if self.draft.has_written() {
             base.read_limit(read);
             if self.was_limited {
@@ -101,8 +101,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
     }
 
     fn read(&self, key: &K) -> Option<&Queued<P, K, V>> {
-        self.draft.look(|now, base, read| {
-            self.note_limit(base, read);
+        self.draft.track_read(|now, base, read| {
+            self.record_limit(base, read);
             let item = now.get(key);
             let is_own = item.is_some_and(|item| self.draft.is_own(item.stamp()));
             if !is_own && !self.is_cleared {
@@ -113,8 +113,8 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
     }
 
     fn read_end(&self, end: End) -> Option<&Queued<P, K, V>> {
-        self.draft.look(|now, base, read| {
-            self.note_limit(base, read);
+        self.draft.track_read(|now, base, read| {
+            self.record_limit(base, read);
             let is_there = |item: &Queued<P, K, V>| {
                 now.get(&item.key).map(Queued::stamp) == Some(item.stamp())
             };

@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     Key, State,
     changes::Changes,
-    codec::{self, Ascending, Each, Gather, Gathered, Unsound},
-    journal::TracedHashed,
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
+    journal::JournaledHashTrie,
     read_set::Seen,
     stamp::{Stamp, Stamps},
     table::{Span, Table as _},
@@ -16,7 +16,7 @@ use crate::collections::state::{
 /// and inserted again counts as unchanged.
 #[derive(Clone, Debug)]
 pub struct SetState<T> {
-    elements: TracedHashed<T, ()>,
+    elements: JournaledHashTrie<T, ()>,
     /// The version stamp of the last change.
     changed: Stamp,
 }
@@ -106,7 +106,7 @@ impl<T: Key> SetState<T> {
         let before = self.len();
         for element in elements {
             if !self.contains(&element) {
-                changes.tell(|| SetChange::Inserted(element.clone()));
+                changes.record(|| SetChange::Inserted(element.clone()));
                 self.elements.insert(element, ());
             }
         }
@@ -126,7 +126,7 @@ impl<T: Key> SetState<T> {
         let before = self.len();
         for element in elements {
             if self.elements.remove(&element).is_some() {
-                changes.tell(|| SetChange::Removed(element));
+                changes.record(|| SetChange::Removed(element));
             }
         }
         let removed = before - self.len();
@@ -141,7 +141,7 @@ impl<T: Key> SetState<T> {
         if removed > 0 {
             self.elements.clear();
             self.changed = stamps.take();
-            changes.tell(|| SetChange::Cleared);
+            changes.record(|| SetChange::Cleared);
         }
         removed
     }
@@ -194,8 +194,8 @@ impl<T: Key> State for SetState<T> {
         }
     }
 
-    fn ahead(&self) -> Option<usize> {
-        self.elements.ahead()
+    fn journal_len(&self) -> Option<usize> {
+        self.elements.journal_len()
     }
 
     fn catch_up(&mut self, newer: &Self) {
@@ -204,7 +204,7 @@ impl<T: Key> State for SetState<T> {
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_still(self.changed, |element| self.contains(element))
+        read.is_valid(self.changed, |element| self.contains(element))
     }
 
     fn last_stamp(&self) -> Stamp {
@@ -215,7 +215,7 @@ impl<T: Key> State for SetState<T> {
 impl<T> Default for SetState<T> {
     fn default() -> Self {
         Self {
-            elements: TracedHashed::default(),
+            elements: JournaledHashTrie::default(),
             changed: Stamp::NEVER,
         }
     }
@@ -234,7 +234,7 @@ impl<'de, T: Key> Deserialize<'de> for SetState<T> {
             <(Stamp, Gathered<Elements<T>>)>::deserialize(deserializer)?;
         let is_new = changed == Stamp::NEVER;
         if changed == Stamp::MAX || (is_new && !read.elements.is_empty()) {
-            return Err(de::Error::custom(Unsound::Stamps));
+            return Err(de::Error::custom(InvalidSnapshot::Stamps));
         }
         Ok(Self {
             elements: read.elements,
@@ -245,14 +245,14 @@ impl<'de, T: Key> Deserialize<'de> for SetState<T> {
 
 /// The elements decoded so far.
 struct Elements<T> {
-    elements: TracedHashed<T, ()>,
+    elements: JournaledHashTrie<T, ()>,
     order: Ascending<T>,
 }
 
 impl<T: Key> Gather for Elements<T> {
     type Item = T;
 
-    fn gather(&mut self, element: T) -> Result<(), Unsound> {
+    fn gather(&mut self, element: T) -> Result<(), InvalidSnapshot> {
         self.order.check(&element)?;
         self.elements.insert(element, ());
         Ok(())
@@ -262,7 +262,7 @@ impl<T: Key> Gather for Elements<T> {
 impl<T> Default for Elements<T> {
     fn default() -> Self {
         Self {
-            elements: TracedHashed::default(),
+            elements: JournaledHashTrie::default(),
             order: Ascending::default(),
         }
     }

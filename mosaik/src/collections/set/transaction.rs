@@ -5,7 +5,7 @@ use std::{fmt, ops::RangeBounds};
 use super::state::{SetRead, SetState, SetWrite};
 use crate::collections::{Key, map::span, transaction::Draft};
 
-/// A [`Set`](crate::collections::Set) in a transaction. See the [module documentation](super) for
+/// A [`Set`](crate::collections::Set) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 pub struct SetTransaction<T> {
     pub(in crate::collections) draft: Draft<SetState<T>, SetRead<T>>,
@@ -18,7 +18,7 @@ impl<T: Key> SetTransaction<T> {
 
     /// Whether the set contains the element. Reads that element.
     pub fn contains(&self, element: &T) -> bool {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             let is_there = now.contains(element);
             let is_own = is_there && !base.contains(element);
             if !is_own {
@@ -29,7 +29,7 @@ impl<T: Key> SetTransaction<T> {
     }
 
     fn whole(&self) -> &SetState<T> {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read_whole(read);
             now
         })

@@ -12,7 +12,7 @@ impl<C> Default for Changes<C> {
 }
 
 impl<C> Changes<C> {
-    pub(crate) fn kept() -> Self {
+    pub(crate) fn recording() -> Self {
         Self(Some(Vec::new()))
     }
 
@@ -20,14 +20,14 @@ impl<C> Changes<C> {
         Self(None)
     }
 
-    pub(crate) fn are_kept(&self) -> bool {
+    pub(crate) fn is_recording(&self) -> bool {
         self.0.is_some()
     }
 
     /// Records a change. Calls `change` only if recording is on.
-    pub(crate) fn tell(&mut self, change: impl FnOnce() -> C) {
-        if let Some(kept) = &mut self.0 {
-            kept.push(change());
+    pub(crate) fn record(&mut self, change: impl FnOnce() -> C) {
+        if let Some(recording) = &mut self.0 {
+            recording.push(change());
         }
     }
 

@@ -39,7 +39,7 @@ pub(crate) trait Gather: Default {
     ///
     /// # Errors
     /// Fails if the item is inconsistent with the earlier items.
-    fn gather(&mut self, item: Self::Item) -> Result<(), Unsound>;
+    fn gather(&mut self, item: Self::Item) -> Result<(), InvalidSnapshot>;
 }
 
 /// Decodes a sequence of `G`'s items.
@@ -80,9 +80,9 @@ pub(crate) struct Ascending<K> {
 
 impl<K: Ord + Clone> Ascending<K> {
     /// Fails unless `key` is greater than the previous key.
-    pub(crate) fn check(&mut self, key: &K) -> Result<(), Unsound> {
+    pub(crate) fn check(&mut self, key: &K) -> Result<(), InvalidSnapshot> {
         if self.last.as_ref().is_some_and(|last| last >= key) {
-            return Err(Unsound::Disordered);
+            return Err(InvalidSnapshot::Disordered);
         }
         self.last = Some(key.clone());
         Ok(())
@@ -101,37 +101,37 @@ pub(crate) struct Newest(Stamp);
 
 impl Newest {
     /// Fails if `stamp` is a sentinel that is never issued.
-    pub(crate) fn check(&mut self, stamp: Stamp) -> Result<(), Unsound> {
+    pub(crate) fn check(&mut self, stamp: Stamp) -> Result<(), InvalidSnapshot> {
         if stamp == Stamp::NEVER || stamp == Stamp::MAX {
-            return Err(Unsound::Stamps);
+            return Err(InvalidSnapshot::Stamps);
         }
         self.0 = self.0.max(stamp);
         Ok(())
     }
 
     /// Checks that the last change of a collection is no older than its newest value.
-    pub(crate) fn check_changed(&self, changed: Stamp) -> Result<(), Unsound> {
+    pub(crate) fn check_changed(&self, changed: Stamp) -> Result<(), InvalidSnapshot> {
         if changed < self.0 || changed == Stamp::MAX {
-            return Err(Unsound::Stamps);
+            return Err(InvalidSnapshot::Stamps);
         }
         Ok(())
     }
 }
 
 /// Checks that all stamps are distinct.
-pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), Unsound> {
+pub(crate) fn check_differ(mut stamps: Vec<Stamp>) -> Result<(), InvalidSnapshot> {
     stamps.sort_unstable();
     if stamps.is_sorted_by(|one, next| one < next) {
         Ok(())
     } else {
-        Err(Unsound::Stamps)
+        Err(InvalidSnapshot::Stamps)
     }
 }
 
 /// The reason why a decoded state is invalid. The snapshot is corrupt and must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum Unsound {
+pub(crate) enum InvalidSnapshot {
     /// Items are out of order or duplicated.
     #[error("the items are not in ascending order")]
     Disordered,

@@ -15,7 +15,7 @@
 //! then disagree on the result.
 
 use super::{
-    shared::Shared,
+    shared::Stamped,
     stamp::{Mark, Origin, Stamp, Stamps},
 };
 
@@ -24,7 +24,7 @@ pub(crate) type Exchanged<T> = Result<Option<T>, Option<(Mark, T)>>;
 
 /// The caller's next step after an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Settled<T> {
+pub(crate) enum ExchangeStep<T> {
     /// The final result: the previous value on success, or else the actual value.
     Done(Result<Option<T>, Option<T>>),
     /// The value is as expected but has a different mark. Retry with this mark.
@@ -34,38 +34,43 @@ pub(crate) enum Settled<T> {
 /// Returns the mark for the first attempt. `here` and `origin` come from the local replica, and
 /// `current` is the expected value. `None` means no value.
 pub(crate) fn guess<T: PartialEq>(
-    here: Option<&Shared<T>>,
+    here: Option<&Stamped<T>>,
     origin: Origin,
     current: Option<&T>,
 ) -> Option<Mark> {
     let current = current?;
     let equal = here.filter(|here| here.value() == current);
     // No value has the stamp `NEVER`, so the attempt fails and returns the actual value.
-    let stamp = equal.map_or(Stamp::NEVER, Shared::stamp);
+    let stamp = equal.map_or(Stamp::NEVER, Stamped::stamp);
     Some(Mark { origin, stamp })
 }
 
 /// Returns the mark of the value in the local replica, if any.
-pub(crate) fn mark<T>(here: Option<&Shared<T>>, origin: Origin) -> Option<Mark> {
-    here.map(Shared::stamp).map(|stamp| Mark { origin, stamp })
+pub(crate) fn mark<T>(here: Option<&Stamped<T>>, origin: Origin) -> Option<Mark> {
+    here.map(Stamped::stamp).map(|stamp| Mark { origin, stamp })
 }
 
 /// Decides whether a caller that expects `current` is done or must retry.
-pub(crate) fn settle<T: PartialEq>(answer: Exchanged<T>, current: Option<&T>) -> Settled<T> {
+pub(crate) fn reconcile<T: PartialEq>(
+    answer: Exchanged<T>,
+    current: Option<&T>,
+) -> ExchangeStep<T> {
     match (answer, current) {
-        (Ok(before), _) => Settled::Done(Ok(before)),
-        (Err(Some((mark, actual))), Some(current)) if actual == *current => Settled::Again(mark),
-        (Err(actual), _) => Settled::Done(Err(actual.map(|(_, actual)| actual))),
+        (Ok(before), _) => ExchangeStep::Done(Ok(before)),
+        (Err(Some((mark, actual))), Some(current)) if actual == *current => {
+            ExchangeStep::Again(mark)
+        }
+        (Err(actual), _) => ExchangeStep::Done(Err(actual.map(|(_, actual)| actual))),
     }
 }
 
 /// The check in the state machine. Fails with the actual value unless its mark is `expected`.
 pub(crate) fn check<T>(
-    actual: Option<&Shared<T>>,
+    actual: Option<&Stamped<T>>,
     expected: Option<Mark>,
     stamps: &Stamps,
-) -> Result<(), Option<(Mark, Shared<T>)>> {
-    let mark = |actual: &Shared<T>| stamps.mark(actual.stamp());
+) -> Result<(), Option<(Mark, Stamped<T>)>> {
+    let mark = |actual: &Stamped<T>| stamps.mark(actual.stamp());
     if actual.map(mark) == expected {
         Ok(())
     } else {
@@ -85,9 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_compares_values() {
+    fn caller_compares_by_value() {
         let mut stamps = Stamps::default();
-        let (old, new) = (Shared::new(stamps.take(), 7), Shared::new(stamps.take(), 7));
+        let (old, new) = (
+            Stamped::new(stamps.take(), 7),
+            Stamped::new(stamps.take(), 7),
+        );
         let guess = |here, current: Option<&u8>| guess(here, ORIGIN, current);
         assert_eq!(guess(Some(&old), Some(&7)), Some(mark(old.stamp())));
         assert_eq!(guess(Some(&old), Some(&8)), Some(mark(Stamp::NEVER)));
@@ -95,31 +103,40 @@ mod tests {
         assert_eq!(guess(Some(&old), None), None);
         // The same value, written again.
         let answer = Err(Some((mark(new.stamp()), 7)));
-        let again = Settled::Again(mark(new.stamp()));
-        assert_eq!(settle(answer, Some(&7)), again);
-        assert_eq!(settle(answer, Some(&8)), Settled::Done(Err(Some(7))));
-        assert_eq!(settle(answer, None), Settled::Done(Err(Some(7))));
-        assert_eq!(settle(Err(None), Some(&7)), Settled::Done(Err(None)));
-        assert_eq!(settle(Ok(Some(7)), Some(&7)), Settled::Done(Ok(Some(7))));
+        let again = ExchangeStep::Again(mark(new.stamp()));
+        assert_eq!(reconcile(answer, Some(&7)), again);
+        assert_eq!(
+            reconcile(answer, Some(&8)),
+            ExchangeStep::Done(Err(Some(7)))
+        );
+        assert_eq!(reconcile(answer, None), ExchangeStep::Done(Err(Some(7))));
+        assert_eq!(
+            reconcile(Err(None), Some(&7)),
+            ExchangeStep::Done(Err(None))
+        );
+        assert_eq!(
+            reconcile(Ok(Some(7)), Some(&7)),
+            ExchangeStep::Done(Ok(Some(7)))
+        );
     }
 
     #[test]
-    fn values_that_equal_nothing_are_never_exchanged() {
-        let nan = Shared::new(Stamps::default().take(), f64::NAN);
+    fn nan_is_never_exchanged() {
+        let nan = Stamped::new(Stamps::default().take(), f64::NAN);
         let guessed = guess(Some(&nan), ORIGIN, Some(&f64::NAN));
         assert_eq!(guessed, Some(mark(Stamp::NEVER)));
-        let settled = settle(Err(Some((mark(nan.stamp()), f64::NAN))), Some(&f64::NAN));
-        assert!(matches!(settled, Settled::Done(Err(Some(_)))));
+        let settled = reconcile(Err(Some((mark(nan.stamp()), f64::NAN))), Some(&f64::NAN));
+        assert!(matches!(settled, ExchangeStep::Done(Err(Some(_)))));
     }
 
     #[test]
-    fn a_stamp_of_another_origin_is_another_one() {
+    fn stamp_from_other_origin_does_not_match() {
         let mut stamps = Stamps::default();
-        stamps.go_on(ORIGIN);
-        let value = Shared::new(stamps.take(), 7);
+        stamps.set_origin(ORIGIN);
+        let value = Stamped::new(stamps.take(), 7);
         let mark = stamps.mark(value.stamp());
         assert!(check(Some(&value), Some(mark), &stamps).is_ok());
-        stamps.go_on(Origin::of([6; 16]));
+        stamps.set_origin(Origin::of([6; 16]));
         let (actual, found) = check(Some(&value), Some(mark), &stamps)
             .unwrap_err()
             .unwrap();

@@ -33,7 +33,7 @@ const DEPTH: u32 = 18;
 const FEW: usize = 16;
 
 /// Size of a cache line on most machines, in bytes.
-const LINE: usize = 64;
+const CACHE_LINE: usize = 64;
 /// Maximum number of cache lines to prefetch for one lookup. Reading sixteen lines takes longer
 /// than two cache misses.
 const MAX_LINES: usize = 8;
@@ -58,7 +58,7 @@ enum Node<K, T> {
     Large(Arc<Leaf<K, T, 32>>),
     Branch(Arc<Branch<K, T>>),
     /// Entries whose hashes share all path bits, sorted by key.
-    Crowd(Arc<Vec<(K, T)>>),
+    Collisions(Arc<Vec<(K, T)>>),
 }
 
 struct Branch<K, T> {
@@ -107,10 +107,10 @@ impl Path {
 
 impl<K: Hash + Ord, T> HashTrie<K, T> {
     pub(crate) fn get(&self, key: &K) -> Option<&T> {
-        self.look(Path::to(key), key)
+        self.lookup(Path::to(key), key)
     }
 
-    fn look(&self, mut path: Path, key: &K) -> Option<&T> {
+    fn lookup(&self, mut path: Path, key: &K) -> Option<&T> {
         let mut node = &self.root;
         loop {
             return match node {
@@ -122,9 +122,11 @@ impl<K: Hash + Ord, T> HashTrie<K, T> {
                 Node::Small(leaf) => leaf.get(path, key),
                 Node::Middle(leaf) => leaf.get(path, key),
                 Node::Large(leaf) => leaf.get(path, key),
-                Node::Crowd(crowd) => {
-                    let index = crowd.binary_search_by(|(there, _)| there.cmp(key)).ok()?;
-                    Some(&crowd[index].1)
+                Node::Collisions(collisions) => {
+                    let index = collisions
+                        .binary_search_by(|(there, _)| there.cmp(key))
+                        .ok()?;
+                    Some(&collisions[index].1)
                 }
                 Node::Empty => None,
             };
@@ -142,15 +144,15 @@ impl<K: Hash, T> HashTrie<K, T> {
     ///
     /// Based on S. Chen et al., *Improving Hash Join Performance through Prefetching* (2004).
     pub(crate) fn read_ahead(&self, keys: &[K]) {
-        let mut ways = [(&self.root, Path { hash: 0, depth: 0 }); AHEAD];
+        let mut cursors = [(&self.root, Path { hash: 0, depth: 0 }); AHEAD];
         let count = keys.len().min(AHEAD);
-        let ways = &mut ways[..count];
-        for ((_, path), key) in ways.iter_mut().zip(keys) {
+        let cursors = &mut cursors[..count];
+        for ((_, path), key) in cursors.iter_mut().zip(keys) {
             *path = Path::to(key);
         }
         let mut deeper = true;
         while mem::take(&mut deeper) {
-            for (node, path) in &mut *ways {
+            for (node, path) in &mut *cursors {
                 if let Node::Branch(branch) = node {
                     let (child, next) = path.step();
                     (*node, *path) = (&branch.children[child], next);
@@ -158,7 +160,7 @@ impl<K: Hash, T> HashTrie<K, T> {
                 }
             }
         }
-        let read = ways.iter().map(|(node, path)| node.read(*path)).sum();
+        let read = cursors.iter().map(|(node, path)| node.read(*path)).sum();
         hint::black_box::<usize>(read);
     }
 }
@@ -182,7 +184,7 @@ impl<K, T> HashTrie<K, T> {
         Iter {
             branches: vec![slice::from_ref(&self.root).iter()],
             leaf: [].iter(),
-            crowd: [].iter(),
+            collisions: [].iter(),
             left: self.len,
         }
     }
@@ -199,7 +201,7 @@ impl<K: Hash + Ord + Clone, T: Clone> HashTrie<K, T> {
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
         let path = Path::to(key);
         // Look the key up first, so that an absent key copies no nodes.
-        self.look(path, key)?;
+        self.lookup(path, key)?;
         let removed = self.root.remove(path, key);
         self.len -= usize::from(removed.is_some());
         removed
@@ -214,7 +216,7 @@ impl<K, T> Node<K, T> {
             Self::Middle(leaf) => Arc::strong_count(leaf) + leaf.read(path),
             Self::Large(leaf) => Arc::strong_count(leaf) + leaf.read(path),
             Self::Branch(branch) => branch.len,
-            Self::Crowd(crowd) => crowd.len(),
+            Self::Collisions(collisions) => collisions.len(),
             Self::Empty => 0,
         }
     }
@@ -227,11 +229,11 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
             Self::Middle(leaf) => Arc::make_mut(leaf).insert(path, key, item),
             Self::Large(leaf) => Arc::make_mut(leaf).insert(path, key, item),
             Self::Branch(branch) => return Arc::make_mut(branch).insert(path, key, item),
-            Self::Crowd(crowd) => {
-                let crowd = Arc::make_mut(crowd);
-                match crowd.binary_search_by(|(there, _)| there.cmp(&key)) {
-                    Ok(index) => return Some(mem::replace(&mut crowd[index], (key, item)).1),
-                    Err(index) => crowd.insert(index, (key, item)),
+            Self::Collisions(collisions) => {
+                let collisions = Arc::make_mut(collisions);
+                match collisions.binary_search_by(|(there, _)| there.cmp(&key)) {
+                    Ok(index) => return Some(mem::replace(&mut collisions[index], (key, item)).1),
+                    Err(index) => collisions.insert(index, (key, item)),
                 }
                 return None;
             }
@@ -260,11 +262,11 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
                 Self::Branch(Arc::new(branch))
             }
             Self::Large(leaf) => {
-                let mut crowd: Vec<_> = Arc::unwrap_or_clone(leaf).into_entries().collect();
-                crowd.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
-                Self::Crowd(Arc::new(crowd))
+                let mut collisions: Vec<_> = Arc::unwrap_or_clone(leaf).into_entries().collect();
+                collisions.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+                Self::Collisions(Arc::new(collisions))
             }
-            Self::Branch(_) | Self::Crowd(_) => self,
+            Self::Branch(_) | Self::Collisions(_) => self,
         }
     }
 
@@ -274,10 +276,12 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
             Self::Middle(leaf) => Arc::make_mut(leaf).remove(path, key),
             Self::Large(leaf) => Arc::make_mut(leaf).remove(path, key),
             Self::Branch(branch) => Arc::make_mut(branch).remove(path, key),
-            Self::Crowd(crowd) => {
-                let crowd = Arc::make_mut(crowd);
-                let index = crowd.binary_search_by(|(there, _)| there.cmp(key)).ok()?;
-                Some(crowd.remove(index).1)
+            Self::Collisions(collisions) => {
+                let collisions = Arc::make_mut(collisions);
+                let index = collisions
+                    .binary_search_by(|(there, _)| there.cmp(key))
+                    .ok()?;
+                Some(collisions.remove(index).1)
             }
             Self::Empty => None,
         };
@@ -295,7 +299,7 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
             Self::Middle(leaf) => leaf.len <= 4,
             Self::Large(leaf) => leaf.len <= 8,
             Self::Branch(branch) => branch.len <= FEW,
-            Self::Crowd(crowd) => crowd.is_empty(),
+            Self::Collisions(collisions) => collisions.is_empty(),
         }
     }
 
@@ -309,7 +313,7 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
                 self.drain(&mut |key, item| leaf.push(Path::to(&key).tag(), (key, item)));
                 Self::Middle(Arc::new(leaf))
             }
-            Self::Empty | Self::Small(_) | Self::Crowd(_) => Self::Empty,
+            Self::Empty | Self::Small(_) | Self::Collisions(_) => Self::Empty,
         }
     }
 
@@ -324,8 +328,8 @@ impl<K: Hash + Ord + Clone, T: Clone> Node<K, T> {
                     child.drain(to);
                 }
             }
-            Self::Crowd(crowd) => {
-                for (key, item) in Arc::unwrap_or_clone(crowd) {
+            Self::Collisions(collisions) => {
+                for (key, item) in Arc::unwrap_or_clone(collisions) {
                     to(key, item);
                 }
             }
@@ -408,7 +412,7 @@ impl<K, T, const N: usize> Leaf<K, T, N> {
     /// Prefetches all cache lines of the entries, unless there are more than `MAX_LINES`. The
     /// wanted entry then loads in parallel with the tags that identify it.
     fn fetch(&self) {
-        let each = (LINE / size_of::<Option<(K, T)>>()).max(1);
+        let each = (CACHE_LINE / size_of::<Option<(K, T)>>()).max(1);
         if N / each <= MAX_LINES {
             let lines = self.entries.iter().step_by(each);
             let read = lines.map(|entry| usize::from(entry.is_some())).sum();
@@ -473,7 +477,7 @@ pub(crate) struct Iter<'a, K, T> {
     /// The unvisited children of each branch above the current leaf.
     branches: Vec<slice::Iter<'a, Node<K, T>>>,
     leaf: slice::Iter<'a, Option<(K, T)>>,
-    crowd: slice::Iter<'a, (K, T)>,
+    collisions: slice::Iter<'a, (K, T)>,
     left: usize,
 }
 
@@ -484,7 +488,7 @@ impl<'a, K, T> Iterator for Iter<'a, K, T> {
         loop {
             let next = match self.leaf.next() {
                 Some(next) => next.as_ref(),
-                None => self.crowd.next(),
+                None => self.collisions.next(),
             };
             if let Some((key, item)) = next {
                 self.left -= 1;
@@ -495,7 +499,7 @@ impl<'a, K, T> Iterator for Iter<'a, K, T> {
                 Some(Node::Small(leaf)) => self.leaf = leaf.entries[..leaf.len].iter(),
                 Some(Node::Middle(leaf)) => self.leaf = leaf.entries[..leaf.len].iter(),
                 Some(Node::Large(leaf)) => self.leaf = leaf.entries[..leaf.len].iter(),
-                Some(Node::Crowd(crowd)) => self.crowd = crowd.iter(),
+                Some(Node::Collisions(collisions)) => self.collisions = collisions.iter(),
                 Some(Node::Empty) => {}
                 None => drop(self.branches.pop()),
             }
@@ -541,7 +545,7 @@ impl<K, T> Clone for Node<K, T> {
             Self::Middle(leaf) => Self::Middle(leaf.clone()),
             Self::Large(leaf) => Self::Large(leaf.clone()),
             Self::Branch(branch) => Self::Branch(branch.clone()),
-            Self::Crowd(crowd) => Self::Crowd(crowd.clone()),
+            Self::Collisions(collisions) => Self::Collisions(collisions.clone()),
         }
     }
 }

@@ -6,56 +6,56 @@ use super::table::{AHEAD, HashTrie, Sorted, Table};
 
 /// Maximum number of writes in a journal. Beyond this, the table is cloned instead. The limit is
 /// low in tests so that they reach it.
-const MAX_STEPS: usize = if cfg!(test) { 8 } else { 4096 };
+const MAX_JOURNAL_LEN: usize = if cfg!(test) { 8 } else { 4096 };
 
 /// A [table](Table) and the keys written since it was cloned or last caught up.
 #[derive(Debug)]
 pub(crate) struct Journaled<B, K, T> {
     table: B,
     /// The written keys, possibly with duplicates. `None` after an overflow or a `clear`.
-    steps: Option<Vec<K>>,
+    journal: Option<Vec<K>>,
     items: PhantomData<T>,
 }
 
-pub(crate) type TracedHashed<K, T> = Journaled<HashTrie<K, T>, K, T>;
+pub(crate) type JournaledHashTrie<K, T> = Journaled<HashTrie<K, T>, K, T>;
 
-pub(crate) type TracedSorted<K, T> = Journaled<Sorted<K, T>, K, T>;
+pub(crate) type JournaledSorted<K, T> = Journaled<Sorted<K, T>, K, T>;
 
 impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
     pub(crate) fn insert(&mut self, key: K, item: T) -> Option<T> {
-        self.note(&key);
+        self.record(&key);
         self.table.insert(key, item)
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
         let removed = self.table.remove(key)?;
-        self.note(key);
+        self.record(key);
         Some(removed)
     }
 
     pub(crate) fn clear(&mut self) {
         self.table = B::default();
-        self.steps = None;
+        self.journal = None;
     }
 
-    fn note(&mut self, key: &K) {
-        match &mut self.steps {
-            Some(steps) if steps.len() < MAX_STEPS => steps.push(key.clone()),
-            steps => *steps = None,
+    fn record(&mut self, key: &K) {
+        match &mut self.journal {
+            Some(journal) if journal.len() < MAX_JOURNAL_LEN => journal.push(key.clone()),
+            journal => *journal = None,
         }
     }
 
     /// Returns the number of writes that an older copy must replay, or `None` if the journal was
     /// discarded.
-    pub(crate) fn ahead(&self) -> Option<usize> {
-        self.steps.as_ref().map(Vec::len)
+    pub(crate) fn journal_len(&self) -> Option<usize> {
+        self.journal.as_ref().map(Vec::len)
     }
 
     /// Replays the journal of `newer`. `self` must equal `newer` as of the start of that journal.
     pub(crate) fn catch_up(&mut self, newer: &Self) {
-        match &newer.steps {
-            Some(steps) => {
-                for keys in steps.chunks(AHEAD) {
+        match &newer.journal {
+            Some(journal) => {
+                for keys in journal.chunks(AHEAD) {
                     if keys.len() > 1 {
                         self.table.read_ahead(keys);
                     }
@@ -69,7 +69,7 @@ impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
             }
             None => self.table = newer.table.clone(),
         }
-        self.steps = Some(Vec::new());
+        self.journal = Some(Vec::new());
     }
 }
 
@@ -85,7 +85,7 @@ impl<B, K, T> From<B> for Journaled<B, K, T> {
     fn from(table: B) -> Self {
         Self {
             table,
-            steps: Some(Vec::new()),
+            journal: Some(Vec::new()),
             items: PhantomData,
         }
     }

@@ -79,7 +79,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
 
     /// Returns the number of writes that [`State::catch_up`] replays from this state. If the writes
     /// are unknown, returns `None` and the state must be cloned.
-    fn ahead(&self) -> Option<usize> {
+    fn journal_len(&self) -> Option<usize> {
         None
     }
 
@@ -98,7 +98,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// Whether `stamps` can have issued all stamps in the state. Checked after the two were decoded
     /// separately.
     fn fits(&self, stamps: &Stamps) -> bool {
-        stamps.gave(self.last_stamp())
+        stamps.has_issued(self.last_stamp())
     }
 }
 

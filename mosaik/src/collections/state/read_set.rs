@@ -41,7 +41,7 @@ impl<K: Ord, S: Eq> Seen<K, S> {
 
     /// Whether the reads are still valid. `changed` is the stamp of the collection's last change,
     /// and `now` reads a key again.
-    pub(crate) fn is_still(&self, changed: Stamp, mut now: impl FnMut(&K) -> S) -> bool {
+    pub(crate) fn is_valid(&self, changed: Stamp, mut now: impl FnMut(&K) -> S) -> bool {
         match self.whole {
             Some(whole) => whole == changed,
             None => self.keys.iter().all(|(key, seen)| now(key) == *seen),
@@ -71,22 +71,22 @@ mod tests {
     use crate::collections::state::stamp::Stamps;
 
     #[test]
-    fn what_was_read_first_counts() {
+    fn repeated_read_keeps_first_stamp() {
         let mut stamps = Stamps::default();
         let (first, later) = (stamps.take(), stamps.take());
         let mut seen = Seen::default();
         seen.key(1, Some(first));
         seen.key(1, Some(later));
-        assert!(seen.is_still(later, |_| Some(first)));
-        assert!(!seen.is_still(later, |_| Some(later)));
+        assert!(seen.is_valid(later, |_| Some(first)));
+        assert!(!seen.is_valid(later, |_| Some(later)));
         seen.whole(first);
         seen.whole(later);
-        assert!(seen.is_still(first, |_| Some(first)));
-        assert!(!seen.is_still(later, |_| Some(first)));
+        assert!(seen.is_valid(first, |_| Some(first)));
+        assert!(!seen.is_valid(later, |_| Some(first)));
     }
 
     #[test]
-    fn whole_read_takes_the_place_of_all_keys() {
+    fn whole_read_replaces_key_reads() {
         let mut stamps = Stamps::default();
         let (changed, later) = (stamps.take(), stamps.take());
         let mut whole = Seen::default();
@@ -96,14 +96,14 @@ mod tests {
         seen.whole(changed);
         seen.key(2, Some(changed));
         assert_eq!(seen, whole);
-        assert!(seen.is_still(changed, |_| None));
-        assert!(!seen.is_still(later, |_| Some(changed)));
+        assert!(seen.is_valid(changed, |_| None));
+        assert!(!seen.is_valid(later, |_| Some(changed)));
     }
 
     #[test]
-    fn nothing_read_is_always_still_so() {
+    fn empty_read_set_is_always_valid() {
         let seen = Seen::<u8>::default();
-        assert!(seen.is_still(Stamp::NEVER, |_| None));
-        assert!(seen.is_still(Stamp::MAX, |_| None));
+        assert!(seen.is_valid(Stamp::NEVER, |_| None));
+        assert!(seen.is_valid(Stamp::MAX, |_| None));
     }
 }

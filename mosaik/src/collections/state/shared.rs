@@ -10,14 +10,14 @@ use super::stamp::Stamp;
 ///
 /// The state, its snapshots, write results and change feeds all share the value without copying it.
 /// Cloning takes constant time. Only the value is encoded, because results carry no stamp.
-pub struct Shared<V>(Arc<Entry<V>>);
+pub struct Stamped<V>(Arc<Entry<V>>);
 
 struct Entry<V> {
     stamp: Stamp,
     value: V,
 }
 
-impl<V> Shared<V> {
+impl<V> Stamped<V> {
     pub(crate) fn new(stamp: Stamp, value: V) -> Self {
         Self(Arc::new(Entry { stamp, value }))
     }
@@ -31,7 +31,7 @@ impl<V> Shared<V> {
     }
 }
 
-impl<V> Deref for Shared<V> {
+impl<V> Deref for Stamped<V> {
     type Target = V;
 
     fn deref(&self) -> &V {
@@ -39,19 +39,19 @@ impl<V> Deref for Shared<V> {
     }
 }
 
-impl<V> Clone for Shared<V> {
+impl<V> Clone for Stamped<V> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<V: fmt::Debug> fmt::Debug for Shared<V> {
+impl<V: fmt::Debug> fmt::Debug for Stamped<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.value().fmt(f)
     }
 }
 
-impl<V: Serialize> Serialize for Shared<V> {
+impl<V: Serialize> Serialize for Stamped<V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.value().serialize(serializer)
     }

@@ -78,7 +78,7 @@ pub struct Stamps {
 
 /// A decoded stamp counter must be below this limit, so that the remaining stamps never run out in
 /// practice.
-const MOST_GIVEN: u64 = 1 << 63;
+const MAX_ISSUED: u64 = 1 << 63;
 
 impl Stamps {
     /// Starts issuing stamps after `last`.
@@ -95,7 +95,7 @@ impl Stamps {
     }
 
     /// Changes the origin without resetting the counter.
-    pub(crate) fn go_on(&mut self, origin: Origin) {
+    pub(crate) fn set_origin(&mut self, origin: Origin) {
         self.origin = origin;
     }
 
@@ -123,12 +123,12 @@ impl Stamps {
     }
 
     /// A number that grows with each issued stamp.
-    pub(crate) fn given(&self) -> u64 {
+    pub(crate) fn issued(&self) -> u64 {
         self.next
     }
 
     /// Whether `stamp` was already issued or is [`Stamp::NEVER`].
-    pub(crate) fn gave(&self, stamp: Stamp) -> bool {
+    pub(crate) fn has_issued(&self, stamp: Stamp) -> bool {
         stamp.0 < self.next
     }
 }
@@ -146,14 +146,14 @@ impl From<Stamps> for (Origin, u64) {
 }
 
 impl TryFrom<(Origin, u64)> for Stamps {
-    type Error = NoStamps;
+    type Error = InvalidStampCounter;
 
-    fn try_from((origin, next): (Origin, u64)) -> Result<Self, NoStamps> {
-        if (1..MOST_GIVEN).contains(&next) {
+    fn try_from((origin, next): (Origin, u64)) -> Result<Self, InvalidStampCounter> {
+        if (1..MAX_ISSUED).contains(&next) {
             let now = Moment::default();
             Ok(Self { origin, next, now })
         } else {
-            Err(NoStamps { next })
+            Err(InvalidStampCounter { next })
         }
     }
 }
@@ -161,7 +161,7 @@ impl TryFrom<(Origin, u64)> for Stamps {
 /// A decoded stamp counter is out of range. The snapshot is corrupt and must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stamp counter {next} is out of range")]
-pub struct NoStamps {
+pub struct InvalidStampCounter {
     next: u64,
 }
 
@@ -171,30 +171,30 @@ mod tests {
     use crate::collections::state::testing::{decode, encode};
 
     #[test]
-    fn stamps_go_on_where_they_were() {
+    fn decoded_counter_continues_sequence() {
         let mut stamps = Stamps::default();
-        stamps.go_on(Origin::of([3; 16]));
-        assert!(stamps.gave(Stamp::NEVER));
+        stamps.set_origin(Origin::of([3; 16]));
+        assert!(stamps.has_issued(Stamp::NEVER));
         let first = stamps.take();
-        assert!(first > Stamp::NEVER && stamps.gave(first));
+        assert!(first > Stamp::NEVER && stamps.has_issued(first));
         let mut decoded: Stamps = decode(&encode(&stamps)).unwrap();
         assert_eq!(decoded, stamps);
         let second = decoded.take();
-        assert!(second > first && !stamps.gave(second));
+        assert!(second > first && !stamps.has_issued(second));
     }
 
     #[test]
-    fn stamps_that_would_run_out_are_refused() {
-        for (next, is_right) in [
+    fn out_of_range_counter_is_rejected() {
+        for (next, should_decode) in [
             (0, false),
             (1, true),
-            (MOST_GIVEN - 1, true),
-            (MOST_GIVEN, false),
+            (MAX_ISSUED - 1, true),
+            (MAX_ISSUED, false),
             (u64::MAX, false),
         ] {
             assert_eq!(
                 Stamps::try_from((Origin::default(), next)).is_ok(),
-                is_right,
+                should_decode,
                 "{next}"
             );
         }

@@ -35,15 +35,15 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, postcard::E
 
 /// A key with only two distinct hashes, so half of all pairs collide fully.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Crowded(pub(crate) u8);
+pub(crate) struct CollidingKey(pub(crate) u8);
 
-impl Hash for Crowded {
+impl Hash for CollidingKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.0 % 2).hash(state);
     }
 }
 
-impl From<u8> for Crowded {
+impl From<u8> for CollidingKey {
     fn from(key: u8) -> Self {
         Self(key)
     }
@@ -95,7 +95,7 @@ impl<S: State> Replica<S> {
     /// through their wire encoding.
     pub(crate) fn write(&mut self, write: &S::Write) -> (S::Answer, Vec<S::Change>) {
         let before = (encode(&self.state), encode(&self.stamps));
-        let mut changes = Changes::kept();
+        let mut changes = Changes::recording();
         let write = decode(&encode(write)).unwrap();
         let wrote = self.state.write(write, &mut self.stamps, &mut changes);
         let changes = changes.take();
@@ -119,7 +119,7 @@ impl<S: State> Replica<S> {
     pub(crate) fn elapse(&mut self, now: u64) -> Vec<S::Change> {
         let now = at(now);
         self.stamps.begin(now);
-        let mut changes = Changes::kept();
+        let mut changes = Changes::recording();
         let is_due = self.state.expiry().is_due(now);
         let expired = self.state.expire(&mut self.stamps, &mut changes);
         let changes = changes.take();
@@ -166,11 +166,11 @@ impl<S: State> Replica<S> {
 /// Checks that replicas that apply the same writes have identical encodings and results. One
 /// replica records changes, one does not, and one restores a snapshot midway. A clone taken midway
 /// must not change.
-pub(crate) fn check_replicas<S: State>(writes: &[S::Write], midst: Index)
+pub(crate) fn check_replicas<S: State>(writes: &[S::Write], split: Index)
 where
     S::Answer: PartialEq + Debug,
 {
-    let (before, after) = writes.split_at(midst.index(writes.len() + 1));
+    let (before, after) = writes.split_at(split.index(writes.len() + 1));
     let (mut followed, mut other) = (Replica::<S>::default(), Replica::<S>::default());
     let mut times = (0..).step_by(2);
     for (write, now) in before.iter().zip(&mut times) {
@@ -192,37 +192,37 @@ where
     assert_eq!(encode(&followed.state), encode(&restored.state));
     assert_eq!(encode(&followed.stamps), encode(&restored.stamps));
     assert_eq!(encode(&snapshot), bytes);
-    check_twin::<S>(writes, midst.index(usize::MAX), &encode(&other.state));
+    check_double_buffer::<S>(writes, split.index(usize::MAX), &encode(&other.state));
 }
 
 /// Checks that a double buffer reaches the `expected` state while readers hold published copies.
 ///
 /// The bits of `choices` decide when the state is published and how long readers hold it.
-fn check_twin<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
-    let (mut twin, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
-    let mut shown = twin.share();
+fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: &[u8]) {
+    let (mut buffer, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
+    let mut shown = buffer.share();
     let mut read: Vec<(Arc<S>, Vec<u8>)> = Vec::new();
     let check_read = |(state, bytes): (Arc<S>, Vec<u8>)| assert_eq!(encode(&*state), bytes);
     for (n, write) in (0u32..).zip(writes) {
         stamps.begin(at(2 * u64::from(n)));
         let ignored = &mut Changes::ignored();
-        twin.write().expire(&mut stamps, ignored);
-        twin.write().write(write.clone(), &mut stamps, ignored);
+        buffer.write().expire(&mut stamps, ignored);
+        buffer.write().write(write.clone(), &mut stamps, ignored);
         let choices = choices.rotate_right(5 * n);
         if choices & 1 != 0 {
-            shown = twin.share();
+            shown = buffer.share();
             if choices & 6 == 6 {
                 read.push((shown.clone(), encode(&*shown)));
             }
-            twin.settle();
-            assert_eq!(encode(twin.get()), encode(&*shown));
+            buffer.reconcile();
+            assert_eq!(encode(buffer.get()), encode(&*shown));
         }
         if choices & 24 == 24 {
             read.drain(..).for_each(check_read);
         }
     }
-    assert_eq!(encode(&twin), expected);
-    assert_eq!(encode(&twin.clone()), expected);
+    assert_eq!(encode(&buffer), expected);
+    assert_eq!(encode(&buffer.clone()), expected);
     drop(shown);
     read.into_iter().for_each(check_read);
 }
@@ -324,16 +324,16 @@ pub(crate) fn check_reads<S: State, P, F: PartialEq + Debug, O: PartialEq + Debu
 /// Runs a compare-and-exchange by value for a caller whose possibly stale replica holds `behind`.
 /// `ask` submits one attempt.
 pub(crate) fn exchange<T: PartialEq + Clone>(
-    behind: Option<&super::shared::Shared<T>>,
+    behind: Option<&super::shared::Stamped<T>>,
     current: Option<&T>,
     mut ask: impl FnMut(Option<Mark>) -> super::exchange::Exchanged<T>,
 ) -> Result<Option<T>, Option<T>> {
-    use super::exchange::{Settled, guess, settle};
+    use super::exchange::{ExchangeStep, guess, reconcile};
     let mut mark = guess(behind, Origin::default(), current);
     for _ in 0..2 {
-        match settle(ask(mark), current) {
-            Settled::Done(outcome) => return outcome,
-            Settled::Again(actual) => mark = Some(actual),
+        match reconcile(ask(mark), current) {
+            ExchangeStep::Done(outcome) => return outcome,
+            ExchangeStep::Again(actual) => mark = Some(actual),
         }
     }
     panic!("an uncontended exchange needed more than two attempts");

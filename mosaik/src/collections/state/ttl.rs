@@ -7,7 +7,7 @@ use super::{
 
 /// Maximum number of expired values that one command removes. Expiry runs as part of other commands
 /// and must not delay them for long. Later commands remove the remaining values.
-pub(crate) const MOST_EXPIRED: usize = 4096;
+pub(crate) const MAX_EXPIRED: usize = 4096;
 
 /// The next expiry on each clock of the group, in milliseconds. `None` means that nothing expires
 /// on that clock.
@@ -75,7 +75,7 @@ impl<K: Clone + Send + Sync + 'static> Deadlines<K> {
             .by_time
             .iter()
             .take_while(|((until, _), _)| *until <= now);
-        due.take(MOST_EXPIRED).map(|(_, key)| key.clone()).collect()
+        due.take(MAX_EXPIRED).map(|(_, key)| key.clone()).collect()
     }
 
     /// All deadlines, earliest first.
@@ -100,7 +100,7 @@ mod tests {
     use crate::collections::state::stamp::Stamps;
 
     #[test]
-    fn what_is_due_first_comes_first_and_no_more_than_may() {
+    fn due_keys_are_ordered_and_limited() {
         let mut stamps = Stamps::default();
         let mut deadlines = Deadlines::default();
         assert_eq!(deadlines.next(), None);
@@ -117,10 +117,10 @@ mod tests {
         deadlines.forget(three);
         deadlines.forget(three);
         assert_eq!(deadlines.due(40), ['a', 'b']);
-        for _ in 0..MOST_EXPIRED {
+        for _ in 0..MAX_EXPIRED {
             deadlines.set(stamps.take(), 20, 'd');
         }
-        assert_eq!(deadlines.due(u64::MAX), ['d'; MOST_EXPIRED]);
-        assert_eq!(deadlines.ascending().len(), MOST_EXPIRED + 2);
+        assert_eq!(deadlines.due(u64::MAX), ['d'; MAX_EXPIRED]);
+        assert_eq!(deadlines.ascending().len(), MAX_EXPIRED + 2);
     }
 }

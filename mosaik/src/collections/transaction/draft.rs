@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::{
     collections::{
-        handle::may_be_sent,
+        handle::check_item_size,
         published::StoreSnapshot,
         state::{
             State,
@@ -55,7 +55,7 @@ impl Writes {
         self.count += 1;
         let bytes = std::mem::take(&mut self.bytes);
         self.bytes = append_arguments(rules, bytes, number, write)?;
-        may_be_sent::<S>(write, self.bytes.len() - before)
+        check_item_size::<S>(write, self.bytes.len() - before)
     }
 }
 
@@ -75,8 +75,11 @@ impl<S: State> Draft<S, S::Read> {
 
     /// Calls the closure with the working copy, the base state and the read set. The closure must
     /// record its reads against the base state.
-    pub(crate) fn look<'a, T>(&'a self, look: impl FnOnce(&'a S, &'a S, &mut S::Read) -> T) -> T {
-        look(&self.now, &self.base, &mut self.read.borrow_mut())
+    pub(crate) fn track_read<'a, T>(
+        &'a self,
+        track_read: impl FnOnce(&'a S, &'a S, &mut S::Read) -> T,
+    ) -> T {
+        track_read(&self.now, &self.base, &mut self.read.borrow_mut())
     }
 
     /// Returns the working copy without recording a read.
@@ -128,8 +131,9 @@ impl<S: State> Draft<S, S::Read> {
         }
         let put = proposal.add(&rules, number, &read, &writes);
         proposal.fault = proposal.fault.take().or(put.err());
-        let is_still = move |shot: &StoreSnapshot| shot.state::<S>(index).reads_still_valid(&read);
-        proposal.reads.push(Box::new(is_still));
+        let is_valid =
+            move |snapshot: &StoreSnapshot| snapshot.state::<S>(index).reads_still_valid(&read);
+        proposal.reads.push(Box::new(is_valid));
     }
 }
 
@@ -142,7 +146,7 @@ impl<S, R> fmt::Debug for Draft<S, R> {
 }
 
 /// Checks whether the reads of one collection are still valid in a snapshot.
-type IsStill = Box<dyn Fn(&StoreSnapshot) -> bool + Send>;
+type ReadValidator = Box<dyn Fn(&StoreSnapshot) -> bool + Send>;
 
 /// The read sets and writes of a transaction, for all collections.
 pub struct Proposal {
@@ -150,16 +154,16 @@ pub struct Proposal {
     count: u32,
     bytes: Vec<u8>,
     has_writes: bool,
-    reads: Vec<IsStill>,
+    reads: Vec<ReadValidator>,
     /// The first error that prevents sending the proposal.
     fault: Option<GroupError>,
 }
 
 impl Proposal {
     /// Creates an empty proposal for a transaction that started from this snapshot.
-    pub(crate) fn new(shot: &StoreSnapshot) -> Self {
+    pub(crate) fn new(snapshot: &StoreSnapshot) -> Self {
         Self {
-            origin: shot.origin,
+            origin: snapshot.origin,
             count: 0,
             bytes: Vec::new(),
             has_writes: false,
@@ -189,8 +193,8 @@ impl Proposal {
         self.has_writes
     }
 
-    pub(crate) fn reads_still_valid(&self, shot: &StoreSnapshot) -> bool {
-        self.origin == shot.origin && self.reads.iter().all(|is_still| is_still(shot))
+    pub(crate) fn reads_still_valid(&self, snapshot: &StoreSnapshot) -> bool {
+        self.origin == snapshot.origin && self.reads.iter().all(|is_valid| is_valid(snapshot))
     }
 
     /// Encodes the arguments of the transaction command.

@@ -133,9 +133,9 @@ pub(super) async fn transact<T>(
     // Whether the published snapshot includes every write acknowledged before this call.
     let mut is_fresh = false;
     loop {
-        let shot = store.place().load_full();
-        let (outcome, proposal) = attempt(&shot);
-        drop(shot);
+        let snapshot = store.published().load_full();
+        let (outcome, proposal) = attempt(&snapshot);
+        drop(snapshot);
         if outcome.is_some() && proposal.has_writes() {
             let arguments = proposal.encode()?;
             let group = store.group();
@@ -147,7 +147,7 @@ pub(super) async fn transact<T>(
             if !is_fresh {
                 store.refresh().await?;
             }
-            if is_fresh || proposal.reads_still_valid(&store.place().load()) {
+            if is_fresh || proposal.reads_still_valid(&store.published().load()) {
                 return Ok(outcome);
             }
         }
@@ -167,13 +167,13 @@ pub(super) async fn transact_alone<C: Stored, T>(
     handle: HandleOf<C>,
     mut body: impl FnMut(&mut C::Transaction) -> Option<T> + Send,
 ) -> Result<Option<T>, GroupError> {
-    transact(handle.store(), |shot| {
+    transact(handle.store(), |snapshot| {
         let index = handle.index();
         let rules = handle.store().rules().clone();
-        let draft = Draft::new(index, handle.number(), shot.keep(index), rules);
+        let draft = Draft::new(index, handle.number(), snapshot.keep(index), rules);
         let mut transaction = C::begin(draft);
         let outcome = body(&mut transaction);
-        let mut proposal = Proposal::new(shot);
+        let mut proposal = Proposal::new(snapshot);
         C::end(transaction).put(&mut proposal);
         (outcome, proposal)
     })

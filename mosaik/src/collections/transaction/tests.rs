@@ -23,7 +23,7 @@ use crate::{
             State,
             changes::Changes,
             table::Span,
-            testing::{Crowded, Replica, spans_below},
+            testing::{CollidingKey, Replica, spans_below},
         },
         store_layout::{DraftOf, Stored},
         vec::state::VecWrite,
@@ -77,12 +77,12 @@ fn check<C: Stored, T>(
     }
 }
 
-fn shown(value: impl Debug) -> String {
+fn debug_string(value: impl Debug) -> String {
     format!("{value:?}")
 }
 
-fn key() -> impl Strategy<Value = Crowded> {
-    (0..5u8).prop_map(Crowded)
+fn key() -> impl Strategy<Value = CollidingKey> {
+    (0..5u8).prop_map(CollidingKey)
 }
 
 fn several<T: Debug>(
@@ -94,16 +94,16 @@ fn several<T: Debug>(
 
 #[derive(Clone, Debug)]
 enum MapStep {
-    Get(Crowded),
-    Contains(Crowded),
-    Remove(Crowded),
-    Replace(Crowded, u8),
+    Get(CollidingKey),
+    Contains(CollidingKey),
+    Remove(CollidingKey),
+    Replace(CollidingKey, u8),
     Len,
     Iter,
-    Write(MapWrite<Crowded, u8>),
+    Write(MapWrite<CollidingKey, u8>),
 }
 
-fn map_write() -> impl Strategy<Value = MapWrite<Crowded, u8>> {
+fn map_write() -> impl Strategy<Value = MapWrite<CollidingKey, u8>> {
     prop_oneof![
         4 => (key(), 0..3u8).prop_map(|(key, value)| MapWrite::Insert(key, value)),
         3 => key().prop_map(MapWrite::Remove),
@@ -132,17 +132,17 @@ fn map_step() -> impl Strategy<Value = MapStep> {
 
 macro_rules! map_steps {
     ($Transaction:ident) => {
-        |map: &mut $Transaction<Crowded, u8>, step: &MapStep| match step.clone() {
-            MapStep::Get(key) => shown(map.get(&key)),
-            MapStep::Contains(key) => shown(map.contains_key(&key)),
-            MapStep::Remove(key) => shown(map.remove(&key)),
-            MapStep::Replace(key, value) => shown(map.replace(key, value)),
-            MapStep::Len => shown((map.len(), map.is_empty())),
+        |map: &mut $Transaction<CollidingKey, u8>, step: &MapStep| match step.clone() {
+            MapStep::Get(key) => debug_string(map.get(&key)),
+            MapStep::Contains(key) => debug_string(map.contains_key(&key)),
+            MapStep::Remove(key) => debug_string(map.remove(&key)),
+            MapStep::Replace(key, value) => debug_string(map.replace(key, value)),
+            MapStep::Len => debug_string((map.len(), map.is_empty())),
             MapStep::Iter => {
                 let mut entries: Vec<_> = map.iter().collect();
                 entries.sort();
                 assert_eq!(map.keys().count(), map.values().count());
-                shown(entries)
+                debug_string(entries)
             }
             MapStep::Write(write) => {
                 match write {
@@ -196,13 +196,13 @@ fn set_step() -> impl Strategy<Value = SetStep> {
 
 fn play_set(set: &mut SetTransaction<u8>, step: &SetStep) -> String {
     match step.clone() {
-        SetStep::Contains(element) => return shown(set.contains(&element)),
-        SetStep::Remove(element) => return shown(set.remove(&element)),
-        SetStep::Len => return shown((set.len(), set.is_empty())),
+        SetStep::Contains(element) => return debug_string(set.contains(&element)),
+        SetStep::Remove(element) => return debug_string(set.remove(&element)),
+        SetStep::Len => return debug_string((set.len(), set.is_empty())),
         SetStep::Iter => {
             let mut elements: Vec<_> = set.iter().collect();
             elements.sort_unstable();
-            return shown(elements);
+            return debug_string(elements);
         }
         SetStep::Write(SetWrite::Insert(element)) => set.insert(element),
         SetStep::Write(SetWrite::Remove(element)) => drop(set.remove(&element)),
@@ -276,17 +276,17 @@ fn vec_write() -> impl Strategy<Value = VecWrite<u8>> {
 fn play_vec(vec: &mut VecTransaction<u8>, step: &VecStep) -> String {
     let at = |index: u8| usize::from(index);
     match step.clone() {
-        VecStep::Get(index) => return shown(vec.get(at(index))),
-        VecStep::Ends => return shown((vec.front(), vec.back())),
-        VecStep::Len => return shown((vec.len(), vec.is_empty())),
-        VecStep::Iter => return shown(vec.iter().collect::<Vec<_>>()),
-        VecStep::IndexOf(value) => return shown(vec.index_of(&value)),
-        VecStep::PopBack => return shown(vec.pop_back()),
-        VecStep::PopFront => return shown(vec.pop_front()),
-        VecStep::Insert(index, value) => return shown(vec.insert(at(index), value)),
-        VecStep::Remove(index) => return shown(vec.remove(at(index))),
-        VecStep::Swap(one, other) => return shown(vec.swap(at(one), at(other))),
-        VecStep::Set(index, value) => return shown(vec.set(at(index), value)),
+        VecStep::Get(index) => return debug_string(vec.get(at(index))),
+        VecStep::Ends => return debug_string((vec.front(), vec.back())),
+        VecStep::Len => return debug_string((vec.len(), vec.is_empty())),
+        VecStep::Iter => return debug_string(vec.iter().collect::<Vec<_>>()),
+        VecStep::IndexOf(value) => return debug_string(vec.index_of(&value)),
+        VecStep::PopBack => return debug_string(vec.pop_back()),
+        VecStep::PopFront => return debug_string(vec.pop_front()),
+        VecStep::Insert(index, value) => return debug_string(vec.insert(at(index), value)),
+        VecStep::Remove(index) => return debug_string(vec.remove(at(index))),
+        VecStep::Swap(one, other) => return debug_string(vec.swap(at(one), at(other))),
+        VecStep::Set(index, value) => return debug_string(vec.set(at(index), value)),
         VecStep::PushBack(value) => vec.push_back(value),
         VecStep::PushFront(value) => vec.push_front(value),
         VecStep::Extend(values) => vec.extend(values),
@@ -298,23 +298,23 @@ fn play_vec(vec: &mut VecTransaction<u8>, step: &VecStep) -> String {
 
 #[derive(Clone, Debug)]
 enum QueueStep {
-    Get(Crowded),
+    Get(CollidingKey),
     Peek(End),
     Pop(End),
     Len,
     Limit,
     Iter(End),
-    Remove(Crowded),
-    UpdatePriority(Crowded, u8),
-    UpdateValue(Crowded, u8),
-    Write(QueueWrite<u8, Crowded, u8>),
+    Remove(CollidingKey),
+    UpdatePriority(CollidingKey, u8),
+    UpdateValue(CollidingKey, u8),
+    Write(QueueWrite<u8, CollidingKey, u8>),
 }
 
 fn end() -> impl Strategy<Value = End> {
     prop_oneof![Just(End::Min), Just(End::Max)]
 }
 
-fn queue_write() -> impl Strategy<Value = QueueWrite<u8, Crowded, u8>> {
+fn queue_write() -> impl Strategy<Value = QueueWrite<u8, CollidingKey, u8>> {
     let limit = (0..4u64, end()).prop_map(|(len, evict)| Limit { len, evict });
     let item = || (0..3u8, key(), 0..3u8);
     prop_oneof![
@@ -326,7 +326,7 @@ fn queue_write() -> impl Strategy<Value = QueueWrite<u8, Crowded, u8>> {
     ]
 }
 
-fn queue_later() -> impl Strategy<Value = QueueWrite<u8, Crowded, u8>> {
+fn queue_later() -> impl Strategy<Value = QueueWrite<u8, CollidingKey, u8>> {
     prop_oneof![
         4 => queue_write(),
         2 => key().prop_map(QueueWrite::Remove),
@@ -351,22 +351,25 @@ fn queue_step() -> impl Strategy<Value = QueueStep> {
     ]
 }
 
-fn play_queue(queue: &mut PriorityQueueTransaction<u8, Crowded, u8>, step: &QueueStep) -> String {
+fn play_queue(
+    queue: &mut PriorityQueueTransaction<u8, CollidingKey, u8>,
+    step: &QueueStep,
+) -> String {
     match step.clone() {
-        QueueStep::Get(key) => return shown((queue.get(&key), queue.contains_key(&key))),
-        QueueStep::Peek(End::Min) => return shown(queue.peek_min()),
-        QueueStep::Peek(End::Max) => return shown(queue.peek_max()),
-        QueueStep::Pop(End::Min) => return shown(queue.pop_min()),
-        QueueStep::Pop(End::Max) => return shown(queue.pop_max()),
-        QueueStep::Len => return shown((queue.len(), queue.is_empty())),
-        QueueStep::Limit => return shown(queue.limit()),
-        QueueStep::Iter(End::Min) => return shown(queue.ascending().collect::<Vec<_>>()),
-        QueueStep::Iter(End::Max) => return shown(queue.descending().collect::<Vec<_>>()),
-        QueueStep::Remove(key) => return shown(queue.remove(&key)),
+        QueueStep::Get(key) => return debug_string((queue.get(&key), queue.contains_key(&key))),
+        QueueStep::Peek(End::Min) => return debug_string(queue.peek_min()),
+        QueueStep::Peek(End::Max) => return debug_string(queue.peek_max()),
+        QueueStep::Pop(End::Min) => return debug_string(queue.pop_min()),
+        QueueStep::Pop(End::Max) => return debug_string(queue.pop_max()),
+        QueueStep::Len => return debug_string((queue.len(), queue.is_empty())),
+        QueueStep::Limit => return debug_string(queue.limit()),
+        QueueStep::Iter(End::Min) => return debug_string(queue.ascending().collect::<Vec<_>>()),
+        QueueStep::Iter(End::Max) => return debug_string(queue.descending().collect::<Vec<_>>()),
+        QueueStep::Remove(key) => return debug_string(queue.remove(&key)),
         QueueStep::UpdatePriority(key, priority) => {
-            return shown(queue.update_priority(&key, priority));
+            return debug_string(queue.update_priority(&key, priority));
         }
-        QueueStep::UpdateValue(key, value) => return shown(queue.update_value(&key, value)),
+        QueueStep::UpdateValue(key, value) => return debug_string(queue.update_value(&key, value)),
         QueueStep::Write(QueueWrite::Insert(priority, key, value)) => {
             queue.insert(priority, key, value);
         }
@@ -399,10 +402,10 @@ fn cell_step() -> impl Strategy<Value = CellStep> {
 
 fn play_cell(cell: &mut CellTransaction<u8>, step: &CellStep) -> String {
     match *step {
-        CellStep::Get => return shown(cell.get()),
+        CellStep::Get => return debug_string(cell.get()),
         CellStep::Set(value) => cell.set(value),
-        CellStep::Swap(value) => return shown(cell.swap(value)),
-        CellStep::Take => return shown(cell.take()),
+        CellStep::Swap(value) => return debug_string(cell.swap(value)),
+        CellStep::Take => return debug_string(cell.take()),
         CellStep::Clear => cell.clear(),
     }
     String::new()
@@ -412,65 +415,65 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn maps(
+    fn map_transactions_are_serializable(
         before in several(map_write(), 8), script in several(map_step(), 6), later in several(map_write(), 4),
     ) {
-        let content = |state: &<Map<Crowded, u8> as Stored>::State| shown(state.ascending().collect::<Vec<_>>());
-        check::<Map<Crowded, u8>, MapStep>(&before, &script, &later, map_steps!(MapTransaction), content);
-        let content = |state: &<SortedMap<Crowded, u8> as Stored>::State| shown(state.ascending().collect::<Vec<_>>());
-        check::<SortedMap<Crowded, u8>, MapStep>(
+        let content = |state: &<Map<CollidingKey, u8> as Stored>::State| debug_string(state.ascending().collect::<Vec<_>>());
+        check::<Map<CollidingKey, u8>, MapStep>(&before, &script, &later, map_steps!(MapTransaction), content);
+        let content = |state: &<SortedMap<CollidingKey, u8> as Stored>::State| debug_string(state.ascending().collect::<Vec<_>>());
+        check::<SortedMap<CollidingKey, u8>, MapStep>(
             &before, &script, &later, map_steps!(SortedMapTransaction), content,
         );
     }
 
     #[test]
-    fn sets(
+    fn set_transactions_are_serializable(
         before in several(set_write(), 8), script in several(set_step(), 6), later in several(set_write(), 4),
     ) {
-        let content = |state: &<Set<u8> as Stored>::State| shown(state.ascending().collect::<Vec<_>>());
+        let content = |state: &<Set<u8> as Stored>::State| debug_string(state.ascending().collect::<Vec<_>>());
         check::<Set<u8>, _>(&before, &script, &later, play_set, content);
     }
 
     #[test]
-    fn vectors(
+    fn vec_transactions_are_serializable(
         before in several(vec_write(), 8), script in several(vec_step(), 6), later in several(vec_write(), 4),
     ) {
-        let content = |state: &<List<u8> as Stored>::State| shown(state.iter().collect::<Vec<_>>());
+        let content = |state: &<List<u8> as Stored>::State| debug_string(state.iter().collect::<Vec<_>>());
         check::<List<u8>, _>(&before, &script, &later, play_vec, content);
     }
 
     #[test]
-    fn queues(
+    fn queue_transactions_are_serializable(
         before in several(queue_later(), 8), script in several(queue_step(), 6), later in several(queue_later(), 4),
     ) {
-        let content = |state: &<PriorityQueue<u8, Crowded, u8> as Stored>::State| {
+        let content = |state: &<PriorityQueue<u8, CollidingKey, u8> as Stored>::State| {
             let items = state.ascending().map(|item| (item.priority, item.key, *item.value.value()));
-            shown((items.collect::<Vec<_>>(), state.limit()))
+            debug_string((items.collect::<Vec<_>>(), state.limit()))
         };
-        check::<PriorityQueue<u8, Crowded, u8>, QueueStep>(&before, &script, &later, play_queue, content);
+        check::<PriorityQueue<u8, CollidingKey, u8>, QueueStep>(&before, &script, &later, play_queue, content);
     }
 
     #[test]
-    fn cells(
+    fn cell_transactions_are_serializable(
         before in several(Just(CellWrite::Set(1)), 2),
         script in several(cell_step(), 6),
         later in several(prop_oneof![(0..3u8).prop_map(CellWrite::Set), Just(CellWrite::Clear)], 3),
     ) {
-        let content = |state: &<Cell<u8> as Stored>::State| shown(state.get());
+        let content = |state: &<Cell<u8> as Stored>::State| debug_string(state.get());
         check::<Cell<u8>, _>(&before, &script, &later, play_cell, content);
     }
 
     #[test]
-    fn onces(
+    fn once_transactions_are_serializable(
         before in several(Just(OnceWrite::Set(1)), 2),
         script in several(prop::option::of(0..3u8), 4),
         later in several(Just(OnceWrite::Set(2)), 2),
     ) {
         let step = |once: &mut OnceTransaction<u8>, set: &Option<u8>| match *set {
-            Some(value) => shown(once.set(value)),
-            None => shown(once.get()),
+            Some(value) => debug_string(once.set(value)),
+            None => debug_string(once.get()),
         };
-        let content = |state: &<Once<u8> as Stored>::State| shown(state.get());
+        let content = |state: &<Once<u8> as Stored>::State| debug_string(state.get());
         check::<Once<u8>, _>(&before, &script, &later, step, content);
     }
 }
@@ -493,7 +496,7 @@ fn survives<C: Stored>(
 }
 
 #[test]
-fn what_others_do_elsewhere_is_no_conflict() {
+fn writes_to_other_keys_do_not_conflict() {
     type Prices = Map<u8, u8>;
     let insert = |key| MapWrite::Insert(key, 0);
     let three = [insert(1), insert(2), insert(3)];
@@ -515,7 +518,7 @@ fn what_others_do_elsewhere_is_no_conflict() {
 }
 
 #[test]
-fn who_pushes_and_who_pops_at_the_other_end_do_not_meet() {
+fn push_and_pop_at_opposite_ends_do_not_conflict() {
     type Trades = List<u8>;
     let three = [VecWrite::Extend(vec![1, 2, 3])];
     let pops = |vec: &mut VecTransaction<u8>| {
@@ -536,7 +539,7 @@ fn who_pushes_and_who_pops_at_the_other_end_do_not_meet() {
 }
 
 #[test]
-fn who_matches_orders_does_not_meet_those_that_come_behind() {
+fn queue_pops_do_not_conflict_with_later_items() {
     type Orders = PriorityQueue<u8, u8, u8>;
     let order = |price, key| QueueWrite::Insert(price, key, 0);
     let three = [order(10, 1), order(11, 2), order(12, 3)];
@@ -580,7 +583,7 @@ fn who_matches_orders_does_not_meet_those_that_come_behind() {
 }
 
 #[test]
-fn reads_of_a_cleared_queue_conflict_only_with_a_limit() {
+fn cleared_queue_reads_conflict_only_with_limit() {
     type Orders = PriorityQueue<u8, u8, u8>;
     let order = |price, key| QueueWrite::Insert(price, key, 0);
     let refills = |queue: &mut PriorityQueueTransaction<u8, u8, u8>| {
@@ -599,7 +602,7 @@ fn reads_of_a_cleared_queue_conflict_only_with_a_limit() {
 }
 
 #[test]
-fn each_kind_of_read_meets_only_what_it_read() {
+fn reads_ignore_unrelated_writes() {
     let three = [VecWrite::Extend(vec![1, 2, 3])];
     let back = |vec: &mut VecTransaction<u8>| assert_eq!(vec.back(), Some(3));
     assert!(survives::<List<u8>>(&three, back, &[VecWrite::Set(0, 9)]));
@@ -633,7 +636,7 @@ fn each_kind_of_read_meets_only_what_it_read() {
 }
 
 #[test]
-fn additions_meet_only_who_reads_the_sum() {
+fn additions_conflict_only_with_counter_reads() {
     let adds = |counter: &mut CounterTransaction| counter.add(2);
     let one = [CounterWrite::Add(1)];
     assert!(survives::<Counter>(&one, adds, &one));
@@ -646,12 +649,16 @@ fn additions_meet_only_who_reads_the_sum() {
     assert!(survives::<Counter>(&one, reads, &nothing));
     let swaps = |counter: &mut CounterTransaction| assert_eq!(counter.swap(5), 1);
     assert!(!survives::<Counter>(&one, swaps, &one));
-    let sets = |counter: &mut CounterTransaction| counter.set(5);
-    assert!(survives::<Counter>(&one, sets, &one));
+    let set_transactions_are_serializable = |counter: &mut CounterTransaction| counter.set(5);
+    assert!(survives::<Counter>(
+        &one,
+        set_transactions_are_serializable,
+        &one
+    ));
 }
 
 #[test]
-fn a_token_is_good_as_long_as_the_lock_is_held_with_it() {
+fn token_is_valid_while_lock_is_held() {
     let peer = PeerId::from_bytes([1; 32]);
     let acquire = LockWrite::Acquire { peer, lease: 5 };
     let held = std::slice::from_ref(&acquire);

@@ -16,7 +16,7 @@ use super::{
     Builder, Value,
     feed::feed,
     handle::{Handle, collection},
-    state::{State, shared::Shared},
+    state::{State, shared::Stamped},
     store::Store,
     store_layout::{Collection, Stored},
     transaction::{Draft, Outcome, transact_alone},
@@ -111,7 +111,7 @@ impl<T: Clone, W> VecChange<T, W> {
     }
 
     fn of(change: state::VecChange<T>) -> Self {
-        let owned = |value: Shared<T>| value.value().clone();
+        let owned = |value: Stamped<T>| value.value().clone();
         // The vector is in memory, so its indices fit in `usize`.
         let index = |index: u64| usize::try_from(index).unwrap_or(usize::MAX);
         match change {
@@ -354,17 +354,17 @@ impl<T: Value> VecWriter<T> {
 impl<T: Value> VecView<T> {
     /// The element at an index.
     pub fn get(&self, index: usize) -> Option<&T> {
-        self.0.get(index as u64).map(Shared::value)
+        self.0.get(index as u64).map(Stamped::value)
     }
 
     /// The first element.
     pub fn front(&self) -> Option<&T> {
-        self.0.front().map(Shared::value)
+        self.0.front().map(Stamped::value)
     }
 
     /// The last element.
     pub fn back(&self) -> Option<&T> {
-        self.0.back().map(Shared::value)
+        self.0.back().map(Stamped::value)
     }
 
     /// Number of elements.
@@ -379,7 +379,7 @@ impl<T: Value> VecView<T> {
 
     /// All elements.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
-        self.0.iter().map(Shared::value)
+        self.0.iter().map(Stamped::value)
     }
 
     /// The elements whose indices are in a range. Indices that are out of bounds are ignored.
@@ -397,7 +397,7 @@ impl<T: Value> VecView<T> {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => usize::MAX,
         };
-        self.0.range(start as u64, end as u64).map(Shared::value)
+        self.0.range(start as u64, end as u64).map(Stamped::value)
     }
 
     /// The index of the first element that equals `value`.
@@ -426,6 +426,6 @@ fn index_of<T: Value + PartialEq>(vec: &VecState<T>, value: &T) -> Option<usize>
     usize::try_from(vec.index_of(value)?).ok()
 }
 
-fn cloned<T: Clone>(shared: &Shared<T>) -> T {
+fn cloned<T: Clone>(shared: &Stamped<T>) -> T {
     shared.value().clone()
 }

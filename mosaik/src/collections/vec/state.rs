@@ -6,9 +6,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     State, Value,
     changes::Changes,
-    codec::{self, Each, Gather, Gathered, Newest, Unsound},
+    codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
     read_set::Seen,
-    shared::Shared,
+    shared::Stamped,
     stamp::{Stamp, Stamps},
 };
 
@@ -22,7 +22,7 @@ use crate::collections::state::{
 /// element.
 #[derive(Clone, Debug)]
 pub struct VecState<T> {
-    elements: Vector<Shared<T>>,
+    elements: Vector<Stamped<T>>,
     /// The version stamp of the last change.
     changed: Stamp,
 }
@@ -85,23 +85,23 @@ pub enum VecChange<T> {
         /// The index of the new element, at most the previous length.
         index: u64,
         /// The new element.
-        value: Shared<T>,
+        value: Stamped<T>,
     },
     /// An element was overwritten.
     Updated {
         /// The index of the affected element.
         index: u64,
         /// The previous element.
-        old: Shared<T>,
+        old: Stamped<T>,
         /// The new element.
-        new: Shared<T>,
+        new: Stamped<T>,
     },
     /// An element was removed, and later elements moved down by one.
     Removed {
         /// The index of the affected element.
         index: u64,
         /// The previous element.
-        old: Shared<T>,
+        old: Stamped<T>,
     },
     /// The elements at two different indices were swapped.
     Swapped(u64, u64),
@@ -120,15 +120,15 @@ pub struct VecRead {
 }
 
 impl<T: Value> VecState<T> {
-    pub(crate) fn get(&self, index: u64) -> Option<&Shared<T>> {
+    pub(crate) fn get(&self, index: u64) -> Option<&Stamped<T>> {
         self.elements.get(usize::try_from(index).ok()?)
     }
 
-    pub(crate) fn front(&self) -> Option<&Shared<T>> {
+    pub(crate) fn front(&self) -> Option<&Stamped<T>> {
         self.elements.front()
     }
 
-    pub(crate) fn back(&self) -> Option<&Shared<T>> {
+    pub(crate) fn back(&self) -> Option<&Stamped<T>> {
         self.elements.back()
     }
 
@@ -140,7 +140,7 @@ impl<T: Value> VecState<T> {
         self.elements.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Shared<T>> + ExactSizeIterator {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Stamped<T>> + ExactSizeIterator {
         self.elements.iter()
     }
 
@@ -149,7 +149,7 @@ impl<T: Value> VecState<T> {
         &self,
         start: u64,
         end: u64,
-    ) -> impl DoubleEndedIterator<Item = &Shared<T>> + ExactSizeIterator {
+    ) -> impl DoubleEndedIterator<Item = &Stamped<T>> + ExactSizeIterator {
         let clamp = |index: u64| usize::try_from(index.min(self.len())).unwrap_or(usize::MAX);
         let end = clamp(end);
         let start = clamp(start).min(end);
@@ -166,17 +166,17 @@ impl<T: Value> VecState<T> {
     }
 
     /// Returns the element at an index and records the read, even if there is no element.
-    pub(crate) fn read_index(&self, index: u64, read: &mut VecRead) -> Option<&Shared<T>> {
+    pub(crate) fn read_index(&self, index: u64, read: &mut VecRead) -> Option<&Stamped<T>> {
         let element = self.get(index);
-        read.indices.key(index, element.map(Shared::stamp));
+        read.indices.key(index, element.map(Stamped::stamp));
         element
     }
 
     /// Returns the last element and records the read, even if the vector is empty.
-    pub(crate) fn read_back(&self, read: &mut VecRead) -> Option<&Shared<T>> {
+    pub(crate) fn read_back(&self, read: &mut VecRead) -> Option<&Stamped<T>> {
         let element = self.back();
         if !read.indices.is_whole() {
-            read.back.get_or_insert(element.map(Shared::stamp));
+            read.back.get_or_insert(element.map(Stamped::stamp));
         }
         element
     }
@@ -202,8 +202,8 @@ impl<T: Value> VecState<T> {
         place.ok_or(OutOfBounds { len: self.len() })
     }
 
-    fn stamped(&mut self, value: T, stamps: &mut Stamps) -> Shared<T> {
-        let value = Shared::new(stamps.take(), value);
+    fn stamped(&mut self, value: T, stamps: &mut Stamps) -> Stamped<T> {
+        let value = Stamped::new(stamps.take(), value);
         self.changed = value.stamp();
         value
     }
@@ -216,7 +216,7 @@ impl<T: Value> VecState<T> {
         changes: &mut Changes<VecChange<T>>,
     ) {
         let value = self.stamped(value, stamps);
-        changes.tell(|| VecChange::Inserted {
+        changes.record(|| VecChange::Inserted {
             index: place as u64,
             value: value.clone(),
         });
@@ -240,7 +240,7 @@ impl<T: Value> VecState<T> {
         values: impl IntoIterator<Item = T>,
         stamps: &mut Stamps,
         changes: &mut Changes<VecChange<T>>,
-    ) -> VecWrote<Shared<T>> {
+    ) -> VecWrote<Stamped<T>> {
         for value in values {
             self.put(self.elements.len(), value, stamps, changes);
         }
@@ -252,11 +252,11 @@ impl<T: Value> VecState<T> {
         index: u64,
         stamps: &mut Stamps,
         changes: &mut Changes<VecChange<T>>,
-    ) -> Option<Shared<T>> {
+    ) -> Option<Stamped<T>> {
         let place = self.place(index, self.len()).ok()?;
         let old = self.elements.remove(place);
         self.changed = stamps.take();
-        changes.tell(|| VecChange::Removed {
+        changes.record(|| VecChange::Removed {
             index,
             old: old.clone(),
         });
@@ -275,7 +275,7 @@ impl<T: Value> VecState<T> {
         if one != other {
             self.elements.swap(places.0, places.1);
             self.changed = stamps.take();
-            changes.tell(|| VecChange::Swapped(one, other));
+            changes.record(|| VecChange::Swapped(one, other));
         }
         Ok(())
     }
@@ -286,11 +286,11 @@ impl<T: Value> VecState<T> {
         value: T,
         stamps: &mut Stamps,
         changes: &mut Changes<VecChange<T>>,
-    ) -> Result<Shared<T>, OutOfBounds> {
+    ) -> Result<Stamped<T>, OutOfBounds> {
         let place = self.place(index, self.len())?;
         let new = self.stamped(value, stamps);
         let old = self.elements.set(place, new.clone());
-        changes.tell(|| VecChange::Updated {
+        changes.record(|| VecChange::Updated {
             index,
             old: old.clone(),
             new,
@@ -310,7 +310,7 @@ impl<T: Value> VecState<T> {
         };
         self.elements.truncate(place);
         self.changed = stamps.take();
-        changes.tell(|| VecChange::Truncated(len));
+        changes.record(|| VecChange::Truncated(len));
         before - len
     }
 }
@@ -322,7 +322,7 @@ pub struct InARow;
 impl<T: Value> State for VecState<T> {
     type Layout = (InARow, Vec<T>);
     type Write = VecWrite<T>;
-    type Wrote = VecWrote<Shared<T>>;
+    type Wrote = VecWrote<Stamped<T>>;
     type Answer = VecWrote<T>;
     type Read = VecRead;
     type Change = VecChange<T>;
@@ -366,11 +366,11 @@ impl<T: Value> State for VecState<T> {
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        let is_back = |back| self.back().map(Shared::stamp) == back;
-        let now = |index: &u64| self.get(*index).map(Shared::stamp);
+        let is_back = |back| self.back().map(Stamped::stamp) == back;
+        let now = |index: &u64| self.get(*index).map(Stamped::stamp);
         read.back.is_none_or(is_back)
             && read.len.is_none_or(|len| len == self.len())
-            && read.indices.is_still(self.changed, now)
+            && read.indices.is_valid(self.changed, now)
     }
 
     fn last_stamp(&self) -> Stamp {
@@ -412,7 +412,7 @@ impl<'de, T: Value> Deserialize<'de> for VecState<T> {
 
 /// The elements decoded so far.
 struct Elements<T> {
-    elements: Vector<Shared<T>>,
+    elements: Vector<Stamped<T>>,
     stamps: Vec<Stamp>,
     newest: Newest,
 }
@@ -420,10 +420,10 @@ struct Elements<T> {
 impl<T: Value> Gather for Elements<T> {
     type Item = (Stamp, T);
 
-    fn gather(&mut self, (stamp, value): Self::Item) -> Result<(), Unsound> {
+    fn gather(&mut self, (stamp, value): Self::Item) -> Result<(), InvalidSnapshot> {
         self.newest.check(stamp)?;
         self.stamps.push(stamp);
-        self.elements.push_back(Shared::new(stamp, value));
+        self.elements.push_back(Stamped::new(stamp, value));
         Ok(())
     }
 }

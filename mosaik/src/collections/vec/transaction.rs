@@ -3,9 +3,9 @@
 use std::{cmp::Ordering, fmt};
 
 use super::state::{VecRead, VecState, VecWrite, VecWrote};
-use crate::collections::{OutOfBounds, Value, state::shared::Shared, transaction::Draft};
+use crate::collections::{OutOfBounds, Value, state::shared::Stamped, transaction::Draft};
 
-/// A [`Vec`](crate::collections::Vec) in a transaction. See the [module documentation](super) for
+/// A [`Vec`](crate::collections::Vec) in a transaction. See the [module documentation](crate::collections::transaction) for
 /// what counts as read.
 ///
 /// After the transaction inserts or removes an element in the middle, every later read counts as a
@@ -49,7 +49,7 @@ impl<T: Value> VecTransaction<T> {
 
     /// Number of elements. Reads the length.
     pub fn len(&self) -> usize {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read_len(read);
             usize::try_from(now.len()).unwrap_or(usize::MAX)
         })
@@ -75,22 +75,22 @@ impl<T: Value> VecTransaction<T> {
     }
 
     fn whole(&self) -> &VecState<T> {
-        self.draft.look(|now, base, read| {
+        self.draft.track_read(|now, base, read| {
             base.read_whole(read);
             now
         })
     }
 
-    fn read(&self, index: u64) -> Option<&Shared<T>> {
-        self.draft.look(|now, base, read| {
+    fn read(&self, index: u64) -> Option<&Stamped<T>> {
+        self.draft.track_read(|now, base, read| {
             let element = now.get(index);
-            self.note(element, index, base, read);
+            self.record_read(element, index, base, read);
             element
         })
     }
 
-    fn read_back(&self) -> Option<&Shared<T>> {
-        self.draft.look(|now, base, read| {
+    fn read_back(&self) -> Option<&Stamped<T>> {
+        self.draft.track_read(|now, base, read| {
             if !self.draft.has_written() {
                 return base.read_back(read);
             }
@@ -98,16 +98,16 @@ impl<T: Value> VecTransaction<T> {
             base.read_len(read);
             let element = now.back();
             if let Some(last) = now.len().checked_sub(1) {
-                self.note(element, last, base, read);
+                self.record_read(element, last, base, read);
             }
             element
         })
     }
 
     /// Records a read of `element`, which is at `index` in the working copy.
-    fn note(
+    fn record_read(
         &self,
-        element: Option<&Shared<T>>,
+        element: Option<&Stamped<T>>,
         index: u64,
         base: &VecState<T>,
         read: &mut VecRead,

@@ -100,7 +100,7 @@ fn schemas_read_like_declarations() {
 }
 
 #[test]
-fn tracing_ends_for_mutual_recursion_and_chains_of_enums() {
+fn tracing_ends_for_recursive_enums() {
     #[derive(Deserialize)]
     #[expect(dead_code, reason = "only traced")]
     enum A {
@@ -147,7 +147,7 @@ fn aliases_do_not_add_members() {
 }
 
 #[test]
-fn untraceable_types_are_told_the_remedy() {
+fn untraceable_type_error_names_remedy() {
     #[derive(Deserialize)]
     #[serde(untagged)]
     #[expect(dead_code, reason = "only traced")]
@@ -176,8 +176,8 @@ fn untraceable_types_are_told_the_remedy() {
     impl<'de> Deserialize<'de> for Wordy {
         fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
             let asked = deserializer.deserialize_any(serde::de::IgnoredAny);
-            let told = asked.map_err(|_| serde::de::Error::custom("use JSON"));
-            told.map(|_| Self)
+            let reworded = asked.map_err(|_| serde::de::Error::custom("use JSON"));
+            reworded.map(|_| Self)
         }
     }
     fn check<T: DeserializeOwned>(self_describing: bool) {
@@ -199,7 +199,7 @@ fn untraceable_types_are_told_the_remedy() {
 }
 
 #[test]
-fn type_that_takes_only_a_map_cannot_be_carried() {
+fn map_only_type_is_rejected() {
     /// Accepts only the map that `serde_json` provides.
     struct RawValue;
     impl<'de> Deserialize<'de> for RawValue {
@@ -268,7 +268,7 @@ fn types_of_other_crates_can_be_traced() {
 }
 
 #[test]
-fn values_that_are_checked_after_they_were_read_are_tried_again() {
+fn validated_values_retry_with_next_sample() {
     #[derive(Deserialize)]
     #[serde(try_from = "String")]
     struct Language;
@@ -294,7 +294,7 @@ fn values_that_are_checked_after_they_were_read_are_tried_again() {
 }
 
 #[test]
-fn a_wide_enum_beside_a_large_array_can_be_traced() {
+fn wide_enum_with_large_array_is_traced() {
     const VARIANTS: [&str; 300] = ["V"; 300];
     struct Wide;
     impl<'de> Deserialize<'de> for Wide {
@@ -369,7 +369,7 @@ mod theirs {
 }
 
 #[test]
-fn a_difference_anywhere_changes_the_fingerprint_and_is_put_into_words() {
+fn difference_changes_fingerprint_and_is_described() {
     #[derive(Deserialize)]
     #[expect(dead_code, reason = "only traced")]
     struct Price {
@@ -401,7 +401,7 @@ fn a_difference_anywhere_changes_the_fingerprint_and_is_put_into_words() {
 }
 
 #[test]
-fn where_a_type_is_declared_does_not_change_the_fingerprint() {
+fn declaration_site_does_not_affect_fingerprint() {
     fn check<A: DeserializeOwned, B: DeserializeOwned>() {
         let (a, b) = (traced::<A>(), traced::<B>());
         assert_eq!(a.difference(&b), None);
@@ -424,7 +424,7 @@ fn where_a_type_is_declared_does_not_change_the_fingerprint() {
 }
 
 #[test]
-fn types_of_one_path_are_told_apart() {
+fn types_with_same_path_are_distinguished() {
     fn pair<A: DeserializeOwned, B: DeserializeOwned>(_: fn(A), _: fn(B)) -> String {
         assert_eq!(type_name::<A>(), type_name::<B>());
         traced::<(A, B)>().to_string()
@@ -574,7 +574,7 @@ fn bombs() -> Vec<Schema> {
 }
 
 #[test]
-fn bombs_do_not_go_off() {
+fn malicious_schemas_stay_within_limits() {
     let bombs = bombs();
     for a in &bombs {
         assert!(a.to_string().len() < 64 * 1024);
@@ -656,7 +656,7 @@ mod json {
     }
 
     #[test]
-    fn data_decode_as_serde_json_would_have_written_them() {
+    fn decoded_json_matches_serde_json() {
         check(&everything());
         check(&Expr::Add(
             Box::new(Expr::Literal(-1)),
@@ -696,7 +696,7 @@ mod json {
     }
 
     #[test]
-    fn what_is_no_datum_is_refused() {
+    fn invalid_datum_is_rejected() {
         let schema = traced::<Vec<Side>>();
         for bytes in [&[1][..], &[1, 9], &[0, 0], &[0xff; 10], &[2, 0]] {
             let error = schema.to_json(bytes).expect_err("not a datum");

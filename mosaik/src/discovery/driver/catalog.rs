@@ -77,7 +77,7 @@ impl Driver {
         let unix_millis = rt::unix_millis();
         let mut buried = Vec::new();
         for (record, age) in entries {
-            if record.peer() == self.shared.me() && !self.speaks_for_us(&record) {
+            if record.peer() == self.shared.me() && !self.should_supersede(&record) {
                 continue;
             }
             let peer = record.peer();
@@ -94,7 +94,7 @@ impl Driver {
             let Some(from) = from.filter(|_| !self.fetching.contains(&peer)) else {
                 continue;
             };
-            if let Some(record) = self.catalog.burials().refutable(&peer) {
+            if let Some(record) = self.catalog.tombstones().refutable(&peer) {
                 buried.push((peer, record.body().boot));
             } else if self.catalog.live(&peer) != before.as_ref() {
                 self.join_if_apart(from, first_hand && before.is_none(), age);
@@ -113,7 +113,7 @@ impl Driver {
     ///
     /// If another live node has signed the entry, the key conflict is logged and shown in the
     /// status.
-    fn speaks_for_us(&mut self, record: &Record) -> bool {
+    fn should_supersede(&mut self, record: &Record) -> bool {
         let own = self.shared.own().record().clone();
         let boot = record.body().boot;
         if boot == own.body().boot {
@@ -126,15 +126,15 @@ impl Driver {
         }
         let versions = (record.version(), own.version());
         let verdict = self.rival.met(boot, versions, self.has_joined);
-        let fate = match verdict {
+        let resolution = match verdict {
             Verdict::Older | Verdict::Outbid => return true,
             Verdict::OutbidAlive => "the other one is to give way",
-            Verdict::GiveWay => "it was there first, so this one gives way",
+            Verdict::Yield => "it was there first, so this one gives way",
         };
         let addr = &record.body().addr;
-        let gives_way = verdict == Verdict::GiveWay;
+        let gives_way = verdict == Verdict::Yield;
         let text = format!(
-            "another live node has this node's secret key, at {addr}: {fate}; give each node a key of its own"
+            "another live node has this node's secret key, at {addr}: {resolution}; give each node a key of its own"
         );
         let rival = RivalStatus { text, gives_way };
         let named = self.shared.status().rival.replace(rival.clone());
@@ -148,14 +148,14 @@ impl Driver {
     pub(super) fn answer_holdings(&self, peer: PeerId, reply: oneshot::Sender<Holdings>) {
         let now = self.shared.time();
         let entries = self.catalog.shared(now);
-        let burials = self.catalog.burials();
+        let tombstones = self.catalog.tombstones();
         let holdings = Holdings {
             at: now,
             entries: entries
                 .map(|(record, born)| (record.peer(), (record.clone(), born)))
                 .collect(),
-            buried: burials.refutable(&peer).map(|r| r.signed().clone()),
-            gone: burials.iter_latest().collect(),
+            buried: tombstones.refutable(&peer).map(|r| r.signed().clone()),
+            gone: tombstones.iter_latest().collect(),
         };
         if reply.send(holdings).is_err() {
             tracing::trace!("exchange cancelled before it started");
@@ -177,7 +177,7 @@ impl Driver {
 
     pub(super) fn on_refused(&mut self, peer: PeerId, reason: Refusal) {
         let is_copy = reason.is_identity_in_use();
-        if is_copy && !self.turned_away.contains(&peer, rt::now()) {
+        if is_copy && !self.reported_refusals.contains(&peer, rt::now()) {
             tracing::warn!(peer = %peer.short(), %reason, "refused");
         } else {
             tracing::debug!(peer = %peer.short(), %reason, "refused");
@@ -190,12 +190,12 @@ impl Driver {
             counter!(names::CONNECTIONS_REFUSED).increment(1);
             // A peer that is not admitted must not be able to flood the event listeners.
             let now = rt::now();
-            if self.turned_away.contains(&peer, now) {
+            if self.reported_refusals.contains(&peer, now) {
                 return;
             }
-            self.turned_away.note(peer, now);
+            self.reported_refusals.start(peer, now);
         } else if is_copy {
-            self.turned_away.note(peer, rt::now());
+            self.reported_refusals.start(peer, rt::now());
         }
         self.pending.push(Event::Refused { peer, reason });
     }

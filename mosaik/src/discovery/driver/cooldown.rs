@@ -23,7 +23,7 @@ impl<K: Ord + Copy> Cooldown<K> {
     }
 
     /// Starts or restarts the cooldown of `key`.
-    pub(super) fn note(&mut self, key: K, now: Instant) {
+    pub(super) fn start(&mut self, key: K, now: Instant) {
         self.at.insert(key, now);
         if self.at.len() > MAX_RECENT {
             let oldest = self.at.iter().min_by_key(|(_, at)| **at);
@@ -58,15 +58,15 @@ mod tests {
     use crate::rt;
 
     #[test]
-    fn what_happened_counts_for_its_span_and_memory_is_bounded() {
+    fn keys_expire_and_memory_is_bounded() {
         let (now, span) = (rt::now(), Duration::from_secs(5));
         let mut recent = Cooldown::new(span);
-        recent.note(0, now);
+        recent.start(0, now);
         assert!(recent.contains(&0, now) && !recent.contains(&1, now));
         assert_eq!(recent.left(&0, now + span / 5), span * 4 / 5);
         assert!(!recent.contains(&0, now + span));
         for key in 1..=MAX_RECENT {
-            recent.note(key, now + span / 2);
+            recent.start(key, now + span / 2);
         }
         assert_eq!(recent.at.len(), MAX_RECENT);
         assert!(!recent.contains(&0, now));

@@ -58,7 +58,7 @@ impl Driver {
         let mut out = Vec::new();
         let introduced = self.shared.offered(addr, INTRODUCED_IPS);
         self.gossip.introduce(&introduced, &mut out);
-        self.carry_out(out);
+        self.execute_outputs(out);
         let announced = self.shared.offered(addr, MAX_ADDRS);
         let edited = self.shared.own().relocate(announced);
         match edited {
@@ -141,7 +141,7 @@ impl Driver {
             Ok(content) => {
                 let mut out = Vec::new();
                 self.gossip.broadcast(content, &mut out);
-                self.carry_out(out);
+                self.execute_outputs(out);
             }
             Err(error) => tracing::warn!(%error, "announcement not encoded"),
         }
@@ -173,7 +173,7 @@ impl Driver {
         if self.catalog.live(&tombstone.peer()).is_none() {
             // The peer has left the overlay, so gossip must not redial it after its connection
             // closes.
-            self.part_from(tombstone.peer());
+            self.drop_neighbour(tombstone.peer());
         }
         if news {
             self.broadcast(&Announcement::of(&tombstone, 0));
@@ -203,19 +203,19 @@ impl Driver {
             return;
         };
         self.fetching.insert(peer);
-        self.fetched.note(peer, now);
-        self.asking.note(source.peer, now);
+        self.fetched.start(peer, now);
+        self.asking.start(source.peer, now);
         let fetch = outbound::fetch(self.shared.clone(), peer, version, source);
         self.shared.tasks.spawn(fetch);
     }
 
     fn on_suspicion(&mut self, peer: PeerId, boot: u64) {
         if peer != self.shared.me() {
-            if self.catalog.burials().refutable(&peer).is_some() {
+            if self.catalog.tombstones().refutable(&peer).is_some() {
                 // One announcement serves all nodes that have declared the peer dead.
-                self.disputed.note(peer, rt::now());
+                self.disputed.start(peer, rt::now());
             }
-            self.on_hearsay(peer, boot);
+            self.on_reported_suspect(peer, boot);
             return;
         }
         let own = self.shared.own().record().clone();
@@ -240,7 +240,7 @@ impl Driver {
                 return;
             };
             self.to_sync.remove(&peer);
-            let lost = || self.catalog.burials().lost(&peer);
+            let lost = || self.catalog.tombstones().lost(&peer);
             let target = self.target(&peer).or_else(|| {
                 let addr = lost()?.body().addr.clone();
                 Some(Target { addr, boot: None })

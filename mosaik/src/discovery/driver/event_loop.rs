@@ -18,7 +18,7 @@ use crate::{
         gossip::{self, Gossip},
         outbound::PROBE_TIMEOUT,
         proto::{catalog, entry::Version, liveness, rival::Rival, silence::CHECK_INTERVAL},
-        shared::{Input, Shared},
+        shared::{DiscoveryInner, Input},
         timers::Timers,
     },
     id::{PeerAddr, PeerId},
@@ -36,14 +36,14 @@ pub(in crate::discovery) const SYNC_INTERVAL: Duration = Duration::from_secs(20)
 /// How long suspicions from other nodes are deferred after the suspect has proved to be alive.
 const ANSWERED: Duration = Duration::from_secs(5);
 /// Minimum time between announcements that one incarnation cannot be dialed.
-const TELL_INTERVAL: Duration = Duration::from_secs(60);
+const SUSPICION_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum time between suspicions of a peer that this node has declared dead but neighbours still
 /// list.
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between fetches of one peer's entry.
 const FETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time between events for the refused connections of one peer.
-const TURNED_AWAY_INTERVAL: Duration = Duration::from_secs(10);
+const REFUSAL_EVENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of inputs that are handled before their changes are published.
 const INPUT_BATCH: usize = 128;
 
@@ -74,7 +74,7 @@ pub(super) enum Timer {
 
 /// Discovery's state.
 pub(in crate::discovery) struct Driver {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<DiscoveryInner>,
     pub(super) snapshots: watch::Sender<Catalog>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) timers: Timers<Timer>,
@@ -90,7 +90,7 @@ pub(in crate::discovery) struct Driver {
     /// Peers queued for a catalog exchange.
     pub(super) to_sync: BTreeSet<PeerId>,
     /// The neighbour that was sent the last heartbeat.
-    pub(super) asked: Option<PeerId>,
+    pub(super) last_pinged: Option<PeerId>,
     /// Whether exchanges with all neighbours are due.
     pub(super) settling: bool,
     pub(super) fetching: BTreeSet<PeerId>,
@@ -106,11 +106,11 @@ pub(in crate::discovery) struct Driver {
     /// Peers that recently proved to be alive.
     pub(super) answered: Cooldown<PeerId>,
     /// Incarnations that this node recently announced as suspects.
-    pub(super) told: Cooldown<(PeerId, u64)>,
+    pub(super) announced_suspects: Cooldown<(PeerId, u64)>,
     /// Peers declared dead whose suspicion was recently announced again.
     pub(super) disputed: Cooldown<PeerId>,
     /// Peers whose refused connections were recently reported to event listeners.
-    pub(super) turned_away: Cooldown<PeerId>,
+    pub(super) reported_refusals: Cooldown<PeerId>,
     /// Lost peers that are being redialed continuously.
     pub(super) redialed: BTreeSet<PeerId>,
     /// The lost peer that was retried last. The next two fields hold the time of the next retry and
@@ -118,10 +118,10 @@ pub(in crate::discovery) struct Driver {
     pub(super) revisited: Option<PeerId>,
     pub(super) revisit_at: Option<rt::Instant>,
     pub(super) revisit_wait: Duration,
-    /// Gossip recipients without a known address. `carrying` is set while they are reported to
+    /// Gossip recipients without a known address. `executing` is set while they are reported to
     /// gossip as disconnected.
     pub(super) unaddressed: BTreeSet<PeerId>,
-    pub(super) carrying: bool,
+    pub(super) executing: bool,
     pub(super) pace: announcement::Pace,
     pub(super) announcing: bool,
     pub(super) superseded: Option<rt::Instant>,
@@ -140,7 +140,7 @@ pub(in crate::discovery) struct Driver {
 
 impl Driver {
     pub(in crate::discovery) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<DiscoveryInner>,
         snapshots: watch::Sender<Catalog>,
         events: broadcast::Sender<Event>,
     ) -> Self {
@@ -166,7 +166,7 @@ impl Driver {
             next_link: 0,
             syncing: BTreeSet::new(),
             to_sync: BTreeSet::new(),
-            asked: None,
+            last_pinged: None,
             settling: false,
             fetching: BTreeSet::new(),
             fetched: Cooldown::new(FETCH_INTERVAL),
@@ -176,15 +176,15 @@ impl Driver {
             // The driver may learn of a connection only after the request on it has finished.
             asking: Cooldown::new(PROBE_TIMEOUT * 2),
             answered: Cooldown::new(ANSWERED),
-            told: Cooldown::new(TELL_INTERVAL),
+            announced_suspects: Cooldown::new(SUSPICION_INTERVAL),
             disputed: Cooldown::new(DISPUTE_INTERVAL),
-            turned_away: Cooldown::new(TURNED_AWAY_INTERVAL),
+            reported_refusals: Cooldown::new(REFUSAL_EVENT_INTERVAL),
             redialed: BTreeSet::new(),
             revisited: None,
             revisit_at: None,
             revisit_wait: SYNC_INTERVAL,
             unaddressed: BTreeSet::new(),
-            carrying: false,
+            executing: false,
             pace: announcement::Pace::new(rt::now()),
             announcing: false,
             superseded: None,
@@ -196,7 +196,7 @@ impl Driver {
             pending: Vec::new(),
             flushes: Vec::new(),
         };
-        driver.carry_out(out);
+        driver.execute_outputs(out);
         driver.timers.set(MAINTENANCE, Timer::Maintain);
         driver.timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
         driver.timers.set(CHECK_INTERVAL, Timer::CheckSilence);
@@ -258,7 +258,7 @@ impl Driver {
                 Timer::Gossip(timer) => {
                     let mut out = Vec::new();
                     self.gossip.timer_fired(timer, &mut out);
-                    self.carry_out(out);
+                    self.execute_outputs(out);
                 }
                 Timer::Liveness(timer) => self.suspect(liveness::Input::TimerFired(timer)),
                 Timer::Announce => self.announce(),

@@ -31,7 +31,7 @@ const SUSPECT_JITTER_PEER: Duration = Duration::from_millis(5);
 /// Upper bound of the mean probe delay.
 const MAX_SUSPECT_JITTER: Duration = Duration::from_secs(5);
 /// How long suspicions from other nodes are deferred after a message from the suspect arrived.
-const HEARD: Duration = Duration::from_secs(2);
+const CONTACT_GRACE: Duration = Duration::from_secs(2);
 /// Base delay from losing a peer to the first retry. The delay doubles with each retry, up to
 /// [`SYNC_INTERVAL`]. [`LIVE_PER_LOST`] lengthens it further.
 const REVISIT: Duration = Duration::from_secs(2);
@@ -59,8 +59,8 @@ impl Driver {
         let peer = target.addr.peer;
         // The fault may lie with this node or the route. Repeated announcements would make other
         // nodes probe each time.
-        let tell = !self.told.contains(&(peer, boot), rt::now());
-        self.lost(peer, boot, tell);
+        let announce = !self.announced_suspects.contains(&(peer, boot), rt::now());
+        self.lost(peer, boot, announce);
     }
 
     /// Returns the incarnation of the live peer whose entry lists exactly `addr`.
@@ -70,13 +70,13 @@ impl Driver {
     }
 
     /// Suspects an incarnation on first-hand evidence.
-    pub(super) fn lost(&mut self, peer: PeerId, boot: u64, tell: bool) {
-        if let Some(version) = self.lives_as(&peer, boot) {
+    pub(super) fn lost(&mut self, peer: PeerId, boot: u64, announce: bool) {
+        if let Some(version) = self.live_version(&peer, boot) {
             self.suspect(liveness::Input::Lost {
                 peer,
                 boot,
                 version,
-                tell,
+                announce,
             });
         }
     }
@@ -87,11 +87,17 @@ impl Driver {
         self.timers.set(rt::jitter(HEARTBEAT), Timer::Heartbeat);
         let neighbours = self.gossip.neighbours();
         let next = self
-            .asked
-            .and_then(|asked| neighbours.range(asked..).find(|peer| **peer > asked))
+            .last_pinged
+            .and_then(|last_pinged| {
+                neighbours
+                    .range(last_pinged..)
+                    .find(|peer| **peer > last_pinged)
+            })
             .or_else(|| neighbours.first());
-        self.asked = next.copied();
-        let connection = self.asked.and_then(|peer| self.shared.pool.get(&peer));
+        self.last_pinged = next.copied();
+        let connection = self
+            .last_pinged
+            .and_then(|peer| self.shared.pool.get(&peer));
         if let Some(connection) = connection
             && !self.departed
         {
@@ -116,8 +122,8 @@ impl Driver {
     }
 
     /// Handles a second-hand report that an incarnation of another peer did not answer.
-    pub(super) fn on_hearsay(&mut self, peer: PeerId, boot: u64) {
-        let Some(version) = self.lives_as(&peer, boot) else {
+    pub(super) fn on_reported_suspect(&mut self, peer: PeerId, boot: u64) {
+        let Some(version) = self.live_version(&peer, boot) else {
             return;
         };
         let now = rt::now();
@@ -125,11 +131,11 @@ impl Driver {
         let jitter = rt::jitter(grown.clamp(SUSPECT_JITTER, MAX_SUSPECT_JITTER));
         // Recent first-hand contact outweighs the report. The added delay also limits the rate of
         // probes, however often a false report is repeated.
-        let heard = self.connected.get(&peer).map_or(Duration::ZERO, |c| {
-            HEARD.saturating_sub(now.duration_since(c.heard))
+        let last_contact = self.connected.get(&peer).map_or(Duration::ZERO, |c| {
+            CONTACT_GRACE.saturating_sub(now.duration_since(c.last_contact))
         });
-        let jitter = jitter + heard.max(self.answered.left(&peer, now));
-        self.suspect(liveness::Input::Heard {
+        let jitter = jitter + last_contact.max(self.answered.left(&peer, now));
+        self.suspect(liveness::Input::Reported {
             peer,
             boot,
             version,
@@ -144,15 +150,15 @@ impl Driver {
             let held = self.catalog.live(&peer);
             let boot = held.filter(|record| record.version() <= version);
             if let Some(boot) = boot.map(|record| record.body().boot) {
-                self.on_hearsay(peer, boot);
+                self.on_reported_suspect(peer, boot);
             }
         }
     }
 
     /// Records that a message arrived on the peer's connection.
-    pub(super) fn on_heard(&mut self, peer: PeerId) {
+    pub(super) fn on_contact(&mut self, peer: PeerId) {
         if let Some(connected) = self.connected.get_mut(&peer) {
-            connected.heard = rt::now();
+            connected.last_contact = rt::now();
             self.on_alive(peer);
         }
     }
@@ -174,12 +180,12 @@ impl Driver {
                     self.timers.set(delay, Timer::Liveness(timer));
                 }
                 liveness::Output::Probe(probe) => self.probe(probe),
-                liveness::Output::Tell { peer, boot } => self.announce_suspicion(peer, boot),
-                liveness::Output::Bury {
+                liveness::Output::Announce { peer, boot } => self.announce_suspicion(peer, boot),
+                liveness::Output::DeclareDead {
                     peer,
                     boot,
                     witnessed,
-                } => self.bury(peer, boot, witnessed),
+                } => self.declare_dead(peer, boot, witnessed),
             }
         }
     }
@@ -196,20 +202,20 @@ impl Driver {
             self.settle_soon();
         }
         for (peer, boot) in buried.into_iter().take(MAX_GONE) {
-            self.disputed.note(peer, now);
+            self.disputed.start(peer, now);
             self.announce_suspicion(peer, boot);
         }
     }
 
     fn announce_suspicion(&mut self, peer: PeerId, boot: u64) {
-        self.told.note((peer, boot), rt::now());
+        self.announced_suspects.start((peer, boot), rt::now());
         let (nonce, news) = (rt::random_u64(), News::Suspect { peer, boot });
         self.broadcast(&Announcement { nonce, news });
     }
 
     pub(super) fn on_probed(&mut self, probe: liveness::Probe, alive: bool) {
         let input = if alive {
-            self.answered.note(probe.peer, rt::now());
+            self.answered.start(probe.peer, rt::now());
             liveness::Input::Answered(probe)
         } else {
             liveness::Input::Silent(probe)
@@ -225,20 +231,20 @@ impl Driver {
             return;
         }
         self.revisit_at = None;
-        let burials = self.catalog.burials();
-        if self.departed || burials.lost_len() == 0 {
+        let tombstones = self.catalog.tombstones();
+        if self.departed || tombstones.lost_len() == 0 {
             return;
         }
         let wait = self.revisit_wait;
         self.revisit_wait = (wait * 2).min(SYNC_INTERVAL);
-        let lost = u32::try_from(burials.lost_len()).unwrap_or(u32::MAX);
+        let lost = u32::try_from(tombstones.lost_len()).unwrap_or(u32::MAX);
         let factor = (self.live_len() / lost / LIVE_PER_LOST).clamp(1, MAX_REVISIT_FACTOR);
         self.revisit_in(rt::jitter(wait * factor));
         if self.revisited.is_some_and(|p| self.syncing.contains(&p)) {
             return;
         }
-        let burials = self.catalog.burials();
-        let lost = draw(burials.iter_lost(), burials.lost_len());
+        let tombstones = self.catalog.tombstones();
+        let lost = draw(tombstones.iter_lost(), tombstones.lost_len());
         self.revisited = lost.map(|record| record.peer());
         if let Some(peer) = self.revisited {
             self.sync_soon(peer);
@@ -262,7 +268,7 @@ impl Driver {
     }
 
     /// Returns the version of the peer's entry if the peer is live with this incarnation.
-    fn lives_as(&self, peer: &PeerId, boot: u64) -> Option<Version> {
+    fn live_version(&self, peer: &PeerId, boot: u64) -> Option<Version> {
         let record = self.catalog.live(peer)?;
         (record.body().boot == boot).then(|| record.version())
     }
@@ -273,8 +279,8 @@ impl Driver {
 
     /// Declares an incarnation dead after an unanswered probe. `witnessed` means that this node
     /// itself lost a connection to the peer.
-    fn bury(&mut self, peer: PeerId, boot: u64, witnessed: bool) {
-        if self.lives_as(&peer, boot).is_none() {
+    fn declare_dead(&mut self, peer: PeerId, boot: u64, witnessed: bool) {
+        if self.live_version(&peer, boot).is_none() {
             return;
         }
         counter!(names::DISCOVERY_DEATHS).increment(1);
@@ -293,7 +299,7 @@ impl Driver {
     /// Only nodes that were connected to the lost peer redial it. The lost peer signs a newer entry
     /// as soon as any node reaches it.
     fn redial(&mut self, peer: PeerId) {
-        let lost = self.catalog.burials().lost(&peer);
+        let lost = self.catalog.tombstones().lost(&peer);
         let addr = lost.map(|record| record.body().addr.clone());
         if let Some(addr) = addr
             && !self.departed
@@ -313,7 +319,7 @@ impl Driver {
         match addr {
             Some(addr) => {
                 counter!(names::DISCOVERY_PROBES).increment(1);
-                self.asking.note(peer, rt::now());
+                self.asking.start(peer, rt::now());
                 let probe = outbound::probe(self.shared.clone(), addr, probe);
                 self.shared.tasks.spawn(probe);
             }

@@ -45,7 +45,7 @@ impl Driver {
         let sources = from.into_iter().chain([peer]);
         let sources: Vec<_> = sources.filter_map(|source| self.addr(&source)).collect();
         for source in &sources {
-            self.asking.note(source.peer, rt::now());
+            self.asking.start(source.peer, rt::now());
         }
         let fetch = outbound::pages(self.shared.clone(), wait, peer, missing, sources);
         self.shared.leaving.spawn(fetch);

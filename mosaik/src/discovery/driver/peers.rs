@@ -40,7 +40,7 @@ pub(super) struct Connected {
     stable_id: u64,
     used: rt::Instant,
     /// When the last message from the peer arrived.
-    pub(super) heard: rt::Instant,
+    pub(super) last_contact: rt::Instant,
     pub(super) silence: Silence,
 }
 
@@ -59,18 +59,18 @@ impl Driver {
         let connected = Connected {
             stable_id: connection.stable_id(),
             used: now,
-            heard: now,
+            last_contact: now,
             silence: Silence::default(),
         };
         self.connected.insert(peer, connected);
-        self.answered.note(peer, now);
+        self.answered.start(peer, now);
         self.on_alive(peer);
         let dialed = connection.dialed();
         self.shared
             .tasks
             .spawn(serve::connection(self.shared.clone(), connection));
         // A rediscovered lost peer may bridge a partition, even if this node has enough neighbours.
-        let found = self.catalog.burials().lost(&peer).is_some();
+        let found = self.catalog.tombstones().lost(&peer).is_some();
         // The dialer normally starts the exchange. But a lost peer that dials only to probe or
         // fetch starts none, and does not know that it is considered lost.
         if self.departed || !(dialed || found) {
@@ -100,7 +100,7 @@ impl Driver {
         }
         tracing::debug!(peer = %peer.short(), %closed, "connection ended");
         self.connected.remove(&peer);
-        self.part_from(peer);
+        self.drop_neighbour(peer);
         self.explain_end(peer, connection.boot(), closed.code);
     }
 
@@ -110,17 +110,17 @@ impl Driver {
             CloseCode::Done | CloseCode::Duplicate => {}
             // The peer's tombstone may still arrive. A stopping peer answers no probe, and an
             // unanswered dial delays the shutdown of this node by three seconds.
-            CloseCode::ShuttingDown => self.on_hearsay(peer, boot),
+            CloseCode::ShuttingDown => self.on_reported_suspect(peer, boot),
             _ => self.lost(peer, boot, true),
         }
     }
 
     /// Drops the gossip link to a peer and removes the peer from the overlay.
-    pub(super) fn part_from(&mut self, peer: PeerId) {
+    pub(super) fn drop_neighbour(&mut self, peer: PeerId) {
         self.links.remove(&peer);
         let mut out = Vec::new();
         self.gossip.disconnected(peer, &mut out);
-        self.carry_out(out);
+        self.execute_outputs(out);
     }
 
     /// Returns the peer's address from its entry, else from an introduction. Falls back to the bare
@@ -143,13 +143,13 @@ impl Driver {
 
     pub(super) fn on_gossip(&mut self, from: PeerId, bytes: &Bytes) {
         self.touch(&from);
-        self.on_heard(from);
+        self.on_contact(from);
         if self.departed {
             return;
         }
         let mut out = Vec::new();
         let received = self.gossip.receive(from, bytes, &mut out);
-        self.carry_out(out);
+        self.execute_outputs(out);
         if let Err(error) = received {
             let error = error.to_string();
             if let Some(connection) = self.shared.pool.get(&from) {
@@ -160,22 +160,22 @@ impl Driver {
     }
 
     /// Executes the outputs of gossip, and reports recipients without an address as disconnected.
-    pub(super) fn carry_out(&mut self, outputs: Vec<Output>) {
-        self.carry_out_once(outputs);
+    pub(super) fn execute_outputs(&mut self, outputs: Vec<Output>) {
+        self.execute_outputs_once(outputs);
         // Each report yields more outputs, and executing outputs can re-enter this function. Only
         // the outermost call reports.
-        if std::mem::replace(&mut self.carrying, true) {
+        if std::mem::replace(&mut self.executing, true) {
             return;
         }
         while let Some(peer) = self.unaddressed.pop_first() {
             let mut out = Vec::new();
             self.gossip.disconnected(peer, &mut out);
-            self.carry_out_once(out);
+            self.execute_outputs_once(out);
         }
-        self.carrying = false;
+        self.executing = false;
     }
 
-    fn carry_out_once(&mut self, outputs: Vec<Output>) {
+    fn execute_outputs_once(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Send(peer, bytes) => self.send_gossip(peer, bytes),
@@ -259,7 +259,7 @@ impl Driver {
         }
         let mut out = Vec::new();
         self.gossip.disconnected(peer, &mut out);
-        self.carry_out(out);
+        self.execute_outputs(out);
     }
 
     /// Joins the gossip of `from` if an entry that it sent shows that the two nodes are in separate
@@ -279,7 +279,7 @@ impl Driver {
     fn join(&mut self, peer: PeerId) {
         let mut out = Vec::new();
         self.gossip.join(vec![peer], &mut out);
-        self.carry_out(out);
+        self.execute_outputs(out);
     }
 
     /// Resets the idle timeout of the peer's connection.
@@ -310,12 +310,12 @@ impl Driver {
             }
         }
         self.shared.pool.sweep();
-        self.shared.meters.sweep();
+        self.shared.rate_limits.sweep();
         self.sweep(now);
         if !self.departed {
             let mut out = Vec::new();
             self.gossip.sweep(self.catalog.live_len(), &mut out);
-            self.carry_out(out);
+            self.execute_outputs(out);
         }
         let neighbours = self.gossip.neighbours().iter().copied().collect::<Vec<_>>();
         gauge!(names::DISCOVERY_CONNECTIONS).set(connections.len() as f64);
@@ -340,9 +340,9 @@ impl Driver {
     fn sweep(&mut self, now: rt::Instant) {
         self.asking.sweep(now);
         self.answered.sweep(now);
-        self.told.sweep(now);
+        self.announced_suspects.sweep(now);
         self.disputed.sweep(now);
-        self.turned_away.sweep(now);
+        self.reported_refusals.sweep(now);
         self.fetched.sweep(now);
         let connected: BTreeSet<_> = self.connected.keys().copied().collect();
         let catalog = &self.catalog;

@@ -12,7 +12,7 @@ use crate::{
         local_entry::LocalEntry,
         outbound::Target,
         proto::entry::{Body, Record},
-        shared::{INPUT_BACKLOG, Input, Shared, empty_snapshot},
+        shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
         snapshot::Rtts,
     },
     id::{NetworkId, PeerAddr, PeerId, SecretKey},
@@ -43,7 +43,7 @@ async fn driver() -> (Driver, mpsc::Receiver<Input>) {
     let (snapshot_sender, snapshots) = watch::channel(empty_snapshot(&rtts));
     let (events, _) = broadcast::channel(EVENT_BACKLOG);
     let weak = events.downgrade();
-    let shared = Shared::new(
+    let shared = DiscoveryInner::new(
         endpoint, pool, tasks, NETWORK, own, inputs, snapshots, weak, rtts,
     );
     let driver = Driver::new(Arc::new(shared), snapshot_sender, events);
@@ -68,7 +68,7 @@ fn unreached(target: Target) -> Input {
 }
 
 #[tokio::test]
-async fn a_dial_that_failed_is_evidence_against_the_boot_that_was_dialed() {
+async fn failed_dial_suspects_only_dialed_incarnation() {
     let (mut driver, _inputs) = driver().await;
     let key = SecretKey::generate();
     let peer = key.peer();
@@ -90,7 +90,7 @@ async fn a_dial_that_failed_is_evidence_against_the_boot_that_was_dialed() {
 }
 
 #[tokio::test]
-async fn an_exchange_that_a_peer_began_is_not_taken_for_ours() {
+async fn incoming_exchange_does_not_end_outgoing_one() {
     let (mut driver, _inputs) = driver().await;
     let peer: PeerId = SecretKey::generate().peer();
     driver.syncing.insert(peer);
@@ -133,7 +133,7 @@ async fn peer_that_shuts_down_is_not_dialed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_peer_is_dialed_as_long_as_a_link_may_be_broken() {
+async fn lost_peer_is_redialed_during_short_break() {
     let (mut driver, mut inputs) = driver().await;
     let key = SecretKey::generate();
     let peer = key.peer();
@@ -152,7 +152,7 @@ async fn lost_peer_is_dialed_as_long_as_a_link_may_be_broken() {
 }
 
 #[tokio::test]
-async fn overdue_news_from_an_exchange_joins_its_sender() {
+async fn overdue_entry_from_exchange_joins_sender() {
     let (mut driver, _inputs) = driver().await;
     let sender = known(&mut driver, &SecretKey::generate(), 1, 1).peer;
     let key = SecretKey::generate();

@@ -17,7 +17,7 @@ const MIN_PEERS: usize = 1024;
 /// Additional peers allowed per live peer.
 const PEERS_PER_LIVE: usize = 4;
 /// Minimum time before the protocol is restarted.
-pub(super) const MIN_LIFE: Duration = Duration::from_secs(60);
+pub(super) const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(60);
 /// How long payloads are cached for peers that request them.
 pub(super) const PAYLOAD_RETENTION: Duration = Duration::from_secs(30);
 /// How long the id of a received payload is kept.
@@ -33,7 +33,7 @@ const MAX_PROMISES: usize = 1024;
 const PROMISE: Duration = Duration::from_secs(120);
 
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct MemoryBudget {
     began: Instant,
     /// The peers seen since the protocol started.
     peers: BTreeSet<Id>,
@@ -49,7 +49,7 @@ pub(super) struct Memory {
     promises: BTreeMap<PeerId, BTreeMap<Id, Instant>>,
 }
 
-impl Memory {
+impl MemoryBudget {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             began: now,
@@ -73,7 +73,7 @@ impl Memory {
     }
 
     /// Counts the sender of a message.
-    pub(super) fn heard_of(&mut self, peer: &PeerId) {
+    pub(super) fn count_sender(&mut self, peer: &PeerId) {
         self.peers.insert(*peer.as_bytes());
     }
 
@@ -93,7 +93,7 @@ impl Memory {
     /// limit, the restart is immediate.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         let (peers, limit) = (self.peers.len(), self.max_peers());
-        let lived = now.duration_since(self.began) >= MIN_LIFE;
+        let lived = now.duration_since(self.began) >= MIN_RESTART_INTERVAL;
         peers > limit * 2 || (peers > limit / 2 && lived)
     }
 
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn payloads_are_bounded_by_size_and_by_number() {
         let now = rt::now();
-        let mut memory = Memory::new(now);
+        let mut memory = MemoryBudget::new(now);
         let mut kept = 0;
         while memory.takes_payload(now) {
             memory.keep_payload(id(kept), 4096, now);
@@ -196,16 +196,22 @@ mod tests {
     }
 
     #[test]
-    fn promises_that_are_not_kept_are_bounded_for_each_peer() {
+    fn unfulfilled_promises_are_bounded_per_peer() {
         let now = rt::now();
-        let mut memory = Memory::new(now);
+        let mut memory = MemoryBudget::new(now);
         let (a, b) = (PeerId::from_bytes([1; 32]), PeerId::from_bytes([2; 32]));
         assert!(memory.promise(a, &[id(0)], now));
-        assert!(!memory.promise(a, &[id(0)], now), "a repeated promise must be refused");
+        assert!(
+            !memory.promise(a, &[id(0)], now),
+            "a repeated promise must be refused"
+        );
         assert!(memory.promise(b, &[id(0)], now));
         memory.keep_payload(id(0), 1, now);
         let all: Vec<_> = (0..=MAX_PROMISES as u64).map(id).collect();
-        assert!(memory.promise(a, &all, now), "a fulfilled promise must not count");
+        assert!(
+            memory.promise(a, &all, now),
+            "a fulfilled promise must not count"
+        );
         assert!(!memory.promise(a, &[id(5000)], now));
         assert!(memory.promise(b, &[id(5000)], now));
         assert!(!memory.sweep(now));

@@ -14,7 +14,7 @@ type Shuffle<'a> = (Id, Vec<Peer<'a>>, u16);
 type Payload<'a> = (Id, &'a [u8], u8, u16);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct MessageSummary {
     /// The introduced peers, excluding the sender.
     pub(super) peers: Vec<Id>,
     /// The size of the largest introduction, in bytes.
@@ -31,7 +31,7 @@ pub(super) struct Shape {
     pub(super) promises: Vec<Id>,
 }
 
-impl Shape {
+impl MessageSummary {
     /// Parses an encoded message. Malformed input yields an empty summary.
     pub(super) fn of(bytes: &[u8]) -> Self {
         Self::read(bytes).unwrap_or_default()
@@ -39,34 +39,34 @@ impl Shape {
 
     fn read(bytes: &[u8]) -> postcard::Result<Self> {
         let ((_, layer, kind), rest): (Head, _) = postcard::take_from_bytes(bytes)?;
-        let shape = Self::default();
+        let summary = Self::default();
         Ok(match (layer, kind) {
             (0, 0) => {
                 let (data, _): (Option<&[u8]>, _) = postcard::take_from_bytes(rest)?;
-                shape.introducing([([0; 32], data)].iter(), false)
+                summary.introducing([([0; 32], data)].iter(), false)
             }
             (0, 1) => {
                 let ((peer, ttl), _): (Join<'_>, _) = postcard::take_from_bytes(rest)?;
                 Self {
                     joins: Some(peer.0),
                     ttl: Some(ttl),
-                    ..shape.introducing([peer].iter(), true)
+                    ..summary.introducing([peer].iter(), true)
                 }
             }
             (0, 2) => {
                 let ((_, nodes, ttl), _): (Shuffle<'_>, _) = postcard::take_from_bytes(rest)?;
                 Self {
                     ttl: Some(ttl),
-                    ..shape.introducing(nodes.iter(), true)
+                    ..summary.introducing(nodes.iter(), true)
                 }
             }
             (0, 3) => {
                 let (nodes, _): (Vec<Peer<'_>>, _) = postcard::take_from_bytes(rest)?;
-                shape.introducing(nodes.iter(), true)
+                summary.introducing(nodes.iter(), true)
             }
             (0, 4) => {
                 let ((_, data), _): ((u8, Option<&[u8]>), _) = postcard::take_from_bytes(rest)?;
-                shape.introducing([([0; 32], data)].iter(), false)
+                summary.introducing([([0; 32], data)].iter(), false)
             }
             (1, 0) => {
                 let (payload, _): (Payload<'_>, _) = postcard::take_from_bytes(rest)?;
@@ -74,17 +74,17 @@ impl Shape {
                 Self {
                     payload: true,
                     hops: (scope == 0).then_some(hops),
-                    ..shape
+                    ..summary
                 }
             }
             (1, 3) => {
                 let (promises, _): (Vec<(Id, u16)>, _) = postcard::take_from_bytes(rest)?;
                 Self {
                     promises: promises.into_iter().map(|(id, _)| id).collect(),
-                    ..shape
+                    ..summary
                 }
             }
-            _ => shape,
+            _ => summary,
         })
     }
 

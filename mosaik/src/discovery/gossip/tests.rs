@@ -32,7 +32,7 @@ fn neighbours() -> (PeerId, Gossip, PeerId, Gossip) {
 }
 
 #[test]
-fn a_broadcast_reaches_the_neighbour_and_hops_are_read() {
+fn broadcast_reaches_neighbour_with_hop_count() {
     let (a_id, mut a, b_id, mut b) = neighbours();
     assert!(a.neighbours().contains(&b_id) && b.neighbours().contains(&a_id));
     let mut out = Vec::new();
@@ -42,7 +42,7 @@ fn a_broadcast_reaches_the_neighbour_and_hops_are_read() {
         _ => None,
     });
     let sent = sent.unwrap();
-    assert_eq!(Shape::of(&sent).hops, Some(0));
+    assert_eq!(MessageSummary::of(&sent).hops, Some(0));
     let mut out = Vec::new();
     b.receive(a_id, &sent, &mut out).unwrap();
     assert!(
@@ -102,7 +102,7 @@ fn endless_walks_and_large_messages_are_refused() {
 }
 
 #[test]
-fn nobody_joins_itself() {
+fn join_of_own_id_is_ignored() {
     let (a_id, _, b_id, mut b) = neighbours();
     let bytes = membership(&b, 1, &((b_id, None::<&[u8]>), 0u16));
     let mut out = Vec::new();
@@ -133,7 +133,7 @@ fn size(gossip: &Gossip) -> usize {
 }
 
 #[test]
-fn messages_that_carry_more_than_honest_ones_are_refused() {
+fn messages_over_limits_are_refused() {
     let (a_id, _, _, mut b) = neighbours();
     let (_, other) = gossip(3);
     let too_many = |what, count, limit| Err(ReceiveError::TooMany { what, count, limit });
@@ -190,7 +190,7 @@ fn messages_that_carry_more_than_honest_ones_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invented_peers_take_bounded_memory_and_gossip_goes_on() {
+async fn fake_peers_use_bounded_memory_and_keep_overlay() {
     let (a_id, mut a, b_id, mut b) = neighbours();
     let mut largest = 0;
     for second in 0..150 {
@@ -221,12 +221,12 @@ async fn invented_peers_take_bounded_memory_and_gossip_goes_on() {
         assert!(b.neighbours().contains(&a_id), "second {second}");
     }
     // The test has introduced 24,000 fake peers.
-    assert!(b.life > 0);
+    assert!(b.generation > 0);
     assert!((500..1100).contains(&largest), "{largest}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn peers_that_come_and_go_leave_nothing_for_ever() {
+async fn peer_churn_leaks_no_memory() {
     let (_, _, b_id, mut b) = neighbours();
     let mut sizes = Vec::new();
     for n in 0..2400u32 {
@@ -250,12 +250,15 @@ async fn peers_that_come_and_go_leave_nothing_for_ever() {
     }
     let (early, late) = sizes.split_at(sizes.len() / 2);
     let largest = |sizes: &[usize]| sizes.iter().copied().max().unwrap_or_default();
-    assert!(largest(late) < largest(early) * 11 / 10, "the state keeps growing");
+    assert!(
+        largest(late) < largest(early) * 11 / 10,
+        "the state keeps growing"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
-async fn promises_that_are_not_kept_take_bounded_memory() {
+async fn unfulfilled_promises_use_bounded_memory() {
     let (a_id, a, _, mut b) = neighbours();
     let mut timers = Vec::new();
     let mut largest = 0;
@@ -295,17 +298,17 @@ async fn promises_that_are_not_kept_take_bounded_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timers_of_an_earlier_life_mean_nothing() {
+async fn timers_from_before_restart_are_ignored() {
     let (_, _, _, mut b) = neighbours();
     let mut out = Vec::new();
-    b.begin_anew(&mut out);
+    b.restart(&mut out);
     let timers = out.into_iter().filter_map(|output| match output {
         Output::SetTimer(_, timer) => Some(timer),
         _ => None,
     });
     let timers: Vec<_> = timers.collect();
     assert!(!timers.is_empty());
-    b.begin_anew(&mut Vec::new());
+    b.restart(&mut Vec::new());
     let mut out = Vec::new();
     for timer in timers {
         b.timer_fired(timer, &mut out);
@@ -315,7 +318,7 @@ async fn timers_of_an_earlier_life_mean_nothing() {
 
 proptest! {
     #[test]
-    fn no_bytes_panic(tail in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(tail in proptest::collection::vec(any::<u8>(), 0..200)) {
         let (a_id, a, _, mut b) = neighbours();
         let bytes = [&a.topic.as_bytes()[..], &tail].concat();
         let outcome = b.receive(a_id, &bytes, &mut Vec::new());

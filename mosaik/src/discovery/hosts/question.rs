@@ -54,7 +54,7 @@ impl Key {
         if self.hash(Purpose::Asking, &[asked]) != *mac {
             return None;
         }
-        let covered = self.cover(question, &nonce, peer.as_bytes());
+        let covered = self.apply_keystream(question, &nonce, peer.as_bytes());
         let mac = self.hash(Purpose::Answering, &[question, &nonce, &covered]);
         Some(join(&[&nonce, &covered, mac.as_bytes()]))
     }
@@ -68,11 +68,13 @@ impl Key {
         }
         let (nonce, covered) = said.split_first_chunk::<NONCE>()?;
         let covered = covered.first_chunk::<ID>()?;
-        Some(PeerId::from_bytes(self.cover(question, nonce, covered)))
+        Some(PeerId::from_bytes(
+            self.apply_keystream(question, nonce, covered),
+        ))
     }
 
     /// Encrypts or decrypts an id by XOR with the key stream.
-    fn cover(&self, question: &Question, nonce: &[u8; NONCE], id: &[u8; ID]) -> [u8; ID] {
+    fn apply_keystream(&self, question: &Question, nonce: &[u8; NONCE], id: &[u8; ID]) -> [u8; ID] {
         let stream = self.hash(Purpose::Covering, &[question, nonce]);
         std::array::from_fn(|i| id[i] ^ stream.as_bytes()[i])
     }

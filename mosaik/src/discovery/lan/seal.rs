@@ -90,7 +90,7 @@ impl Key {
         let mut sealed = nonce.to_vec();
         // Ids, numbers and addresses always encode.
         sealed.extend(wire::encode(listed).unwrap_or_default());
-        self.cover(&nonce, &mut sealed[NONCE..]);
+        self.apply_keystream(&nonce, &mut sealed[NONCE..]);
         let mac = blake3::keyed_hash(&self.authentication, &sealed);
         sealed.extend_from_slice(mac.as_bytes());
         sealed
@@ -105,13 +105,13 @@ impl Key {
         }
         let (nonce, content) = covered.split_first_chunk::<NONCE>()?;
         let mut content = content.to_vec();
-        self.cover(nonce, &mut content);
+        self.apply_keystream(nonce, &mut content);
         wire::decode(&content).ok()
     }
 
     /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
     /// the nonce.
-    fn cover(&self, nonce: &[u8; NONCE], bytes: &mut [u8]) {
+    fn apply_keystream(&self, nonce: &[u8; NONCE], bytes: &mut [u8]) {
         let mut stream = vec![0; bytes.len()];
         let mut hasher = blake3::Hasher::new_keyed(&self.encryption);
         hasher.update(nonce).finalize_xof().fill(&mut stream);
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_members_open_what_is_sealed() {
+    fn sealed_announcement_opens_only_for_members() {
         let key = |name: &str, secret| Key::new(NetworkId::from_name(name), secret);
         let sockets = ["127.0.0.1:1", "0.0.0.0:2", "[::]:3"].map(|addr| addr.parse().unwrap());
         let external = [1, 2, 3, 4].map(|n| SocketAddr::from(([0xffff_u16; 8], 60_000 + n)));

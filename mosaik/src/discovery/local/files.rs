@@ -42,11 +42,11 @@ pub(super) struct Files {
     is_settled: bool,
     /// Scans since the latest listing.
     unlisted: u32,
-    known: BTreeMap<PeerId, Known>,
+    known: BTreeMap<PeerId, CachedFile>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedFile {
     /// Whether the file was read since the latest listing.
     is_read: bool,
     /// The entry in the file, if a live process holds the file.
@@ -58,7 +58,7 @@ struct Known {
 impl Files {
     /// Returns the addresses that live processes have posted, except for peers that match `skip`.
     /// Removes the files of dead processes. `verify` is called once for each version of a file.
-    pub(super) fn look(
+    pub(super) fn scan(
         &mut self,
         dir: &Path,
         skip: impl Fn(&PeerId) -> bool,
@@ -93,7 +93,7 @@ impl Files {
             if let Some(peer) = peer_of(&item?.file_name()) {
                 let known = before.remove(&peer).unwrap_or_default();
                 let is_read = false;
-                self.known.insert(peer, Known { is_read, ..known });
+                self.known.insert(peer, CachedFile { is_read, ..known });
             }
         }
         self.changed = changed;
@@ -105,7 +105,7 @@ impl Files {
     }
 }
 
-impl Known {
+impl CachedFile {
     fn read(&mut self, path: &Path, verify: impl Fn(SignedEntry) -> Option<PeerAddr>) {
         self.is_read = true;
         let entry = read(path).unwrap_or_else(|error| {

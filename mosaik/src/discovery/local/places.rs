@@ -32,17 +32,17 @@ use crate::{
 const SESSIONS: &str = "/run/user";
 
 #[derive(Debug)]
-pub(super) struct Places(Vec<Place>);
+pub(super) struct RendezvousDirs(Vec<RendezvousDir>);
 
 /// The result of scanning all directories.
 #[derive(Debug)]
-pub(super) struct Looked {
+pub(super) struct ScanResult {
     pub(super) status: RendezvousStatus,
     /// The posted peers that were not skipped, without duplicates.
     pub(super) found: Vec<PeerAddr>,
 }
 
-impl Places {
+impl RendezvousDirs {
     /// Uses the network's directory inside `root`, or inside the default roots.
     pub(super) fn new(root: Option<PathBuf>, network: &str) -> Self {
         let (session, other) = match root {
@@ -53,13 +53,13 @@ impl Places {
     }
 
     fn of(session: Option<PathBuf>, other: PathBuf, network: &str) -> Self {
-        let place = |root, is_of_session| Place {
+        let place = |root, is_of_session| RendezvousDir {
             root,
             is_of_session,
             network: network.into(),
             open: None,
             board: Arc::default(),
-            trouble: None,
+            last_error: None,
         };
         let session = session.map(|root| place(root, true));
         Self(session.into_iter().chain([place(other, false)]).collect())
@@ -71,25 +71,25 @@ impl Places {
     }
 
     /// Posts `own` in all directories, and returns the peers that other processes have posted.
-    pub(super) fn look(
+    pub(super) fn scan(
         &mut self,
         own: &Record,
         skip: impl Fn(&PeerId) -> bool,
         verify: impl Fn(SignedEntry) -> Option<PeerAddr>,
-    ) -> Looked {
+    ) -> ScanResult {
         let (mut watched, mut failed) = (Vec::new(), None);
         let mut found = BTreeMap::new();
         for place in &mut self.0 {
-            let looked = place.look(own, &skip, &verify);
-            place.report(looked.as_ref().err());
-            match looked {
+            let scanned = place.scan(own, &skip, &verify);
+            place.report(scanned.as_ref().err());
+            match scanned {
                 Ok(Some((dir, posted))) => {
                     watched.push(dir);
                     found.extend(posted.into_iter().map(|addr| (addr.peer, addr)));
                 }
                 Ok(None) => {}
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                    return Looked {
+                    return ScanResult {
                         status: RendezvousStatus::Taken(error.to_string()),
                         found: Vec::new(),
                     };
@@ -102,13 +102,13 @@ impl Places {
             _ => RendezvousStatus::Watching(watched),
         };
         let found = found.into_values().collect();
-        Looked { status, found }
+        ScanResult { status, found }
     }
 }
 
 /// One directory, which may be created and removed at any time.
 #[derive(Debug)]
-struct Place {
+struct RendezvousDir {
     root: PathBuf,
     is_of_session: bool,
     network: String,
@@ -116,13 +116,13 @@ struct Place {
     open: Option<(PathBuf, Files)>,
     board: Arc<Board>,
     /// The latest error, which was logged.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
-impl Place {
+impl RendezvousDir {
     /// Posts `own` and returns the other peers. Returns `None` if the session directory does not
     /// exist.
-    fn look(
+    fn scan(
         &mut self,
         own: &Record,
         skip: impl Fn(&PeerId) -> bool,
@@ -142,26 +142,29 @@ impl Place {
                 Files::default(),
             ),
         };
-        let looked = self
+        let scanned = self
             .board
             .post(&dir, own)
-            .and_then(|()| files.look(&dir, skip, verify));
+            .and_then(|()| files.scan(&dir, skip, verify));
         // A removed directory is recreated by the next scan.
-        let is_gone = matches!(&looked, Err(error) if error.kind() == io::ErrorKind::NotFound);
+        let is_gone = matches!(&scanned, Err(error) if error.kind() == io::ErrorKind::NotFound);
         if !is_gone {
             self.open = Some((dir.clone(), files));
         }
-        looked.map(|found| Some((dir, found)))
+        scanned.map(|found| Some((dir, found)))
     }
 
     /// Logs an error once. The error is not fatal, because other sources can still find peers.
     fn report(&mut self, error: Option<&io::Error>) {
-        let trouble = error.map(ToString::to_string);
-        if let Some(error) = trouble.as_ref().filter(|_| self.trouble != trouble) {
+        let last_error = error.map(ToString::to_string);
+        if let Some(error) = last_error
+            .as_ref()
+            .filter(|_| self.last_error != last_error)
+        {
             let dir = self.root.display();
             tracing::warn!(%dir, error, "processes on this host are not found through this directory");
         }
-        self.trouble = trouble;
+        self.last_error = last_error;
     }
 }
 
@@ -216,16 +219,16 @@ mod tests {
     }
 
     /// Scans as peer `n` and returns the other peers found.
-    fn look(places: &mut Places, n: u8) -> Vec<PeerId> {
+    fn scan(places: &mut RendezvousDirs, n: u8) -> Vec<PeerId> {
         let own = record(n, 1, 0, false);
         let verify = |entry| {
             let record = Record::verify(entry, &NETWORK).ok()?;
             Some(record.body().addr.clone())
         };
-        let looked = places.look(&own, |peer| *peer == own.peer(), verify);
-        let is_watching = matches!(looked.status, RendezvousStatus::Watching(_));
-        assert!(is_watching, "{:?}", looked.status);
-        let mut found: Vec<_> = looked.found.iter().map(|addr| addr.peer).collect();
+        let scanned = places.scan(&own, |peer| *peer == own.peer(), verify);
+        let is_watching = matches!(scanned.status, RendezvousStatus::Watching(_));
+        assert!(is_watching, "{:?}", scanned.status);
+        let mut found: Vec<_> = scanned.found.iter().map(|addr| addr.peer).collect();
         found.sort();
         found
     }
@@ -235,31 +238,34 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let session = root.path().join("session");
         let (in_session, shared) = (session.join("mosaik"), root.path().join("mosaik-7"));
-        let both = || Places::of(Some(in_session.clone()), shared.clone(), "net");
+        let both = || RendezvousDirs::of(Some(in_session.clone()), shared.clone(), "net");
         // The user is not logged in yet.
         let mut service = both();
-        assert!(look(&mut service, 1).is_empty());
-        assert!(!session.exists(), "only the system creates the session directory");
+        assert!(scan(&mut service, 1).is_empty());
+        assert!(
+            !session.exists(),
+            "only the system creates the session directory"
+        );
         fs::create_dir(&session).unwrap();
         let mut terminal = both();
-        assert_eq!(look(&mut terminal, 2), [key(1).peer()]);
+        assert_eq!(scan(&mut terminal, 2), [key(1).peer()]);
         // Earlier releases use only one directory each.
-        let mut released_terminal = Places::of(None, in_session.clone(), "net");
-        let mut released_service = Places::of(None, shared.clone(), "net");
-        assert_eq!(look(&mut released_terminal, 3), [key(2).peer()]);
+        let mut released_terminal = RendezvousDirs::of(None, in_session.clone(), "net");
+        let mut released_service = RendezvousDirs::of(None, shared.clone(), "net");
+        assert_eq!(scan(&mut released_terminal, 3), [key(2).peer()]);
         let mut expected = [key(1).peer(), key(2).peer()];
         expected.sort();
-        assert_eq!(look(&mut released_service, 4), expected);
+        assert_eq!(scan(&mut released_service, 4), expected);
         let mut expected = [2, 3, 4].map(|n| key(n).peer());
         expected.sort();
-        assert_eq!(look(&mut service, 1), expected);
+        assert_eq!(scan(&mut service, 1), expected);
         // The last session ends, and the next one begins.
         drop((released_terminal, terminal));
         fs::remove_dir_all(&session).unwrap();
-        assert_eq!(look(&mut service, 1), [key(4).peer()]);
+        assert_eq!(scan(&mut service, 1), [key(4).peer()]);
         fs::create_dir(&session).unwrap();
-        look(&mut service, 1);
-        let mut released_terminal = Places::of(None, in_session, "net");
-        assert_eq!(look(&mut released_terminal, 3), [key(1).peer()]);
+        scan(&mut service, 1);
+        let mut released_terminal = RendezvousDirs::of(None, in_session, "net");
+        assert_eq!(scan(&mut released_terminal, 3), [key(1).peer()]);
     }
 }

@@ -36,7 +36,7 @@ fn posted(dir: &Path, own: &Record) -> Option<Post> {
 /// Returns the addresses that a first scan of `dir` finds.
 fn seen(dir: &Path, me: PeerId) -> Vec<PeerAddr> {
     Files::default()
-        .look(dir, |peer| *peer == me, verify)
+        .scan(dir, |peer| *peer == me, verify)
         .unwrap()
 }
 
@@ -46,7 +46,7 @@ fn verify(entry: SignedEntry) -> Option<PeerAddr> {
 }
 
 #[test]
-fn the_living_are_found_and_the_dead_removed() {
+fn scan_finds_live_peers_and_removes_dead_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(&root.path().join("mosaik"), "net").unwrap();
     let (me, other) = (record(1, 1, 0, false), record(2, 1, 0, false));
@@ -75,7 +75,7 @@ fn garbage_is_ignored() {
 }
 
 #[test]
-fn a_file_that_is_gone_or_out_of_date_is_written_anew() {
+fn missing_or_stale_file_is_rewritten() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
     let own = record(1, 1, 0, false);
@@ -99,7 +99,7 @@ fn a_file_that_is_gone_or_out_of_date_is_written_anew() {
 }
 
 #[test]
-fn second_process_with_a_key_posts_nothing() {
+fn second_process_with_same_key_posts_nothing() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
     let own = record(1, 1, 0, false);
@@ -115,7 +115,7 @@ fn second_process_with_a_key_posts_nothing() {
 }
 
 #[test]
-fn what_crashes_left_is_removed_and_does_not_hide_files() {
+fn crash_leftovers_are_removed_and_hide_no_files() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
     let old = UNIX_EPOCH + Duration::from_secs(1);
@@ -141,7 +141,7 @@ fn what_crashes_left_is_removed_and_does_not_hide_files() {
 }
 
 #[test]
-fn nothing_is_posted_once_it_is_taken_down() {
+fn post_after_take_down_is_ignored() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
     let (board, own) = (Arc::new(Board::default()), record(1, 1, 0, false));
@@ -156,7 +156,7 @@ fn nothing_is_posted_once_it_is_taken_down() {
 
 #[cfg(unix)]
 #[test]
-fn a_directory_that_others_may_write_to_is_refused() {
+fn world_writable_directory_is_refused() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let root = tempfile::tempdir().unwrap();
@@ -180,15 +180,15 @@ fn file_is_verified_once_for_each_version() {
     let signed = Record::sign(other.body().clone(), &key(2)).unwrap();
     (&foreign).write_all(&signed.signed().to_bytes()).unwrap();
     let (mut files, verified) = (Files::default(), Cell::new(0));
-    let mut look = || {
+    let mut scan = || {
         let counted = |entry| {
             verified.set(verified.get() + 1);
             verify(entry)
         };
-        files.look(&dir, |peer| *peer == key(1).peer(), counted)
+        files.scan(&dir, |peer| *peer == key(1).peer(), counted)
     };
     for _ in 0..100 {
-        assert_eq!(look().unwrap().len(), 2);
+        assert_eq!(scan().unwrap().len(), 2);
         // Unrelated changes in the directory cause no verification either.
         fs::write(dir.join("notes.txt"), "mine").unwrap();
         fs::remove_file(dir.join("notes.txt")).unwrap();
@@ -199,13 +199,13 @@ fn file_is_verified_once_for_each_version() {
     let moved = Record::sign(body, &key(2)).unwrap();
     Post::keep(&mut post, &dir, &moved).unwrap();
     for _ in 0..100 {
-        assert!(look().unwrap().contains(&moved.body().addr));
+        assert!(scan().unwrap().contains(&moved.body().addr));
     }
     assert_eq!(verified.get(), 3);
 }
 
 #[test]
-fn crashed_process_is_forgotten_though_the_directory_is_unchanged() {
+fn crash_is_detected_in_unchanged_directory() {
     let root = tempfile::tempdir().unwrap();
     let dir = directory::open(root.path(), "net").unwrap();
     let other = record(2, 1, 0, false);
@@ -216,10 +216,10 @@ fn crashed_process_is_forgotten_though_the_directory_is_unchanged() {
     let old = UNIX_EPOCH + Duration::from_secs(1);
     File::open(&dir).unwrap().set_modified(old).unwrap();
     let mut files = Files::default();
-    let mut look = || files.look(&dir, |peer| *peer == key(1).peer(), verify);
-    assert_eq!(look().unwrap().len(), 1);
+    let mut scan = || files.scan(&dir, |peer| *peer == key(1).peer(), verify);
+    assert_eq!(scan().unwrap().len(), 1);
     drop(file);
-    let looks = (1..100).find(|_| look().unwrap().is_empty());
+    let looks = (1..100).find(|_| scan().unwrap().is_empty());
     assert!(looks.is_some_and(|looks| looks > 1), "{looks:?}");
     assert!(!path.exists());
 }

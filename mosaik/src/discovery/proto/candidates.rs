@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_peers_keep_no_other_from_being_dialed() {
+    fn dead_peers_do_not_starve_other_candidates() {
         let mut table = table(1..=50);
         let mut now = START;
         let mut dialed = std::collections::BTreeSet::new();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn peer_that_left_is_no_candidate_for_a_moment() {
+    fn departed_peer_is_ignored_briefly() {
         let mut table = table([1]);
         table.left(START, peer(1));
         let soon = START.after(LEFT / 2);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn three_peers_are_dialed_at_once_and_the_next_when_one_ends() {
+    fn concurrent_dials_are_limited_to_three() {
         let mut table = table([1, 2, 3, 4, 101]);
         // The order starts at the node's own id.
         let dialed: Vec<_> = std::iter::from_fn(|| table.next(START, nobody)).collect();

@@ -49,15 +49,9 @@ pub(crate) enum Input {
         unix_millis: u64,
     },
     /// Pages of a peer's entry arrived.
-    Pages {
-        peer: PeerId,
-        pages: Vec<Arc<Page>>,
-    },
+    Pages { peer: PeerId, pages: Vec<Arc<Page>> },
     /// The failure detector declared an incarnation dead.
-    Died {
-        peer: PeerId,
-        boot: u64,
-    },
+    Died { peer: PeerId, boot: u64 },
     /// This node signed a new version of its own entry.
     Signed(Arc<Record>),
     /// Time has passed.
@@ -116,7 +110,7 @@ pub(crate) struct Catalog {
     own: Option<Arc<Record>>,
     slots: BTreeMap<PeerId, Slot>,
     births: BTreeSet<(Time, PeerId)>,
-    burials: Tombstones,
+    tombstones: Tombstones,
     live: usize,
     bytes: usize,
     max_bytes: usize,
@@ -136,7 +130,7 @@ impl Catalog {
             own: None,
             slots: BTreeMap::new(),
             births: BTreeSet::new(),
-            burials: Tombstones::default(),
+            tombstones: Tombstones::default(),
             live: 0,
             bytes: 0,
             max_bytes: MAX_BYTES,
@@ -164,7 +158,7 @@ impl Catalog {
                     .record(&peer)
                     .is_some_and(|record| record.body().boot == boot && !record.body().departed);
                 if died {
-                    self.bury(peer, now, DepartReason::Unreachable, out);
+                    self.declare_dead(peer, now, DepartReason::Unreachable, out);
                 }
             }
             Input::Signed(record) => self.own = Some(record),
@@ -175,7 +169,7 @@ impl Catalog {
     /// Returns when the next [`Input::Tick`] is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let expiry = self.births.first().map(|(born, _)| born.after(EXPIRE));
-        expiry.into_iter().chain(self.burials.deadline()).min()
+        expiry.into_iter().chain(self.tombstones.deadline()).min()
     }
 
     /// The entry of another peer, tombstones included.
@@ -220,8 +214,8 @@ impl Catalog {
     }
 
     /// The peers that this node recently declared dead.
-    pub(crate) fn burials(&self) -> &Tombstones {
-        &self.burials
+    pub(crate) fn tombstones(&self) -> &Tombstones {
+        &self.tombstones
     }
 
     /// Handles a received entry with our peer id. If it is newer than ours, it must be superseded.
@@ -245,7 +239,7 @@ impl Catalog {
         out: &mut Vec<Output>,
     ) {
         let peer = record.peer();
-        if let Some(version) = self.burials.version(&peer)
+        if let Some(version) = self.tombstones.version(&peer)
             && record.version() <= version
             && !(first_hand && record.version() == version)
         {
@@ -321,7 +315,7 @@ impl Catalog {
 
     fn insert(&mut self, record: Arc<Record>, born: Time, unix_millis: u64, out: &mut Vec<Output>) {
         let peer = record.peer();
-        self.burials.forget(&peer);
+        self.tombstones.forget(&peer);
         self.bytes += record.size();
         self.births.insert((born, peer));
         let slot = Slot {
@@ -379,12 +373,18 @@ impl Catalog {
             if now < born.after(EXPIRE) {
                 break;
             }
-            self.bury(peer, now, DepartReason::Expired, out);
+            self.declare_dead(peer, now, DepartReason::Expired, out);
         }
-        self.burials.tick(now);
+        self.tombstones.tick(now);
     }
 
-    fn bury(&mut self, peer: PeerId, now: Time, reason: DepartReason, out: &mut Vec<Output>) {
+    fn declare_dead(
+        &mut self,
+        peer: PeerId,
+        now: Time,
+        reason: DepartReason,
+        out: &mut Vec<Output>,
+    ) {
         let Some(slot) = self.slots.remove(&peer) else {
             return;
         };
@@ -394,7 +394,7 @@ impl Catalog {
             out.push(Output::Departed { peer, reason });
         }
         self.bytes -= slot.record.size();
-        self.burials.bury(slot.record, now);
+        self.tombstones.declare_dead(slot.record, now);
     }
 }
 
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_version_stands() {
+    fn latest_version_wins() {
         let mut catalog = catalog();
         let out = run(&mut catalog, NOW, received(record(1, 5, 1, false)));
         assert!(matches!(out[..], [Output::Discovered(_)]));
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_is_no_update() {
+    fn refresh_is_not_an_update() {
         let mut catalog = catalog();
         let first = record(1, 5, 1, false);
         let mut body = first.body().clone();
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_expired_stays_away_until_it_is_newer() {
+    fn expired_peer_returns_only_with_newer_version() {
         let mut catalog = catalog();
         run(&mut catalog, NOW, received(record(1, 5, 1, false)));
         let due = catalog.deadline().unwrap();
@@ -471,17 +471,17 @@ mod tests {
         let (peer, reason) = (key(1).peer(), DepartReason::Expired);
         assert_eq!(out, [Output::Departed { peer, reason }]);
         assert!(run(&mut catalog, due, received(record(1, 5, 1, false))).is_empty());
-        let buried = catalog.burials().version(&peer);
+        let buried = catalog.tombstones().version(&peer);
         assert_eq!(buried, Some(record(1, 5, 1, false).version()));
         assert_eq!(
             run(&mut catalog, due, received(record(1, 5, 2, false))).len(),
             1
         );
-        assert_eq!(catalog.burials().version(&peer), None);
+        assert_eq!(catalog.tombstones().version(&peer), None);
     }
 
     #[test]
-    fn the_dead_are_refused_from_others_and_believed_first_hand() {
+    fn dead_peer_entry_is_accepted_only_first_hand() {
         let mut catalog = catalog();
         let alive = record(1, 5, 1, false);
         let (peer, boot) = (alive.peer(), alive.body().boot);
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aged_entry_expires_when_its_first_holder_drops_it() {
+    fn received_age_counts_towards_expiry() {
         let mut catalog = catalog();
         let aged = |age| Input::Received {
             record: Arc::new(record(1, 5, 1, false)),
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_node_does_not_rejuvenate_an_entry() {
+    fn newly_started_node_preserves_entry_age() {
         let mut catalog = catalog();
         let now = EPOCH.after(Duration::from_secs(2));
         let old = Input::Received {
@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_entry_is_defended() {
+    fn newer_entry_with_own_id_is_superseded() {
         let mut catalog = catalog();
         let own = Arc::new(record(0, 5, 1, false));
         run(&mut catalog, NOW, Input::Signed(own));
@@ -579,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_ahead_is_tolerated_and_reported_once() {
+    fn clock_skew_is_tolerated_and_reported_once() {
         let mut catalog = catalog();
         let out = run(&mut catalog, NOW, received(record(1, 60_000, 0, false)));
         let [Output::Discovered(_), Output::ClockSkewed { ahead, .. }] = &out[..] else {
@@ -619,7 +619,7 @@ mod tests {
         }
 
         #[test]
-        fn departures_are_not_undone_by_what_is_older(given in entries()) {
+        fn older_entries_do_not_undo_departure(given in entries()) {
             let mut catalog = catalog();
             run(&mut catalog, NOW, received(record(1, 2, 9, true)));
             for (peer, started, update, departed) in given {

@@ -573,7 +573,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn entries_survive_the_wire() {
+    fn entries_round_trip() {
         let record = record(1, 5, 2, false);
         let bytes = record.signed().to_bytes();
         let signed = SignedEntry::from_bytes(&bytes).unwrap();
@@ -609,7 +609,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn bad_entries_are_named() {
+    fn invalid_entries_yield_specific_errors() {
         let good = record(1, 5, 2, false);
         let mut forged = good.signed().clone();
         forged.s[0] ^= 1;
@@ -696,7 +696,7 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             if let Ok(signed) = SignedEntry::from_bytes(&bytes) {
                 prop_assert!(Record::verify(signed, &NETWORK).is_err());
             }
@@ -705,7 +705,7 @@ pub(crate) mod tests {
         }
 
         #[test]
-        fn no_change_of_a_single_byte_passes(at: proptest::sample::Index, bit in 0u8..8) {
+        fn any_bit_flip_fails_verification(at: proptest::sample::Index, bit in 0u8..8) {
             let mut bytes = record(1, 5, 2, false).signed().to_bytes();
             let at = at.index(bytes.len());
             bytes[at] ^= 1 << bit;

@@ -31,10 +31,10 @@ pub(crate) enum Input {
         /// The version of the peer's entry. A newer version refutes the suspicion.
         version: Version,
         /// Whether to announce the suspicion to other nodes.
-        tell: bool,
+        announce: bool,
     },
     /// Another node suspects an incarnation of the peer.
-    Heard {
+    Reported {
         peer: PeerId,
         boot: u64,
         /// The version of the peer's entry. A newer version refutes the suspicion.
@@ -64,12 +64,12 @@ pub(crate) enum Output {
     /// Ping the peer.
     Probe(Probe),
     /// Announce the suspicion to other nodes.
-    Tell {
+    Announce {
         peer: PeerId,
         boot: u64,
     },
     /// Remove the incarnation from the catalog.
-    Bury {
+    DeclareDead {
         peer: PeerId,
         boot: u64,
         /// Whether the evidence was first-hand. If so, only the link to the peer may be broken.
@@ -108,7 +108,7 @@ struct Suspect {
     /// Whether the evidence is first-hand.
     witnessed: bool,
     /// Whether to announce the suspicion again with the second probe.
-    tell: bool,
+    announce: bool,
     refuted: Option<Version>,
     rechecked: bool,
 }
@@ -120,9 +120,9 @@ impl Liveness {
                 peer,
                 boot,
                 version,
-                tell,
-            } => self.on_lost(peer, boot, version, tell, out),
-            Input::Heard {
+                announce,
+            } => self.on_lost(peer, boot, version, announce, out),
+            Input::Reported {
                 peer,
                 boot,
                 version,
@@ -141,9 +141,9 @@ impl Liveness {
                     && !std::mem::replace(&mut suspect.probing, true)
                 {
                     out.push(Output::Probe(Probe { peer, number }));
-                    if suspect.rechecked && suspect.tell {
+                    if suspect.rechecked && suspect.announce {
                         let boot = suspect.boot;
-                        out.push(Output::Tell { peer, boot });
+                        out.push(Output::Announce { peer, boot });
                     }
                 }
             }
@@ -168,19 +168,19 @@ impl Liveness {
         peer: PeerId,
         boot: u64,
         version: Version,
-        tell: bool,
+        announce: bool,
         out: &mut Vec<Output>,
     ) {
         let Some(suspect) = self.suspect(peer, boot, version) else {
             return;
         };
         suspect.witnessed = true;
-        suspect.tell |= tell;
+        suspect.announce |= announce;
         if !std::mem::replace(&mut suspect.probing, true) {
             let number = suspect.number;
             out.push(Output::Probe(Probe { peer, number }));
-            if tell {
-                out.push(Output::Tell { peer, boot });
+            if announce {
+                out.push(Output::Announce { peer, boot });
             }
         }
     }
@@ -220,7 +220,7 @@ impl Liveness {
             None => {
                 let (boot, witnessed) = (suspect.boot, suspect.witnessed);
                 self.suspects.remove(&peer);
-                out.push(Output::Bury {
+                out.push(Output::DeclareDead {
                     peer,
                     boot,
                     witnessed,
@@ -254,7 +254,7 @@ impl Liveness {
                 number: self.next,
                 probing: false,
                 witnessed: false,
-                tell: false,
+                announce: false,
                 refuted: None,
                 rechecked: false,
             };
@@ -284,12 +284,12 @@ mod tests {
             peer: PEER,
             boot,
             version: OLD,
-            tell: true,
+            announce: true,
         }
     }
 
-    fn heard(boot: u64) -> Input {
-        Input::Heard {
+    fn reported(boot: u64) -> Input {
+        Input::Reported {
             peer: PEER,
             boot,
             version: OLD,
@@ -310,12 +310,12 @@ mod tests {
         Timer { peer: PEER, number }
     }
 
-    fn tell(boot: u64) -> Output {
-        Output::Tell { peer: PEER, boot }
+    fn announce(boot: u64) -> Output {
+        Output::Announce { peer: PEER, boot }
     }
 
-    fn bury(boot: u64) -> Output {
-        Output::Bury {
+    fn declare_dead(boot: u64) -> Output {
+        Output::DeclareDead {
             peer: PEER,
             boot,
             witnessed: true,
@@ -331,32 +331,32 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_peer_is_probed_once_told_of_and_believed_dead_if_silent() {
+    fn silent_lost_peer_is_announced_and_declared_dead() {
         check(
             &[lost(1), lost(1), Input::Silent(probe(1))],
-            &[Output::Probe(probe(1)), tell(1), bury(1)],
+            &[Output::Probe(probe(1)), announce(1), declare_dead(1)],
         );
     }
 
     #[test]
-    fn a_slow_peer_that_answers_stays() {
+    fn slow_peer_that_answers_stays() {
         let (answered, silent) = (Input::Answered(probe(1)), Input::Silent(probe(1)));
-        let probed = [Output::Probe(probe(1)), tell(1)];
+        let probed = [Output::Probe(probe(1)), announce(1)];
         check(&[lost(1), answered, silent], &probed);
         check(&[lost(1), Input::Alive { peer: PEER }, silent], &probed);
     }
 
     #[test]
-    fn hearsay_is_probed_after_the_jitter_and_not_passed_on() {
-        let buried = Output::Bury {
+    fn reported_suspect_is_probed_late_not_announced() {
+        let buried = Output::DeclareDead {
             peer: PEER,
             boot: 1,
             witnessed: false,
         };
         check(
             &[
-                heard(1),
-                heard(1),
+                reported(1),
+                reported(1),
                 Input::TimerFired(timer(1)),
                 Input::Silent(probe(1)),
             ],
@@ -369,22 +369,22 @@ mod tests {
     }
 
     #[test]
-    fn a_suspect_that_refutes_in_time_is_not_buried() {
+    fn timely_refutation_clears_suspicion() {
         // Second-hand suspicion: the refutation cancels the probe, or overrides its timeout.
         let waits = Output::SetTimer(JITTER, timer(1));
         let fired = Input::TimerFired(timer(1));
-        check(&[heard(1), refuted(NEW), fired], &[waits]);
+        check(&[reported(1), refuted(NEW), fired], &[waits]);
         check(
-            &[heard(1), fired, refuted(NEW), Input::Silent(probe(1))],
+            &[reported(1), fired, refuted(NEW), Input::Silent(probe(1))],
             &[waits, Output::Probe(probe(1))],
         );
         // First-hand suspicion: the peer is probed once more, and cleared if it refutes again.
         let again = [
             Output::Probe(probe(1)),
-            tell(1),
+            announce(1),
             Output::SetTimer(RECHECK, timer(2)),
             Output::Probe(probe(2)),
-            tell(1),
+            announce(1),
         ];
         let newest = Version {
             started: 1,
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_last_word_that_arrives_late_does_not_save_the_dead() {
+    fn late_entry_does_not_save_dead_peer() {
         check(
             &[
                 lost(1),
@@ -414,22 +414,22 @@ mod tests {
             ],
             &[
                 Output::Probe(probe(1)),
-                tell(1),
+                announce(1),
                 Output::SetTimer(RECHECK, timer(2)),
                 Output::Probe(probe(2)),
-                tell(1),
-                bury(1),
+                announce(1),
+                declare_dead(1),
             ],
         );
         // Only a version above the suspected version refutes.
         check(
             &[lost(1), refuted(OLD), Input::Silent(probe(1))],
-            &[Output::Probe(probe(1)), tell(1), bury(1)],
+            &[Output::Probe(probe(1)), announce(1), declare_dead(1)],
         );
     }
 
     #[test]
-    fn silence_of_an_earlier_boot_does_not_bury_the_next() {
+    fn probe_of_earlier_incarnation_is_ignored() {
         check(
             &[
                 lost(1),
@@ -440,19 +440,19 @@ mod tests {
             ],
             &[
                 Output::Probe(probe(1)),
-                tell(1),
+                announce(1),
                 Output::Probe(probe(2)),
-                tell(2),
-                bury(2),
+                announce(2),
+                declare_dead(2),
             ],
         );
     }
 
     #[test]
-    fn a_timer_of_an_earlier_suspicion_starts_no_probe() {
+    fn stale_timer_starts_no_probe() {
         let alive = Input::Alive { peer: PEER };
         check(
-            &[heard(1), alive, heard(1), Input::TimerFired(timer(1))],
+            &[reported(1), alive, reported(1), Input::TimerFired(timer(1))],
             &[
                 Output::SetTimer(JITTER, timer(1)),
                 Output::SetTimer(JITTER, timer(2)),
@@ -470,7 +470,7 @@ mod tests {
                 peer: PeerId::from_bytes(bytes),
                 boot: 0,
                 version: OLD,
-                tell: true,
+                announce: true,
             };
             liveness.handle(lost, &mut Vec::new());
         }

@@ -113,11 +113,11 @@ impl Page {
 }
 
 /// The inline lists of an entry, and the pages that they reference.
-pub(crate) type Parts = (Lists, Vec<Arc<Page>>);
+pub(crate) type SplitLists = (Lists, Vec<Arc<Page>>);
 
 /// Splits `lists` into pages and an inline part of at most `room` bytes, which references the
 /// pages. Returns `None` if there are too many topics and groups.
-pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<Parts>, wire::EncodeError> {
+pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<SplitLists>, wire::EncodeError> {
     if lists.len() > MAX_LISTED {
         return Ok(None);
     }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn one_more_topic_changes_few_pages_and_hides_no_other() {
+    fn added_topic_changes_few_pages_and_hides_none() {
         let lists = |count| Lists {
             produces: topics(count),
             ..Lists::default()
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_bytes_are_no_page() {
+    fn invalid_page_is_refused() {
         let page = Page::new(vec![Item::Produces(topic("t".into()))]).unwrap();
         assert_eq!(
             Page::read(page.id(), page.bytes().clone()),
@@ -344,7 +344,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(16))]
 
         #[test]
-        fn all_topics_and_groups_arrive_whatever_their_names(
+        fn topics_and_groups_round_trip_with_any_names(
             groups in names(),
             produces in names(),
             consumes in names(),

@@ -15,7 +15,7 @@ const ROUNDS: u32 = 4;
 
 /// Another incarnation that signs entries with our peer id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Other {
+struct RivalIncarnation {
     boot: u64,
     /// Whether the rival's entry arrived before this node had joined the network.
     was_first: bool,
@@ -35,14 +35,14 @@ pub(crate) enum Verdict {
     /// Outbid the entry, and report that another live node has the same key.
     OutbidAlive,
     /// Let the entry win, and report the conflict.
-    GiveWay,
+    Yield,
 }
 
 /// Tracks other incarnations of this peer.
 #[derive(Debug)]
 pub(crate) struct Rival {
     me: u64,
-    other: Option<Other>,
+    other: Option<RivalIncarnation>,
     gives_way: bool,
 }
 
@@ -69,7 +69,7 @@ impl Rival {
         if known.is_none() {
             self.gives_way = false;
         }
-        let other = self.other.insert(known.unwrap_or(Other {
+        let other = self.other.insert(known.unwrap_or(RivalIncarnation {
             boot,
             was_first: !has_joined,
             outbid: None,
@@ -79,7 +79,7 @@ impl Rival {
             return Verdict::Older;
         }
         if self.gives_way {
-            return Verdict::GiveWay;
+            return Verdict::Yield;
         }
         // Until this node has signed its response, more leftover entries of an earlier process may
         // arrive.
@@ -92,7 +92,7 @@ impl Rival {
         }
         self.gives_way = other.was_first || (other.returns > ROUNDS && self.me > boot);
         match self.gives_way {
-            true => Verdict::GiveWay,
+            true => Verdict::Yield,
             false => Verdict::OutbidAlive,
         }
     }
@@ -121,7 +121,7 @@ mod tests {
         for round in 0..100 {
             let (hears, signed) = (round % 2, (round + 1) % 2);
             let both = (versions[signed], versions[hears]);
-            if nodes[hears].met(boots[signed], both, true) == Verdict::GiveWay {
+            if nodes[hears].met(boots[signed], both, true) == Verdict::Yield {
                 return (boots[hears], round);
             }
             versions[hears] = version(versions[signed].started + 1);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn later_node_gives_way() {
+    fn later_node_yields() {
         for boots in [[1, 2], [2, 1]] {
             let [earlier, mut later] = boots.map(Rival::new);
             // On joining, the later node finds an entry that is older than its own.
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn one_gives_way_although_neither_came_later() {
+    fn higher_incarnation_yields_on_tie() {
         for boots in [[1, 2], [2, 1]] {
             assert_eq!(contend(boots.map(Rival::new)).0, 2);
         }
@@ -166,7 +166,7 @@ mod tests {
         // The rival outbids our response, so it is alive.
         assert_eq!(
             rival.met(2, (version(10), version(9)), false),
-            Verdict::GiveWay
+            Verdict::Yield
         );
         rival.ended();
         assert_eq!(

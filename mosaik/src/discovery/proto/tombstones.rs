@@ -19,9 +19,9 @@ use super::{
 use crate::id::PeerId;
 
 /// How long a tombstone is kept: until every copy of the entry has expired.
-pub(crate) const BURIED_FOR: Duration = EXPIRE;
+pub(crate) const TOMBSTONE_TTL: Duration = EXPIRE;
 /// Maximum number of tombstones. The oldest is evicted first.
-pub(crate) const MAX_BURIED: usize = 65_536;
+pub(crate) const MAX_TOMBSTONES: usize = 65_536;
 /// How long the entries of peers that were lost are remembered: an hour.
 pub(crate) const LOST_FOR: Duration = Duration::from_secs(3600);
 /// Maximum number of entries of lost peers. The oldest is evicted first.
@@ -32,7 +32,7 @@ pub(crate) const MAX_LOST_BYTES: usize = 16 * 1024 * 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tombstones {
     buried: BTreeMap<PeerId, (Version, Time)>,
-    burials: BTreeSet<(Time, PeerId)>,
+    tombstones: BTreeSet<(Time, PeerId)>,
     lost: BTreeMap<PeerId, (Arc<Record>, Time)>,
     losses: BTreeSet<(Time, PeerId)>,
     lost_bytes: usize,
@@ -40,16 +40,16 @@ pub(crate) struct Tombstones {
 
 impl Tombstones {
     /// Adds a tombstone for `record`. The peer also counts as lost, unless it left gracefully.
-    pub(crate) fn bury(&mut self, record: Arc<Record>, now: Time) {
+    pub(crate) fn declare_dead(&mut self, record: Arc<Record>, now: Time) {
         let peer = record.peer();
         self.forget(&peer);
-        if self.burials.len() >= MAX_BURIED
-            && let Some((_, oldest)) = self.burials.first().copied()
+        if self.tombstones.len() >= MAX_TOMBSTONES
+            && let Some((_, oldest)) = self.tombstones.first().copied()
         {
             self.forget(&oldest);
         }
         self.buried.insert(peer, (record.version(), now));
-        self.burials.insert((now, peer));
+        self.tombstones.insert((now, peer));
         if record.body().departed {
             return;
         }
@@ -67,18 +67,18 @@ impl Tombstones {
     /// Removes all state of a peer that has returned or is evicted.
     pub(crate) fn forget(&mut self, peer: &PeerId) {
         if let Some((_, at)) = self.buried.remove(peer) {
-            self.burials.remove(&(at, *peer));
+            self.tombstones.remove(&(at, *peer));
         }
         self.forget_lost(peer);
     }
 
     /// Removes expired tombstones and entries.
     pub(crate) fn tick(&mut self, now: Time) {
-        while let Some((at, peer)) = self.burials.first().copied() {
-            if now < at.after(BURIED_FOR) {
+        while let Some((at, peer)) = self.tombstones.first().copied() {
+            if now < at.after(TOMBSTONE_TTL) {
                 break;
             }
-            self.burials.pop_first();
+            self.tombstones.pop_first();
             self.buried.remove(&peer);
         }
         while let Some((at, peer)) = self.losses.first().copied() {
@@ -91,7 +91,10 @@ impl Tombstones {
 
     /// Returns the time of the next expiry.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let burial = self.burials.first().map(|(at, _)| at.after(BURIED_FOR));
+        let burial = self
+            .tombstones
+            .first()
+            .map(|(at, _)| at.after(TOMBSTONE_TTL));
         let loss = self.losses.first().map(|(at, _)| at.after(LOST_FOR));
         burial.into_iter().chain(loss).min()
     }
@@ -140,21 +143,21 @@ mod tests {
     use super::{super::entry::tests::*, *};
 
     #[test]
-    fn addresses_of_the_lost_outlive_their_burial_and_those_of_the_departed_do_not() {
-        let (now, mut burials) = (Time(1000), Tombstones::default());
+    fn only_lost_peer_addresses_outlive_tombstone() {
+        let (now, mut tombstones) = (Time(1000), Tombstones::default());
         let (lost, left) = (record(1, 1, 1, false), record(2, 1, 1, true));
-        burials.bury(Arc::new(lost.clone()), now);
-        burials.bury(Arc::new(left.clone()), now);
-        assert_eq!(burials.version(&left.peer()), Some(left.version()));
-        assert!(burials.refutable(&lost.peer()).is_some());
-        assert_eq!(burials.lost_len(), 1);
-        assert_eq!(burials.deadline(), Some(now.after(BURIED_FOR)));
-        burials.tick(now.after(BURIED_FOR));
-        assert_eq!(burials.version(&lost.peer()), None);
-        assert!(burials.refutable(&lost.peer()).is_none());
-        assert!(burials.lost(&lost.peer()).is_some());
-        assert_eq!(burials.deadline(), Some(now.after(LOST_FOR)));
-        burials.tick(now.after(LOST_FOR));
-        assert_eq!(burials, Tombstones::default());
+        tombstones.declare_dead(Arc::new(lost.clone()), now);
+        tombstones.declare_dead(Arc::new(left.clone()), now);
+        assert_eq!(tombstones.version(&left.peer()), Some(left.version()));
+        assert!(tombstones.refutable(&lost.peer()).is_some());
+        assert_eq!(tombstones.lost_len(), 1);
+        assert_eq!(tombstones.deadline(), Some(now.after(TOMBSTONE_TTL)));
+        tombstones.tick(now.after(TOMBSTONE_TTL));
+        assert_eq!(tombstones.version(&lost.peer()), None);
+        assert!(tombstones.refutable(&lost.peer()).is_none());
+        assert!(tombstones.lost(&lost.peer()).is_some());
+        assert_eq!(tombstones.deadline(), Some(now.after(LOST_FOR)));
+        tombstones.tick(now.after(LOST_FOR));
+        assert_eq!(tombstones, Tombstones::default());
     }
 }

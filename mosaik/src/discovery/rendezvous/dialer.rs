@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    discovery::shared::Shared,
+    discovery::shared::DiscoveryInner,
     id::{PeerAddr, PeerId},
     rt,
 };
@@ -12,7 +12,7 @@ use crate::{
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// Dials the peers that the candidate table chooses, until dropped.
-pub(in crate::discovery) async fn run(shared: Arc<Shared>) {
+pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>) {
     let mut snapshots = shared.snapshots.clone();
     let rendezvous = &shared.rendezvous;
     loop {
@@ -37,7 +37,7 @@ pub(in crate::discovery) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn dial(shared: Arc<Shared>, addr: PeerAddr) {
+async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let outcome = shared.dial(&addr).await;
     if let Err(error) = &outcome {
         tracing::debug!(peer = %addr.peer.short(), %error, "failed to dial a candidate");

@@ -15,14 +15,14 @@ use crate::{
             Time,
             candidates::{Candidates, Source},
         },
-        shared::Shared,
+        shared::DiscoveryInner,
     },
     id::{PeerAddr, PeerId},
     rt::{self, Instant, lock, watch},
 };
 
 /// How long a group with one founder waits for the first lookup of every source: 5 s.
-const FIRST_LOOK: Duration = Duration::from_secs(5);
+const FIRST_LOOKUP: Duration = Duration::from_secs(5);
 /// Maximum number of unreachable candidates in the status.
 const MAX_UNREACHED: usize = 3;
 
@@ -30,7 +30,7 @@ const MAX_UNREACHED: usize = 3;
 #[derive(Clone, Debug)]
 #[allow(dead_code, reason = "which sources there are depends on the features")]
 pub(in crate::discovery) struct Finder {
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
     source: Source,
 }
 
@@ -38,7 +38,7 @@ pub(in crate::discovery) struct Finder {
 impl Finder {
     /// Registers a source. From now on, a group with one founder waits for the source's first
     /// lookup.
-    pub(in crate::discovery) fn new(shared: Arc<Shared>, source: Source) -> Self {
+    pub(in crate::discovery) fn new(shared: Arc<DiscoveryInner>, source: Source) -> Self {
         let since = rt::now();
         let state = SourceState {
             since,
@@ -144,7 +144,7 @@ impl Rendezvous {
         if asked.is_none() {
             self.awaited.send_replace(Some(now));
         }
-        now >= asked.unwrap_or(now) + FIRST_LOOK
+        now >= asked.unwrap_or(now) + FIRST_LOOKUP
     }
 
     /// When a caller started to wait for the first lookups. A source that has postponed its lookup

@@ -31,7 +31,7 @@ async fn say_buried(from: &Node, to: &Node, under: &SignedEntry) -> FrameLink {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn a_partition_longer_than_burial_heals_without_a_bootstrap_address() {
+async fn long_partition_heals_without_bootstrap() {
     let fabric = Fabric::default();
     let carrier = CarrierConfig::memory(fabric.clone());
     let mut nodes = Vec::new();
@@ -91,7 +91,7 @@ async fn later_node_with_a_key_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn a_suspicion_soon_after_another_is_refuted_too() {
+async fn repeated_suspicions_are_all_refuted() {
     let nodes = network(&memory(), 2).await;
     let [a, b] = &nodes[..] else { panic!() };
     for _ in 0..3 {
@@ -107,7 +107,7 @@ async fn a_suspicion_soon_after_another_is_refuted_too() {
 }
 
 #[tokio::test]
-async fn a_hostile_hello_version_is_refused() {
+async fn forged_hello_version_is_refused() {
     let nodes = network(&memory(), 2).await;
     let [a, b] = &nodes[..] else { panic!() };
     let mut events = a.discovery.events();
@@ -145,12 +145,12 @@ async fn a_hostile_hello_version_is_refused() {
 }
 
 #[tokio::test]
-async fn gossip_is_metered_whatever_stream_it_comes_on() {
+async fn gossip_rate_limit_spans_streams() {
     let nodes = network(&memory(), 2).await;
     let [a, b] = &nodes[..] else { panic!() };
     let connection = within(b.pool.connect(&a.addr().await)).await.unwrap();
     // Exhaust the rate limit for a long time.
-    assert!(a.discovery.meter(b.id()).admits_gossip(usize::MAX));
+    assert!(a.discovery.limiter(b.id()).admits_gossip(usize::MAX));
     // These messages would close the connection if they were decoded.
     for _ in 0..4 {
         let mut link = FrameLink::open(&connection, MAX_FRAME).await.unwrap();
@@ -167,7 +167,7 @@ async fn gossip_is_metered_whatever_stream_it_comes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn exchanges_are_metered() {
+async fn exchanges_are_rate_limited() {
     let nodes = network(&memory(), 2).await;
     let [a, b] = &nodes[..] else { panic!() };
     let began = rt::now();

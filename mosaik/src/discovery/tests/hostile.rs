@@ -141,61 +141,61 @@ fn refusable(node: &Node) -> Vec<(PeerId, SignedEntry, EntryError)> {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Route {
     Gossip,
     Exchange,
     Fetch,
 }
 
-const WAYS: [Way; 3] = [Way::Gossip, Way::Exchange, Way::Fetch];
+const ROUTES: [Route; 3] = [Route::Gossip, Route::Exchange, Route::Fetch];
 
-async fn tell(liar: &Liar, way: Way, peer: PeerId, entry: &SignedEntry) {
-    match way {
-        Way::Gossip => liar.gossip(News::Entry(entry.clone())).await,
-        Way::Exchange => liar.exchange(entry).await,
-        Way::Fetch => liar.fetched(peer, entry).await,
+async fn send_entry(liar: &Liar, route: Route, peer: PeerId, entry: &SignedEntry) {
+    match route {
+        Route::Gossip => liar.gossip(News::Entry(entry.clone())).await,
+        Route::Exchange => liar.exchange(entry).await,
+        Route::Fetch => liar.fetched(peer, entry).await,
     }
 }
 
 #[tokio::test]
-async fn entries_that_are_none_are_refused_on_every_way() {
+async fn invalid_entries_are_refused_on_every_route() {
     let carrier = memory();
-    for way in WAYS {
+    for route in ROUTES {
         let a = node(&carrier, quiet()).await;
         for (peer, entry, expected) in refusable(&a) {
             let mut events = a.discovery.events();
             let liar = Liar::new(&carrier, &a).await;
-            tell(&liar, way, peer, &entry).await;
+            send_entry(&liar, route, peer, &entry).await;
             let refused = event(&mut events, |event| match event {
                 Event::Refused { peer, reason } if peer == liar.id => Some(reason),
                 _ => None,
             });
-            assert_eq!(refused.await, Refusal::Entry(expected), "{way:?}");
-            assert!(a.discovery.catalog().is_empty(), "{way:?}");
+            assert_eq!(refused.await, Refusal::Entry(expected), "{route:?}");
+            assert!(a.discovery.catalog().is_empty(), "{route:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_date_in_the_future_is_reported_on_every_way() {
+async fn clock_skew_is_reported_on_every_route() {
     let carrier = memory();
-    for way in WAYS {
+    for route in ROUTES {
         let a = node(&carrier, quiet()).await;
         let mut events = a.discovery.events();
         let liar = Liar::new(&carrier, &a).await;
         let (peer, entry) = entry(&a, |body| body.version.started += 3_600_000);
-        tell(&liar, way, peer, &entry).await;
+        send_entry(&liar, route, peer, &entry).await;
         let skew = event(&mut events, |event| match event {
             Event::ClockSkew { peer: of, ahead } if of == peer => Some(ahead),
             _ => None,
         });
-        assert!(skew.await > Duration::from_secs(3_500), "{way:?}");
-        assert!(a.discovery.catalog().contains(&peer), "{way:?}");
+        assert!(skew.await > Duration::from_secs(3_500), "{route:?}");
+        assert!(a.discovery.catalog().contains(&peer), "{route:?}");
     }
 }
 
 #[tokio::test]
-async fn frames_that_are_none_harm_nobody_else() {
+async fn malformed_frames_do_not_affect_other_peers() {
     let truncated = [&100u32.to_le_bytes()[..], &[0; 10]].concat();
     let oversized = u32::try_from(MAX_FRAME + 1).unwrap().to_le_bytes().to_vec();
     // The first variant that a later version might add.
@@ -234,7 +234,7 @@ async fn frames_that_are_none_harm_nobody_else() {
 }
 
 #[tokio::test]
-async fn gossip_that_is_none_closes_the_connection_and_is_told() {
+async fn malformed_gossip_disconnects_and_is_reported() {
     let carrier = memory();
     let a = node(&carrier, quiet()).await;
     let mut events = a.discovery.events();

@@ -41,7 +41,7 @@ async fn thousands_of_topics_are_known_to_all() {
 }
 
 #[tokio::test]
-async fn newcomer_gets_topics_from_a_peer_that_cannot_reach_their_producer() {
+async fn newcomer_learns_topics_of_unreachable_producer() {
     let fabric = Fabric::default();
     let carrier = CarrierConfig::memory(fabric.clone());
     let nodes = network(&carrier, 2).await;

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::{
     message::{
-        AdminAction, AdminRequest, AdminResponse, MAX_ANSWER, MAX_ORDER, MAX_REPORT, ReportResponse,
+        AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
+        ReportResponse,
     },
     report::{GroupReport, MemberReport, Part, ReportError},
     serve,
@@ -138,7 +139,7 @@ async fn ask(
     group: GroupId,
 ) -> Result<MemberReport, Unanswered> {
     let asking = async {
-        let (_line, halves) = peer_table.open_to(peer, &Header::Report { group }).await?;
+        let (_connection, halves) = peer_table.open_to(peer, &Header::Report { group }).await?;
         let mut link = Link::<(), ReportResponse>::resume(halves, MAX_REPORT);
         let reported = link.rx.recv().await;
         let reported = reported.map_err(|error| Unanswered::link(&error))?;
@@ -156,9 +157,9 @@ async fn ask(
 /// Receives the next response, or fails after the given timeout.
 pub(super) async fn answer<S: Serialize>(
     link: &mut Link<S, AdminResponse>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<AdminResponse, Unanswered> {
-    let answer = rt::timeout(patience, link.rx.recv()).await;
+    let answer = rt::timeout(time_limit, link.rx.recv()).await;
     let answer = answer.map_err(|_| Unanswered::TimedOut)?;
     let answer = answer.map_err(|error| Unanswered::link(&error))?;
     answer.ok_or(Unanswered::NoPart)
@@ -175,10 +176,13 @@ pub(super) async fn order(
     key: &[u8; 32],
     group: GroupId,
 ) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
-    let (line, halves) = peer_table.open_to(peer, &Header::Order { group }).await?;
-    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_ORDER);
-    let order = AdminRequest::new(what, &line, key, group);
+    let (peer_connection, halves) = peer_table.open_to(peer, &Header::Order { group }).await?;
+    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
+    let order = AdminRequest::new(what, &peer_connection, key, group);
     let sent = link.tx.send(&order).await;
     sent.map_err(|error| Unanswered::link(&error))?;
-    Ok((line, Link::resume(link.into_halves(), MAX_ANSWER)))
+    Ok((
+        peer_connection,
+        Link::resume(link.into_halves(), MAX_RESPONSE),
+    ))
 }

@@ -85,7 +85,8 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
         let order = CharterRequest::End;
-        self.order_charter(name.into(), order, charter, key).await
+        self.request_charter_change(name.into(), order, charter, key)
+            .await
     }
 
     /// Resumes an ended charter, with all commands that it had acknowledged.
@@ -101,11 +102,12 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
         let order = CharterRequest::Resume;
-        self.order_charter(name.into(), order, charter, key).await
+        self.request_charter_change(name.into(), order, charter, key)
+            .await
     }
 
     /// Sends a charter request to each of its recipients in turn.
-    async fn order_charter(
+    async fn request_charter_change(
         &self,
         name: String,
         order: CharterRequest,
@@ -113,13 +115,13 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
         let report = self.report(name.as_str()).await?;
-        let told = told(order, members(&report, charter));
-        if told.is_empty() {
+        let recipients = recipients(order, members(&report, charter));
+        if recipients.is_empty() {
             return Err(CharterOrderError::NoMember);
         }
         let (group, key) = (GroupId::from_name(&name), options::derived(key));
-        for peer in told.into_iter().map(|said| said.peer) {
-            let answer = self.order_at(group, peer, order, charter, &key).await;
+        for peer in recipients.into_iter().map(|view| view.peer) {
+            let answer = self.request_at(group, peer, order, charter, &key).await;
             match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
                 AdminResponse::Charter(Ok(())) => {}
                 AdminResponse::Charter(Err(why)) => {
@@ -138,7 +140,7 @@ impl Groups {
         Ok(())
     }
 
-    async fn order_at(
+    async fn request_at(
         &self,
         group: GroupId,
         at: PeerId,
@@ -162,7 +164,7 @@ impl Groups {
             CharterRequest::Resume => AdminAction::ResumeCharter(charter),
         };
         let asking = async {
-            let (_line, mut link) = ask::order(peer_table, at, what, key, group).await?;
+            let (_connection, mut link) = ask::order(peer_table, at, what, key, group).await?;
             ask::answer(&mut link, RECOVERY + ask::TIMEOUT).await
         };
         let asked = rt::timeout(RECOVERY + ask::TIMEOUT, asking).await;
@@ -172,10 +174,10 @@ impl Groups {
 
 /// Selects the recipients of a request: the leader, if there is one. If no leader is online, a
 /// request to end the charter goes to every member.
-fn told(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
+fn recipients(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport> {
     let ends = order == CharterRequest::End;
-    let mut leaders = members.iter().filter(|said| said.leads());
-    match leaders.find(|said| said.online || !ends) {
+    let mut leaders = members.iter().filter(|view| view.leads());
+    match leaders.find(|view| view.online || !ends) {
         Some(leader) => vec![*leader],
         None if ends => members,
         None => members.into_iter().take(1).collect(),
@@ -185,8 +187,8 @@ fn told(order: CharterRequest, members: Vec<&MemberReport>) -> Vec<&MemberReport
 /// The members of a charter that answer.
 fn members(report: &GroupReport, charter: [u8; 16]) -> Vec<&MemberReport> {
     use MemberRole::{Learner, Superseded, Voter};
-    let members = report.answers().filter(|said| {
-        said.charter == Some(charter) && matches!(said.role, Voter | Learner | Superseded)
+    let members = report.answers().filter(|view| {
+        view.charter == Some(charter) && matches!(view.role, Voter | Learner | Superseded)
     });
     members.collect()
 }

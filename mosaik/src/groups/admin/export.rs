@@ -18,7 +18,7 @@ use crate::{
         api::{error::Refusal, options},
         client::remote::End,
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
-        snapshot::{format::CHUNK, image::Parts},
+        snapshot::{format::CHUNK, image::ImageReader},
     },
     id::{GroupId, PeerId},
     rt,
@@ -26,14 +26,14 @@ use crate::{
 };
 
 /// Time limit for a member to prepare its state for export.
-const IMAGE: Duration = Duration::from_secs(600);
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time limit for receiving the next chunk.
-const PROGRESS: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for the members to agree on which nodes hold the state. Some members may have just
 /// started.
-const SETTLED: Duration = Duration::from_secs(3);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between reports while the members do not agree.
-const AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -130,16 +130,16 @@ impl Groups {
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(NoExport::NoState)?;
             let (header, chunks) = Chunks::take(&local_member, &replica).await?;
-            return Ok(Exporting::new(at, header, ExportSource::Here(chunks)));
+            return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Export, &key, group);
         let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
-        let (line, mut link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
-        let answer = rt::timeout(IMAGE + ask::TIMEOUT, link.rx.recv()).await;
+        let (peer_connection, mut link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
+        let answer = rt::timeout(IMAGE_TIMEOUT + ask::TIMEOUT, link.rx.recv()).await;
         let answer = answer.map_err(|_| Unanswered::TimedOut)?;
         match answer.map_err(|error| Unanswered::link(&error))? {
             Some(AdminResponse::Exporting { header, proof }) => {
-                if proof != line.proof_as(&key, End::Exporter, group) {
+                if proof != peer_connection.proof_as(&key, End::Exporter, group) {
                     return Err(ExportError::Refused(Refusal::Key));
                 }
                 if header.group != name {
@@ -149,7 +149,10 @@ impl Groups {
                 Ok(Exporting::new(
                     at,
                     header,
-                    ExportSource::There(Box::new(RemoteExport { _line: line, link })),
+                    ExportSource::Peer(Box::new(RemoteExport {
+                        _connection: peer_connection,
+                        link,
+                    })),
                 ))
             }
             Some(AdminResponse::NoExport(why)) => Err(why.into()),
@@ -163,7 +166,7 @@ impl Groups {
     /// Chooses the member to export from. Prefers online members, then the highest applied index.
     async fn exporter(&self, name: &str) -> Result<PeerId, ExportError> {
         let none = || ExportError::NoMember { name: name.into() };
-        let deadline = rt::now() + SETTLED;
+        let deadline = rt::now() + AGREEMENT_TIMEOUT;
         let report = loop {
             let report = self.report(name).await.map_err(|_| none())?;
             let member = report.agreed();
@@ -173,7 +176,7 @@ impl Groups {
             if rt::now() >= deadline {
                 break report;
             }
-            rt::sleep(AGAIN).await;
+            rt::sleep(POLL_INTERVAL).await;
         };
         for part in &report.parts {
             if let Err(why) = &part.answer {
@@ -195,13 +198,13 @@ pub struct Exporting {
 }
 
 enum ExportSource {
-    Here(Chunks),
-    There(Box<RemoteExport>),
+    Local(Chunks),
+    Peer(Box<RemoteExport>),
 }
 
 struct RemoteExport {
     /// Held to keep the connection open.
-    _line: PeerConnection,
+    _connection: PeerConnection,
     link: Link<(), AdminResponse>,
 }
 
@@ -233,9 +236,9 @@ impl Exporting {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ExportError> {
         let broken = |error: &dyn fmt::Display| ExportError::Broken(error.to_string());
         let chunk = match &mut self.source {
-            ExportSource::Here(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
-            ExportSource::There(there) => {
-                let received = rt::timeout(PROGRESS, there.link.rx.recv()).await;
+            ExportSource::Local(chunks) => chunks.next().await.map_err(|error| broken(&error))?,
+            ExportSource::Peer(transfer) => {
+                let received = rt::timeout(STALL_TIMEOUT, transfer.link.rx.recv()).await;
                 let received = received.map_err(|_| broken(&"nothing comes any more"))?;
                 match received.map_err(|error| broken(&error))? {
                     Some(AdminResponse::Chunk(chunk)) => Some(chunk),
@@ -290,7 +293,7 @@ impl fmt::Debug for Exporting {
 /// this node.
 pub(super) async fn send(
     local_member: &LocalMember,
-    line: &PeerConnection,
+    peer_connection: &PeerConnection,
     mut operator: Operator<()>,
 ) -> Result<(), LinkError> {
     let replica = local_member.serving().borrow().clone();
@@ -304,18 +307,18 @@ pub(super) async fn send(
     let (replica, (header, mut chunks)) = match taken {
         Ok(taken) => taken,
         Err(why) => {
-            operator.tell(&AdminResponse::NoExport(why)).await?;
+            operator.respond(&AdminResponse::NoExport(why)).await?;
             return operator.finish().await;
         }
     };
-    let proof = line.proof_as(local_member.key(), End::Exporter, local_member.group());
+    let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
     let sending = async {
         operator
-            .tell(&AdminResponse::Exporting { header, proof })
+            .respond(&AdminResponse::Exporting { header, proof })
             .await?;
         loop {
             match chunks.next().await {
-                Ok(Some(chunk)) => operator.tell(&AdminResponse::Chunk(chunk)).await?,
+                Ok(Some(chunk)) => operator.respond(&AdminResponse::Chunk(chunk)).await?,
                 Ok(None) => return operator.finish().await,
                 // The stream is not finished, so the operator notices the failure.
                 Err(error) => {
@@ -331,7 +334,7 @@ pub(super) async fn send(
 /// The state of a member, chunk by chunk.
 #[derive(Debug)]
 struct Chunks {
-    parts: Parts,
+    parts: ImageReader,
     /// The unsent remainder of the last part that was read.
     rest: Bytes,
 }
@@ -351,8 +354,8 @@ impl Chunks {
             let parts = image.read().await.map_err(|error| failed(&error))?;
             Ok((version, parts))
         };
-        let late = || failed(&format_args!("not within {} s", IMAGE.as_secs()));
-        let taken = rt::timeout(IMAGE, taken).await;
+        let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
+        let taken = rt::timeout(IMAGE_TIMEOUT, taken).await;
         let (version, parts) = taken.map_err(|_| late())??;
         let header = ExportHeader {
             group: local_member.shared().name().into(),

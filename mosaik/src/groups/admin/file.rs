@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn export_file_round_trips() {
         let state = wire::encode(&(7_u64, "seven".to_owned())).unwrap();
         let (header, file) = file(&state);
         let export = Export::read(&file[..]).unwrap();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bit_of_an_export_changes_unseen() {
+    fn damaged_export_is_rejected() {
         let (_, file) = file(b"some state");
         for at in 0..file.len() {
             assert!(Export::read(&file[..at]).is_err(), "cut at {at}");
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_lies_takes_no_memory() {
+    fn false_header_length_allocates_nothing() {
         let (mut header, _) = file(b"");
         header.length = u64::MAX;
         let bytes = header.encode([0; 32]).unwrap();

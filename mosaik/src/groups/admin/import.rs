@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ask::{self, Unanswered},
     file::{Export, ExportHeader},
-    message::{AdminAction, AdminResponse, ImportFrame, MAX_ANSWER},
+    message::{AdminAction, AdminResponse, ImportFrame, MAX_RESPONSE},
     serve::Operator,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
         api::{error::Refusal, options},
         client::{group_inner::CloseReason, remote::End, route::LeaderRoute},
         leader::proposer::SubmitError,
-        machine::{ImportId, Item, ItemReply, MAX_IMPORT, Step, Taken},
+        machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
         snapshot::format::CHUNK,
     },
@@ -31,16 +31,16 @@ use crate::{
 };
 
 /// Time limit for either side of an import to make progress.
-const PROGRESS: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that a member waits for a leader, per step.
-const LEADER: Duration = Duration::from_secs(20);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the member to validate the state.
-const CHECK: Duration = Duration::from_secs(600);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Delay before a step is retried, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(20);
 /// Time limit for finding an online member.
-const FOUNDED: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(500);
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a group did not accept an imported state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -206,37 +206,41 @@ impl Groups {
             if *local_member.key() != key {
                 return Err(ImportError::Refused(Refusal::Key));
             }
-            let mut steps = Steps::begin(&local_member, &announced).await?;
+            let mut steps = ImportReplicator::begin(&local_member, &announced).await?;
             steps.check(state).await?;
-            return Ok(Importing::new(at, ImportRoute::Here(steps)));
+            return Ok(Importing::new(at, ImportRoute::Local(steps)));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
         let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
-        let (line, link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
-        let mut link = Link::<ImportFrame, AdminResponse>::resume(link.into_halves(), MAX_ANSWER);
+        let (peer_connection, link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
+        let mut link = Link::<ImportFrame, AdminResponse>::resume(link.into_halves(), MAX_RESPONSE);
         match ask::answer(&mut link, ask::TIMEOUT).await? {
             AdminResponse::Importing { proof } => {
-                if proof != line.proof_as(&key, End::Importer, group) {
+                if proof != peer_connection.proof_as(&key, End::Importer, group) {
                     return Err(ImportError::Refused(Refusal::Key));
                 }
             }
             answer => return Err(refusal(answer)),
         }
-        let sent = rt::timeout(PROGRESS, link.tx.send(&ImportFrame::Announced(announced))).await;
+        let sent = rt::timeout(
+            STALL_TIMEOUT,
+            link.tx.send(&ImportFrame::Announced(announced)),
+        )
+        .await;
         let sent = sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)));
         sent.map_err(|error| Unanswered::link(&error))?;
-        match ask::answer(&mut link, LEADER + ask::TIMEOUT).await? {
+        match ask::answer(&mut link, LEADER_TIMEOUT + ask::TIMEOUT).await? {
             AdminResponse::Replicated(_) => {}
             answer => return Err(refusal(answer)),
         }
-        let there = RemoteImport {
-            _line: line,
+        let transfer = RemoteImport {
+            _connection: peer_connection,
             link,
             left: state,
             sent: 0,
-            all: false,
+            end_sent: false,
         };
-        Ok(Importing::new(at, ImportRoute::There(Box::new(there))))
+        Ok(Importing::new(at, ImportRoute::Peer(Box::new(transfer))))
     }
 
     /// Waits for an online member to send the state to.
@@ -251,11 +255,11 @@ impl Groups {
                 if let Some(member) = online {
                     return member.peer;
                 }
-                rt::sleep(LOOK).await;
+                rt::sleep(POLL_INTERVAL).await;
             }
         };
         let none = |_| ImportError::NoMember { name: name.into() };
-        rt::timeout(FOUNDED, founded).await.map_err(none)
+        rt::timeout(FOUNDING_TIMEOUT, founded).await.map_err(none)
     }
 }
 
@@ -273,30 +277,34 @@ fn refusal(answer: AdminResponse) -> ImportError {
 /// discards the partial state.
 pub struct Importing {
     at: PeerId,
-    way: ImportRoute,
+    import_route: ImportRoute,
     ended: bool,
 }
 
 enum ImportRoute {
-    Here(Steps),
-    There(Box<RemoteImport>),
+    Local(ImportReplicator),
+    Peer(Box<RemoteImport>),
 }
 
 struct RemoteImport {
     /// Held to keep the connection open.
-    _line: PeerConnection,
+    _connection: PeerConnection,
     link: Link<ImportFrame, AdminResponse>,
     /// The unsent remainder of the state.
     left: Bytes,
     sent: u64,
     /// Whether `ImportFrame::End` was sent.
-    all: bool,
+    end_sent: bool,
 }
 
 impl Importing {
-    fn new(at: PeerId, way: ImportRoute) -> Self {
+    fn new(at: PeerId, import_route: ImportRoute) -> Self {
         let ended = false;
-        Self { at, way, ended }
+        Self {
+            at,
+            import_route,
+            ended,
+        }
     }
 
     /// The member that receives the state for the group.
@@ -313,9 +321,9 @@ impl Importing {
         if self.ended {
             return Ok(None);
         }
-        let step = match &mut self.way {
-            ImportRoute::Here(steps) => steps.next().await.map_err(ImportError::from),
-            ImportRoute::There(there) => there.next().await,
+        let step = match &mut self.import_route {
+            ImportRoute::Local(steps) => steps.next().await.map_err(ImportError::from),
+            ImportRoute::Peer(transfer) => transfer.next().await,
         };
         self.ended = matches!(step, Ok(ImportStep::Imported(_)) | Err(_));
         step.map(Some)
@@ -332,12 +340,12 @@ impl RemoteImport {
             self.sent += len as u64;
             return Ok(ImportStep::Sent(self.sent));
         }
-        let mut patience = LEADER + PROGRESS;
-        if !std::mem::replace(&mut self.all, true) {
+        let mut time_limit = LEADER_TIMEOUT + STALL_TIMEOUT;
+        if !std::mem::replace(&mut self.end_sent, true) {
             self.send(&ImportFrame::End).await?;
-            patience += CHECK;
+            time_limit += CHECK_TIMEOUT;
         }
-        let answer = rt::timeout(patience, self.link.rx.recv()).await;
+        let answer = rt::timeout(time_limit, self.link.rx.recv()).await;
         match answer
             .map_err(|_| late())?
             .map_err(|error| broken(&error))?
@@ -350,7 +358,7 @@ impl RemoteImport {
     }
 
     async fn send(&mut self, sent: &ImportFrame) -> Result<(), ImportError> {
-        let done = rt::timeout(PROGRESS, self.link.tx.send(sent)).await;
+        let done = rt::timeout(STALL_TIMEOUT, self.link.tx.send(sent)).await;
         match done.map_err(|_| late())? {
             Ok(()) => Ok(()),
             // A member that stops reading has already sent its reason.
@@ -381,16 +389,18 @@ impl fmt::Debug for Importing {
 /// Receives a state from an authorized operator and imports it into the group.
 pub(super) async fn receive(
     local_member: &Arc<LocalMember>,
-    line: &PeerConnection,
+    peer_connection: &PeerConnection,
     mut operator: Operator<ImportFrame>,
 ) -> Result<(), LinkError> {
-    let proof = line.proof_as(local_member.key(), End::Importer, local_member.group());
-    operator.tell(&AdminResponse::Importing { proof }).await?;
+    let proof = peer_connection.proof_as(local_member.key(), End::Importer, local_member.group());
+    operator
+        .respond(&AdminResponse::Importing { proof })
+        .await?;
     let answer = match take(local_member, &mut operator).await? {
         Ok(version) => AdminResponse::Imported(version),
         Err(why) => AdminResponse::NoImport(why),
     };
-    operator.tell(&answer).await?;
+    operator.respond(&answer).await?;
     operator.finish().await
 }
 
@@ -399,17 +409,17 @@ async fn take(
     operator: &mut Operator<ImportFrame>,
 ) -> Result<Result<u64, NoImport>, LinkError> {
     let malformed = || LinkError::Stream(CloseCode::Malformed);
-    let ImportFrame::Announced(announced) = operator.hear(PROGRESS).await? else {
+    let ImportFrame::Announced(announced) = operator.next_frame(STALL_TIMEOUT).await? else {
         return Err(malformed());
     };
-    let mut steps = match Steps::begin(local_member, &announced).await {
+    let mut steps = match ImportReplicator::begin(local_member, &announced).await {
         Ok(steps) => steps,
         Err(why) => return Ok(Err(why)),
     };
-    operator.tell(&AdminResponse::Replicated(0)).await?;
+    operator.respond(&AdminResponse::Replicated(0)).await?;
     let mut state = Vec::new();
     loop {
-        match operator.hear(PROGRESS).await? {
+        match operator.next_frame(STALL_TIMEOUT).await? {
             ImportFrame::Chunk(chunk) => {
                 state.extend_from_slice(&chunk);
                 if state.len() as u64 > announced.header.length {
@@ -427,7 +437,7 @@ async fn take(
         match steps.next().await {
             Ok(ImportStep::Imported(version)) => return Ok(Ok(version)),
             Ok(ImportStep::Replicated(bytes) | ImportStep::Sent(bytes)) => {
-                operator.tell(&AdminResponse::Replicated(bytes)).await?;
+                operator.respond(&AdminResponse::Replicated(bytes)).await?;
             }
             Err(why) => return Ok(Err(why)),
         }
@@ -435,7 +445,7 @@ async fn take(
 }
 
 /// Replicates a state step by step. Dropping it before the end abandons the import.
-struct Steps {
+struct ImportReplicator {
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     id: ImportId,
@@ -446,7 +456,7 @@ struct Steps {
     ended: bool,
 }
 
-impl Steps {
+impl ImportReplicator {
     /// Asks the group whether it accepts the offered state.
     async fn begin(
         local_member: &Arc<LocalMember>,
@@ -506,14 +516,14 @@ impl Steps {
             let (index, _) = self.step(Step::Finish { id }).await?;
             self.ended = true;
             // An acknowledged import must be visible on this member.
-            self.local_member.shared().progress().reach(index).await;
+            self.local_member.shared().progress().wait_for(index).await;
             return Ok(ImportStep::Imported(index));
         };
         let at = self.replicated;
         let upto = at + bytes.len() as u64;
         let chunk = Step::Chunk { id, at, bytes };
         match self.step(chunk).await? {
-            (_, Taken::Upto(taken)) if taken == upto => {
+            (_, ImportReply::Upto(taken)) if taken == upto => {
                 self.replicated = upto;
                 Ok(ImportStep::Replicated(upto))
             }
@@ -522,8 +532,8 @@ impl Steps {
     }
 
     /// Submits a step, and retries until it is answered or times out.
-    async fn step(&mut self, step: Step) -> Result<(u64, Taken), NoImport> {
-        let taken = rt::timeout(LEADER, submit(&self.local_member, &step)).await;
+    async fn step(&mut self, step: Step) -> Result<(u64, ImportReply), NoImport> {
+        let taken = rt::timeout(LEADER_TIMEOUT, submit(&self.local_member, &step)).await;
         let late = match step {
             Step::Finish { .. } => NoImport::Outcome,
             _ => NoImport::NoLeader,
@@ -531,26 +541,26 @@ impl Steps {
         let (index, taken) = taken.unwrap_or(Err(late))?;
         let length = self.announced.header.length;
         let refused = match taken {
-            Taken::Upto(_) | Taken::Imported => return Ok((index, taken)),
-            Taken::Unknown => NoImport::Replaced,
-            Taken::HasCommands => NoImport::HasCommands,
-            Taken::TooLarge => NoImport::TooLarge { length },
-            Taken::Damaged => NoImport::Damaged,
-            Taken::Unreadable => NoImport::Unreadable("the replicas cannot".into()),
-            Taken::Superseded => NoImport::Superseded,
+            ImportReply::Upto(_) | ImportReply::Imported => return Ok((index, taken)),
+            ImportReply::Unknown => NoImport::Replaced,
+            ImportReply::HasCommands => NoImport::HasCommands,
+            ImportReply::TooLarge => NoImport::TooLarge { length },
+            ImportReply::Damaged => NoImport::Damaged,
+            ImportReply::Unreadable => NoImport::Unreadable("the replicas cannot".into()),
+            ImportReply::Superseded => NoImport::Superseded,
         };
         self.ended = true;
         Err(refused)
     }
 }
 
-impl Drop for Steps {
+impl Drop for ImportReplicator {
     fn drop(&mut self) {
         if !self.ended {
             let (local_member, id) = (self.local_member.clone(), self.id);
             self.local_member.shared().tasks().spawn(async move {
                 let abandon = Step::Abandon { id };
-                let abandoned = rt::timeout(LEADER, submit(&local_member, &abandon)).await;
+                let abandoned = rt::timeout(LEADER_TIMEOUT, submit(&local_member, &abandon)).await;
                 tracing::debug!(?abandoned, "import abandoned");
             });
         }
@@ -558,10 +568,10 @@ impl Drop for Steps {
 }
 
 /// Submits a step to the current leader.
-async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, Taken), NoImport> {
+async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, ImportReply), NoImport> {
     let mut routes = local_member.shared().routes();
     loop {
-        let route = way(&mut routes).await?;
+        let route = import_route(&mut routes).await?;
         match route.submit(Item::Import(Box::new(step.clone()))).await {
             Ok((at, ItemReply::Import(taken))) => return Ok((at.index, taken)),
             Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
@@ -574,7 +584,7 @@ async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, Taken),
     }
 }
 
-async fn way(
+async fn import_route(
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Result<LeaderRoute, NoImport> {
     let known = routes.wait_for(|route| !matches!(route, Ok(None))).await;

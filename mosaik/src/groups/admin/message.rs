@@ -53,9 +53,9 @@ impl ReportResponse {
 }
 
 /// Largest admin request, in bytes.
-pub(super) const MAX_ORDER: usize = 1024;
+pub(super) const MAX_REQUEST: usize = 1024;
 /// Largest admin response, in bytes: a state chunk plus overhead.
-pub(super) const MAX_ANSWER: usize = CHUNK + 16 * 1024;
+pub(super) const MAX_RESPONSE: usize = CHUNK + 16 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AdminRequest {
@@ -133,11 +133,11 @@ pub(super) enum ImportFrame {
 impl AdminRequest {
     pub(super) fn new(
         what: AdminAction,
-        line: &PeerConnection,
+        peer_connection: &PeerConnection,
         key: &[u8; 32],
         group: GroupId,
     ) -> Self {
-        let proof = line.proof_as(key, what.end(), group);
+        let proof = peer_connection.proof_as(key, what.end(), group);
         Self { what, proof }
     }
 }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_arrives_as_it_was_sent() {
+    fn report_round_trips() {
         let report = report();
         let sent = wire::encode(&ReportResponse::new(&report).unwrap()).unwrap();
         let reported = wire::decode::<ReportResponse>(&sent).unwrap();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_report_of_this_format_is_refused() {
+    fn malformed_or_newer_report_is_rejected() {
         let good = ReportResponse::new(&report()).unwrap();
         let newer = ReportResponse {
             format: REPORT_FORMAT + 1,
@@ -206,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn orders_and_answers_are_whole_and_bounded() {
+    fn truncated_or_oversized_message_is_rejected() {
         let order = AdminRequest {
             what: AdminAction::Export,
             proof: [0xff; 32],
         };
-        let frame = wire::encode_frame(&order, MAX_ORDER).unwrap();
+        let frame = wire::encode_frame(&order, MAX_REQUEST).unwrap();
         let order = &frame[wire::HEADER_LEN..];
         let header = ExportHeader {
             group: "g".repeat(256),
@@ -229,12 +229,12 @@ mod tests {
             assert!(wire::decode::<AdminResponse>(&exporting[..cut]).is_err());
         }
         let chunk = |len| AdminResponse::Chunk(vec![0xff; len].into());
-        wire::encode_frame(&chunk(CHUNK), MAX_ANSWER).unwrap();
-        assert!(wire::encode_frame(&chunk(2 * CHUNK), MAX_ANSWER).is_err());
+        wire::encode_frame(&chunk(CHUNK), MAX_RESPONSE).unwrap();
+        assert!(wire::encode_frame(&chunk(2 * CHUNK), MAX_RESPONSE).is_err());
     }
 
     #[test]
-    fn a_report_moves_no_cursor() {
+    fn report_escapes_control_characters() {
         let mut bad = report();
         bad.notes = vec!["\u{1b}[2Jgone\nleader: me".into()];
         let read = ReportResponse::new(&bad).unwrap().read().unwrap();

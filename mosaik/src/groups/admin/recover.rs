@@ -65,7 +65,7 @@ impl Groups {
             return Ok(local_member.shared().recover().await?);
         }
         let asking = async {
-            let (_line, mut link) =
+            let (_connection, mut link) =
                 ask::order(peer_table, at, AdminAction::Recover, &key, group).await?;
             let answer = link.rx.recv().await;
             answer.map_err(|error| Unanswered::link(&error))

@@ -174,8 +174,8 @@ impl GroupReport {
     pub fn behind(&self, peer: &PeerId) -> Option<u64> {
         let leader = self.best().filter(|best| best.leads());
         let place = leader.and_then(|leader| leader.members.iter().find(|p| p.peer == *peer));
-        let said = self.answers().find(|report| report.peer == *peer);
-        let own = said.map(|report| report.behind);
+        let view = self.answers().find(|report| report.peer == *peer);
+        let own = view.map(|report| report.behind);
         place.and_then(|place| place.behind).or(own)
     }
 
@@ -185,32 +185,32 @@ impl GroupReport {
     /// of the nodes that hold a live charter. The other is of the voters that the member itself
     /// lists.
     pub(super) fn agreed(&self) -> impl Iterator<Item = &MemberReport> {
-        let living = |said: &&MemberReport| {
-            let role = said.role;
-            said.charter.is_some() && !matches!(role, MemberRole::Superseded | MemberRole::Ended)
+        let living = |view: &&MemberReport| {
+            let role = view.role;
+            view.charter.is_some() && !matches!(role, MemberRole::Superseded | MemberRole::Ended)
         };
         let is_agreed = move |member: &&MemberReport| {
-            let knows = |said: &MemberReport| {
-                let mut places = said.members.iter();
-                said.charter == member.charter
+            let knows = |view: &MemberReport| {
+                let mut places = view.members.iter();
+                view.charter == member.charter
                     && places.any(|at| (at.peer, at.boot) == (member.peer, member.boot))
             };
             let all = self.answers().filter(living).count();
-            let knowing = self.answers().filter(living).filter(|said| knows(said));
+            let knowing = self.answers().filter(living).filter(|view| knows(view));
             let voters: BTreeSet<PeerId> = member
                 .members
                 .iter()
                 .filter(|place| place.voter)
                 .map(|place| place.peer)
                 .collect();
-            let knowing: BTreeSet<PeerId> = knowing.map(|said| said.peer).collect();
+            let knowing: BTreeSet<PeerId> = knowing.map(|view| view.peer).collect();
             let of_voters = knowing.intersection(&voters).count();
             knowing.len() > all / 2 && of_voters > voters.len() / 2
         };
         let members = self
             .answers()
             .filter(living)
-            .filter(|said| matches!(said.role, MemberRole::Voter | MemberRole::Learner));
+            .filter(|view| matches!(view.role, MemberRole::Voter | MemberRole::Learner));
         members.filter(is_agreed)
     }
 
@@ -225,7 +225,7 @@ impl GroupReport {
     /// Formats a member's charter id if the group has several charters. Operators name a charter by
     /// this text.
     pub(crate) fn charter_of(&self, member: &MemberReport) -> Option<String> {
-        let held: BTreeSet<_> = self.answers().filter_map(|said| said.charter).collect();
+        let held: BTreeSet<_> = self.answers().filter_map(|view| view.charter).collect();
         let charter = member.charter.filter(|_| held.len() > 1)?;
         Some(Hex(charter).to_string())
     }
@@ -342,7 +342,7 @@ mod tests {
     }
 
     /// The report of a node that lists these voters.
-    fn says(n: u8, role: MemberRole, charter: [u8; 16], voters: &[u8]) -> MemberReport {
+    fn report_of(n: u8, role: MemberRole, charter: [u8; 16], voters: &[u8]) -> MemberReport {
         let place = |n: &u8| Place {
             peer: peer(*n),
             boot: 7,
@@ -367,8 +367,8 @@ mod tests {
         }
     }
 
-    fn agreed(said: Vec<MemberReport>, silent: &[u8]) -> Vec<PeerId> {
-        let answers = said.into_iter().map(|said| (said.peer, Ok(said)));
+    fn agreed(view: Vec<MemberReport>, silent: &[u8]) -> Vec<PeerId> {
+        let answers = view.into_iter().map(|view| (view.peer, Ok(view)));
         let silent = silent.iter();
         let silent = silent.map(|n| (peer(*n), Err(Unanswered::TimedOut)));
         let parts = answers.chain(silent).map(|(peer, answer)| Part {
@@ -381,28 +381,28 @@ mod tests {
             id: GroupId::from_name("g"),
             parts: parts.collect(),
         };
-        report.agreed().map(|said| said.peer).collect()
+        report.agreed().map(|view| view.peer).collect()
     }
 
     #[test]
-    fn members_are_those_whom_a_majority_knows() {
+    fn agreed_members_need_a_majority() {
         use MemberRole::{Follower, Superseded, Voter};
-        let voter = |n| says(n, Voter, C, &[1, 2, 3]);
+        let voter = |n| report_of(n, Voter, C, &[1, 2, 3]);
         let all = [1, 2, 3].map(peer);
         assert_eq!(agreed(vec![voter(1), voter(2), voter(3)], &[]), all);
         assert_eq!(agreed(vec![voter(1), voter(2)], &[3]), all[..2]);
         // The quorum is lost.
         assert_eq!(agreed(vec![voter(1)], &[2, 3]), []);
         // A follower confirms members, but is not a member itself.
-        let follower = says(4, Follower, C, &[1, 2, 3]);
+        let follower = report_of(4, Follower, C, &[1, 2, 3]);
         assert_eq!(agreed(vec![voter(1), voter(2), follower], &[3]), all[..2]);
         // A node with a wrong view: alone, in another charter, with another incarnation, or not
         // listed by the others.
         for odd in [
-            says(9, Voter, D, &[9]),
-            says(9, Voter, C, &[9]),
-            says(9, Voter, C, &[1, 2, 3, 9]),
-            says(9, Voter, D, &[1, 2, 3, 9]),
+            report_of(9, Voter, D, &[9]),
+            report_of(9, Voter, C, &[9]),
+            report_of(9, Voter, C, &[1, 2, 3, 9]),
+            report_of(9, Voter, D, &[1, 2, 3, 9]),
         ] {
             assert_eq!(agreed(vec![voter(1), voter(2), odd], &[3]), all[..2]);
         }
@@ -414,14 +414,14 @@ mod tests {
         );
         // A group of one, then the same group with a second node that also claims to be the only
         // voter.
-        let alone = says(1, Voter, C, &[1]);
+        let alone = report_of(1, Voter, C, &[1]);
         assert_eq!(agreed(vec![alone.clone()], &[]), all[..1]);
         assert_eq!(
-            agreed(vec![alone.clone(), says(9, Voter, D, &[9])], &[]),
+            agreed(vec![alone.clone(), report_of(9, Voter, D, &[9])], &[]),
             []
         );
         // A superseded member does not count.
-        let lost = says(9, Superseded, D, &[9]);
+        let lost = report_of(9, Superseded, D, &[9]);
         assert_eq!(agreed(vec![alone, lost], &[]), all[..1]);
     }
 }

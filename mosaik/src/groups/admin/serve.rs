@@ -9,7 +9,8 @@ use tracing::warn;
 use super::{
     export, import,
     message::{
-        AdminAction, AdminRequest, AdminResponse, MAX_ANSWER, MAX_ORDER, MAX_REPORT, ReportResponse,
+        AdminAction, AdminRequest, AdminResponse, MAX_REPORT, MAX_REQUEST, MAX_RESPONSE,
+        ReportResponse,
     },
     report::{MemberReport, MemberRole, Place},
 };
@@ -32,18 +33,18 @@ use crate::{
 };
 
 /// Maximum number of members in a report.
-const MAX_PLACES: usize = 64;
+const MAX_MEMBERS: usize = 64;
 /// Maximum number of notes in a report.
 const MAX_NOTES: usize = 32;
 /// Maximum length of a note, in bytes.
 const MAX_NOTE: usize = 512;
 /// Time limit for an operator to send its request.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
 /// time.
-const MAX_ORDERS: usize = 2;
+const MAX_REQUESTS: usize = 2;
 /// Time that a send may wait for the operator to read.
-const PROGRESS: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limits the number of concurrent admin requests on a member.
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ pub(crate) struct AdminPermits(Arc<Semaphore>);
 
 impl Default for AdminPermits {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_ORDERS)))
+        Self(Arc::new(Semaphore::new(MAX_REQUESTS)))
     }
 }
 
@@ -69,24 +70,24 @@ pub(super) struct Operator<R> {
 impl<R: DeserializeOwned> Operator<R> {
     /// Takes over the stream of an earlier link.
     fn resume(halves: Halves) -> Self {
-        let link = Link::resume(halves, MAX_ANSWER);
+        let link = Link::resume(halves, MAX_RESPONSE);
         Self { link }
     }
 
-    pub(super) async fn hear(&mut self, patience: Duration) -> Result<R, LinkError> {
-        let heard = rt::timeout(patience, self.link.rx.recv()).await;
-        let heard = heard.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-        heard.ok_or(LinkError::Truncated)
+    pub(super) async fn next_frame(&mut self, time_limit: Duration) -> Result<R, LinkError> {
+        let frame = rt::timeout(time_limit, self.link.rx.recv()).await;
+        let frame = frame.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
+        frame.ok_or(LinkError::Truncated)
     }
 
-    pub(super) async fn tell(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
-        let sent = rt::timeout(PROGRESS, self.link.tx.send(answer)).await;
+    pub(super) async fn respond(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
+        let sent = rt::timeout(STALL_TIMEOUT, self.link.tx.send(answer)).await;
         sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
     }
 
     /// Finishes the stream and waits until the operator has received everything.
     pub(super) async fn finish(self) -> Result<(), LinkError> {
-        let finished = rt::timeout(PROGRESS, self.link.tx.finish()).await;
+        let finished = rt::timeout(STALL_TIMEOUT, self.link.tx.finish()).await;
         finished.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
     }
 }
@@ -108,8 +109,8 @@ pub(in crate::groups) async fn obey(
     line: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_ORDER);
-    let order = rt::timeout(ORDER_TIMEOUT, link.rx.recv()).await;
+    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
+    let order = rt::timeout(REQUEST_TIMEOUT, link.rx.recv()).await;
     let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
     let order = order.ok_or(LinkError::Truncated)?;
     let halves = link.into_halves();
@@ -149,7 +150,7 @@ pub(in crate::groups) async fn obey(
         AdminResponse::Busy
     };
     let mut operator = Operator::<()>::resume(halves);
-    operator.tell(&answer).await?;
+    operator.respond(&answer).await?;
     operator.finish().await
 }
 
@@ -169,8 +170,8 @@ pub(super) fn of(local_member: &LocalMember) -> MemberReport {
     let replica = local_member.serving().borrow().clone();
     let me = status.me.unwrap_or_else(|| local_member.me());
     let version = local_member.shared().progress().get();
-    let standing = replica.as_deref().and_then(LogPosition::of);
-    let standing = standing.unwrap_or_default();
+    let position = replica.as_deref().and_then(LogPosition::of);
+    let position = position.unwrap_or_default();
     MemberReport {
         peer: me.peer,
         boot: me.boot,
@@ -180,14 +181,14 @@ pub(super) fn of(local_member: &LocalMember) -> MemberReport {
         term: status.term,
         charter: replica.map(|replica| *replica.charter_id().as_bytes()),
         version,
-        behind: match standing.committed {
+        behind: match position.committed {
             Some(committed) => lag(committed, version),
             None => status.behind,
         },
         durable: status.durable,
         development: status.development,
         resting: status.resting,
-        members: places(&status, &standing),
+        members: places(&status, &position),
         notes: notes(&status),
     }
 }
@@ -238,7 +239,7 @@ fn role(phase: &Phase) -> MemberRole {
     }
 }
 
-fn places(status: &GroupStatus, standing: &LogPosition) -> Vec<Place> {
+fn places(status: &GroupStatus, position: &LogPosition) -> Vec<Place> {
     let Some(membership) = &status.membership else {
         return Vec::new();
     };
@@ -246,10 +247,10 @@ fn places(status: &GroupStatus, standing: &LogPosition) -> Vec<Place> {
         peer: member.peer,
         boot: member.boot,
         voter: membership.votes(&member),
-        behind: standing.behind(&member),
+        behind: position.behind(&member),
     };
     let members = membership.members().into_iter();
-    members.map(place).take(MAX_PLACES).collect()
+    members.map(place).take(MAX_MEMBERS).collect()
 }
 
 /// Describes the member's faults and waits.
@@ -294,7 +295,7 @@ mod tests {
     use crate::{groups::api::error::Refusal, id::SecretKey, wire};
 
     #[test]
-    fn a_report_is_bounded() {
+    fn report_notes_are_bounded() {
         let refused = |_| {
             let why = Refusal::BadOptions("ü".repeat(2000));
             (SecretKey::generate().peer(), why)

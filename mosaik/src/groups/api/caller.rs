@@ -121,7 +121,9 @@ impl Caller {
             let mut outcome = pin!(execution.outcome());
             let executed = rt::timeout(timeout.min(PATIENCE), outcome.as_mut()).await;
             match executed {
-                Err(_) if timeout > PATIENCE => go_on(&shared, outcome, timeout - PATIENCE).await,
+                Err(_) if timeout > PATIENCE => {
+                    keep_waiting(&shared, outcome, timeout - PATIENCE).await
+                }
                 executed => executed,
             }
         };
@@ -202,7 +204,7 @@ impl fmt::Debug for Caller {
 
 /// Logs the obstacle, then waits for the rest of the timeout. The future is boxed so that crates
 /// that send commands do not compile it.
-fn go_on<'a>(
+fn keep_waiting<'a>(
     shared: &'a GroupInner,
     outcome: Pin<&'a mut (dyn Future<Output = Result<Blob, GroupError>> + Send + 'a)>,
     rest: Duration,
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_waits_for_room_in_vain_says_what_is_in_its_way() {
+    async fn unsent_call_timeout_reports_obstacle() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         let called = || async {
@@ -361,12 +363,12 @@ mod tests {
 
         set(&shared, Phase::Voter, None);
         drop(before.pop());
-        let acquire_permits = called().await;
+        let admitted = called().await;
         let no_leader = matches!(
-            acquire_permits,
+            admitted,
             Err(GroupError::Unavailable(Unavailable::NoLeader))
         );
-        assert!(no_leader, "{acquire_permits:?}");
+        assert!(no_leader, "{admitted:?}");
     }
 
     #[tokio::test(start_paused = true)]

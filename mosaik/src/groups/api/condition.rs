@@ -49,12 +49,12 @@ impl When {
     /// A group without a quorum of voters is never online, so the condition also waits for a
     /// quorum.
     pub fn online(&self) -> Condition {
-        self.begin().and(Wanted::Online(true))
+        self.begin().and(Requirement::Online(true))
     }
 
     /// The opposite of [`online`](Self::online).
     pub fn offline(&self) -> Condition {
-        self.begin().and(Wanted::Online(false))
+        self.begin().and(Requirement::Online(false))
     }
 
     /// Waits until the group has a leader.
@@ -91,7 +91,7 @@ impl When {
     }
 
     pub(crate) fn ended(&self) -> Condition {
-        self.begin().and(Wanted::Ended)
+        self.begin().and(Requirement::Ended)
     }
 
     fn begin(&self) -> Condition {
@@ -118,13 +118,13 @@ impl When {
 pub struct Condition {
     shared: Arc<GroupInner>,
     connected: Option<Arc<Connected>>,
-    wanted: Vec<Wanted>,
+    wanted: Vec<Requirement>,
     waiting: Option<BoxFuture<'static, ()>>,
 }
 
 /// One of the states that have to hold.
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum Requirement {
     Online(bool),
     Leader,
     LeaderIs(PeerId),
@@ -136,22 +136,22 @@ enum Wanted {
 impl Condition {
     /// Also requires that the group has a leader.
     pub fn leader(self) -> Self {
-        self.and(Wanted::Leader)
+        self.and(Requirement::Leader)
     }
 
     /// Also requires that `peer` is the leader.
     pub fn leader_is(self, peer: PeerId) -> Self {
-        self.and(Wanted::LeaderIs(peer))
+        self.and(Requirement::LeaderIs(peer))
     }
 
     /// Also requires at least `count` voters.
     pub fn voters(self, count: usize) -> Self {
-        self.and(Wanted::Voters(count))
+        self.and(Requirement::Voters(count))
     }
 
     /// Also requires that the local state has reached `version`.
     pub fn reaches(self, version: Version) -> Self {
-        self.and(Wanted::Reaches(version))
+        self.and(Requirement::Reaches(version))
     }
 
     /// Whether the condition holds now, as far as this node knows.
@@ -163,14 +163,14 @@ impl Condition {
             .all(|wanted| wanted.holds(&status, reached))
     }
 
-    fn and(mut self, wanted: Wanted) -> Self {
+    fn and(mut self, wanted: Requirement) -> Self {
         self.wanted.push(wanted);
         self.waiting = None;
         self
     }
 }
 
-impl Wanted {
+impl Requirement {
     fn holds(self, status: &GroupStatus, reached: Option<u64>) -> bool {
         match self {
             Self::Reaches(version) => reached >= Some(version.0),
@@ -196,8 +196,9 @@ impl Wanted {
 
 /// Waits until all requirements hold. Warns if the group stays offline, unless the caller waits for
 /// it to go offline or end.
-async fn wait(shared: Arc<GroupInner>, wanted: Vec<Wanted>) {
-    let is_end = |wanted: &Wanted| matches!(wanted, Wanted::Online(false) | Wanted::Ended);
+async fn wait(shared: Arc<GroupInner>, wanted: Vec<Requirement>) {
+    let is_end =
+        |wanted: &Requirement| matches!(wanted, Requirement::Online(false) | Requirement::Ended);
     if wanted.iter().any(is_end) {
         return hold(&shared, &wanted).await;
     }
@@ -212,10 +213,10 @@ async fn wait(shared: Arc<GroupInner>, wanted: Vec<Wanted>) {
 
 /// Waits until all requirements hold at the same time. Versions can be awaited first because they
 /// never decrease.
-async fn hold(shared: &GroupInner, wanted: &[Wanted]) {
+async fn hold(shared: &GroupInner, wanted: &[Requirement]) {
     for each in wanted {
-        if let Wanted::Reaches(version) = each {
-            shared.progress().reach(version.0).await;
+        if let Requirement::Reaches(version) = each {
+            shared.progress().wait_for(version.0).await;
         }
     }
     let mut status = shared.status().subscribe();
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_that_is_wanted_holds_at_once() {
+    async fn condition_needs_all_states_at_once() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_group_that_is_gone_only_what_held_last_completes() {
+    async fn closed_group_completes_only_final_state() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", peer(1), Vec::new(), &tasks);
         let when = When::new(shared.clone(), None);

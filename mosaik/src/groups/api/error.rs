@@ -15,7 +15,7 @@ pub enum GroupError {
     /// The group cannot answer for now, and the command was not applied. Wait with
     /// `when().online()`. A warning in the log and [`explain`](crate::groups::Group::explain) name the cause, where one is
     /// known.
-    #[error("the group is not available: {}{}", .0, More(.0))]
+    #[error("the group is not available: {}{}", .0, ExplainHint(.0))]
     Unavailable(Unavailable),
     /// This member cannot take part with its current configuration; the text says what to change.
     #[error("this member is refused: {0}")]
@@ -100,9 +100,9 @@ impl GroupError {
 }
 
 /// Displays a pointer to `explain()` for the variants that do not state their cause.
-struct More<'a>(&'a Unavailable);
+struct ExplainHint<'a>(&'a Unavailable);
 
-impl fmt::Display for More<'_> {
+impl fmt::Display for ExplainHint<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Unavailable::NotFounded
@@ -346,7 +346,7 @@ impl fmt::Display for Refusal {
 #[non_exhaustive]
 pub enum TransferError {
     /// This member is not the leader. Ask the leader, or wait until there is one.
-    #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
+    #[error("this member does not lead; the leader is {}", LeaderName(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
@@ -409,7 +409,7 @@ pub enum CharterError {
     )]
     EndsAgain,
     /// This member is not the leader. Send the request to the leader.
-    #[error("this member does not lead; the leader is {}", KnownCharters(*.leader))]
+    #[error("this member does not lead; the leader is {}", LeaderName(*.leader))]
     NotLeader {
         /// The leader, if known.
         leader: Option<PeerId>,
@@ -422,9 +422,9 @@ pub enum CharterError {
     TimedOut,
 }
 
-struct KnownCharters(Option<PeerId>);
+struct LeaderName(Option<PeerId>);
 
-impl fmt::Display for KnownCharters {
+impl fmt::Display for LeaderName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(peer) => f.write_str(&peer.short().to_string()),

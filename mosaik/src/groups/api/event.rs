@@ -116,11 +116,11 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     if before.rollbacks.0 < now.rollbacks.0 {
         events.push(Event::RolledBack(now.rollbacks.1.clone()));
     }
-    let told = |other: &OtherCharter| {
+    let was_reported = |other: &OtherCharter| {
         let mut known = before.conflicts.iter();
         known.any(|known| (&known.charter, known.quorum) == (&other.charter, other.quorum))
     };
-    for other in now.conflicts.iter().filter(|other| !told(other)) {
+    for other in now.conflicts.iter().filter(|other| !was_reported(other)) {
         events.push(Event::OtherCharter {
             charter: other.charter.clone(),
             quorum: other.quorum,

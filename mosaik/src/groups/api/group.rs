@@ -125,9 +125,9 @@ impl<M> Group<M> {
     /// See [`GroupError`].
     pub async fn read<R>(&self, look: impl FnOnce(&M) -> R) -> Result<R, GroupError> {
         self.caller().read().await?;
-        self.settled().await?;
-        let unsettled = || GroupError::Unavailable(Unavailable::Restoring);
-        self.local(look).ok_or_else(unsettled)
+        self.wait_until_restored().await?;
+        let restoring = || GroupError::Unavailable(Unavailable::Restoring);
+        self.local(look).ok_or_else(restoring)
     }
 
     /// Reads the local state immediately; the state may be stale. Commands wait while the closure
@@ -140,7 +140,7 @@ impl<M> Group<M> {
     }
 
     /// Waits until the state is not being restored.
-    async fn settled(&self) -> Result<(), GroupError> {
+    async fn wait_until_restored(&self) -> Result<(), GroupError> {
         let restored = async {
             while self.local.read(|_| ()).is_none() {
                 rt::sleep(RESTORING).await;
@@ -213,7 +213,7 @@ impl<M> Group<M> {
             return Ok(());
         }
         let route = self.joined.shared.routes().borrow().clone();
-        let Ok(Some(crate::groups::client::route::LeaderRoute::Here(replica))) = route else {
+        let Ok(Some(crate::groups::client::route::LeaderRoute::Local(replica))) = route else {
             return Err(TransferError::NotLeader { leader });
         };
         let voter = {

@@ -29,7 +29,7 @@ use crate::{
         },
         machine::{Application, ErasedMachine, Local, Machine, Program, StateMachine},
         member::{
-            driver::{Driver, Ending, Parts, Stop},
+            driver::{Driver, DriverExit, DriverParts, Stop},
             peers::PeerTable,
         },
         proto::founding::message::Awaited,
@@ -90,7 +90,7 @@ enum Disk {
     Opening,
     Open(Storage),
     /// Opening failed, for the given reason.
-    Shut(String),
+    OpenFailed(String),
 }
 
 #[derive(Debug, Default)]
@@ -246,7 +246,7 @@ impl Groups {
             };
         }
         let has_dir = self.inner.config.dir.is_some();
-        let (program, settled) = match self.settle::<M>(options.clone(), has_dir) {
+        let (program, settled) = match self.resolve::<M>(options.clone(), has_dir) {
             Ok(_) if cfg!(panic = "abort") => {
                 return self.refused(&name, options, Refusal::PanicAbort);
             }
@@ -296,14 +296,14 @@ impl Groups {
     }
 
     /// Validates an application's program and options.
-    fn settle<M: Application>(
+    fn resolve<M: Application>(
         &self,
         options: Options,
         has_dir: bool,
     ) -> Result<(Program, ResolvedOptions), Refusal> {
         let (program, fingerprint) =
             Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
-        let settled = options.settle(self.inner.config.founders, has_dir, fingerprint)?;
+        let settled = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
         Ok((program, settled))
     }
 
@@ -315,7 +315,7 @@ impl Groups {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        let (program, settled) = match self.settle::<M>(options, false) {
+        let (program, settled) = match self.resolve::<M>(options, false) {
             Ok(settled) => settled,
             Err(why) => return self.refused_client(name, timeout, why),
         };
@@ -425,7 +425,7 @@ impl Groups {
                 biased;
                 // The network owns the sender, so the channel stays open.
                 _ = edits.changed() => {}
-                () = tickets::look_at(again) => {}
+                () = tickets::sleep_until_recheck(again) => {}
             }
         }
         shared.status().send_modify(|status| {
@@ -459,7 +459,7 @@ impl Groups {
                     return Some(storage);
                 }
                 Disk::Open(_) | Disk::Opening => {}
-                Disk::Shut(why) => {
+                Disk::OpenFailed(why) => {
                     let dir = dir.clone();
                     shared.wait_for(Unavailable::Storage { dir, why });
                 }
@@ -486,7 +486,7 @@ impl Groups {
                 }
                 Err(error) => {
                     warn!(%error, "the storage of groups cannot be opened");
-                    self.inner.durable.send_replace(Disk::Shut(error));
+                    self.inner.durable.send_replace(Disk::OpenFailed(error));
                 }
             }
             rt::sleep(rt::jitter(REOPEN)).await;
@@ -536,13 +536,13 @@ impl DriverHandle {
                     (blamed(ending, failure.as_ref()), failure)
                 }
                 Some(None) => return,
-                None => (Ending::Asked, None),
+                None => (DriverExit::Asked, None),
             };
             let (text, ended) = match ending {
-                Ending::Asked => ("left".to_owned(), Some(CloseReason::Closed)),
-                Ending::Halted(why) => (why.clone(), Some(CloseReason::Stopped(why))),
-                Ending::Refused(why) => (why.to_string(), Some(CloseReason::Refused(why))),
-                Ending::Storage(why) => (why, None),
+                DriverExit::Asked => ("left".to_owned(), Some(CloseReason::Closed)),
+                DriverExit::Halted(why) => (why.clone(), Some(CloseReason::Stopped(why))),
+                DriverExit::Refused(why) => (why.to_string(), Some(CloseReason::Refused(why))),
+                DriverExit::Storage(why) => (why, None),
             };
             let Some(ended) = ended else {
                 let mut status = self.shared.status().borrow().clone();
@@ -579,10 +579,10 @@ impl DriverHandle {
         is_full.then_some(Unavailable::Storage { dir, why })
     }
 
-    async fn drive(&self, storage: Storage) -> Ending {
+    async fn drive(&self, storage: Storage) -> DriverExit {
         let inner = &self.groups.inner;
         let dir = inner.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
-        let parts = Parts {
+        let parts = DriverParts {
             shared: self.shared.clone(),
             settled: self.settled.clone(),
             writer: self.writer,
@@ -606,10 +606,10 @@ impl DriverHandle {
 ///
 /// Another group may have hit the failure first. A read error or a closed storage then says nothing
 /// about this group's data.
-fn blamed(ending: Ending, failure: Option<&Failure>) -> Ending {
+fn blamed(ending: DriverExit, failure: Option<&Failure>) -> DriverExit {
     match (ending, failure) {
-        (Ending::Halted(_) | Ending::Storage(_), Some(failure)) => {
-            Ending::Storage(failure.to_string())
+        (DriverExit::Halted(_) | DriverExit::Storage(_), Some(failure)) => {
+            DriverExit::Storage(failure.to_string())
         }
         (ending, _) => ending,
     }
@@ -698,16 +698,16 @@ mod tests {
     /// A starting group must not stop permanently because another group has just found the disk
     /// full.
     #[test]
-    fn a_storage_that_failed_is_to_blame_for_what_cannot_be_read() {
-        let halted = || Ending::Halted("the log cannot be read".into());
+    fn read_error_is_blamed_on_failed_storage() {
+        let halted = || DriverExit::Halted("the log cannot be read".into());
         let failure = Failure::Io {
             path: "groups.redb".into(),
             kind: io::ErrorKind::StorageFull,
             reason: "no space".into(),
         };
-        let closed = Ending::Storage(Failure::Closed.to_string());
+        let closed = DriverExit::Storage(Failure::Closed.to_string());
         for ending in [halted(), closed] {
-            let Ending::Storage(why) = blamed(ending, Some(&failure)) else {
+            let DriverExit::Storage(why) = blamed(ending, Some(&failure)) else {
                 panic!("expected a storage failure");
             };
             assert!(
@@ -715,10 +715,10 @@ mod tests {
                 "{why}"
             );
         }
-        assert!(matches!(blamed(halted(), None), Ending::Halted(_)));
+        assert!(matches!(blamed(halted(), None), DriverExit::Halted(_)));
         assert!(matches!(
-            blamed(Ending::Asked, Some(&failure)),
-            Ending::Asked
+            blamed(DriverExit::Asked, Some(&failure)),
+            DriverExit::Asked
         ));
     }
 }

@@ -166,7 +166,7 @@ pub(crate) struct ResolvedOptions {
 impl Options {
     /// Validates the options and fills in the network's defaults. `fingerprint` identifies the
     /// state machine.
-    pub(crate) fn settle(
+    pub(crate) fn resolve(
         self,
         default_founders: usize,
         has_data_dir: bool,
@@ -434,17 +434,17 @@ mod tests {
         }
     }
 
-    fn settle(options: Options) -> Result<ResolvedOptions, Refusal> {
-        options.settle(1, false, [7; 32])
+    fn resolve(options: Options) -> Result<ResolvedOptions, Refusal> {
+        options.resolve(1, false, [7; 32])
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_options_are_refused() {
         let ms = Duration::from_millis;
         let bad = |change: fn(&mut Options)| {
             let mut options = Options::default();
             change(&mut options);
-            settle(options)
+            resolve(options)
         };
         for refused in [
             bad(|o| o.founders = Some(0)),
@@ -474,18 +474,18 @@ mod tests {
             election_timeout: Some((ms(1500), ms(2500))),
             ..Options::default()
         };
-        let settled = settle(fine).unwrap();
+        let settled = resolve(fine).unwrap();
         assert_eq!(settled.timing.map(|timing| timing.heartbeat), Some(ms(500)));
-        assert_eq!(settle(Options::default()).unwrap().timing, None);
+        assert_eq!(resolve(Options::default()).unwrap().timing, None);
     }
 
     #[test]
-    fn what_differs_is_named() {
-        let ours = settle(Options::default()).unwrap();
+    fn refusal_names_the_mismatch() {
+        let ours = resolve(Options::default()).unwrap();
         let check = |change: fn(&mut Options), expected: Result<(), Refusal>| {
             let mut options = Options::default();
             change(&mut options);
-            let theirs = settle(options).unwrap();
+            let theirs = resolve(options).unwrap();
             assert_eq!(ours.compare(&theirs.terms), expected);
         };
         check(|_| {}, Ok(()));
@@ -505,9 +505,9 @@ mod tests {
             |o| o.heartbeat = Some(Duration::from_millis(50)),
             Err(Refusal::Timing),
         );
-        let other = Options::default().settle(1, true, [8; 32]).unwrap();
+        let other = Options::default().resolve(1, true, [8; 32]).unwrap();
         assert_eq!(ours.compare(&other.terms), Err(Refusal::Machine));
-        let durable = Options::default().settle(1, true, [7; 32]).unwrap();
+        let durable = Options::default().resolve(1, true, [7; 32]).unwrap();
         assert_eq!(ours.compare(&durable.terms), Ok(()));
         assert!(durable.durable && !ours.durable);
     }

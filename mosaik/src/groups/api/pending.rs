@@ -14,10 +14,10 @@ pub struct Pending {
     after: Duration,
     /// Why the group was unavailable when the call timed out.
     cause: Option<String>,
-    outcome: oneshot::Receiver<Outcome>,
+    outcome: oneshot::Receiver<ErasedResult>,
 }
 
-type Outcome = Result<Box<dyn Any + Send>, GroupError>;
+type ErasedResult = Result<Box<dyn Any + Send>, GroupError>;
 
 impl Pending {
     /// Runs `executing` in a task that keeps its outcome. Dropping the `Pending` cancels the task.
@@ -27,15 +27,15 @@ impl Pending {
         after: Duration,
         tasks: &Tasks,
     ) -> Self {
-        let (mut told, outcome) = oneshot::channel::<Outcome>();
+        let (mut sender, outcome) = oneshot::channel::<ErasedResult>();
         tasks.spawn(async move {
             let result = tokio::select! {
                 biased;
-                () = told.closed() => return,
+                () = sender.closed() => return,
                 result = executing => result,
             };
             // The receiver may have just been dropped.
-            drop(told.send(result.map(|answer| Box::new(answer) as Box<dyn Any + Send>)));
+            drop(sender.send(result.map(|answer| Box::new(answer) as Box<dyn Any + Send>)));
         });
         Self {
             after,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_answered_holds_nothing_although_nobody_waits() {
+    async fn unawaited_outcome_releases_resources() {
         let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
         let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
         go.notify_one();
@@ -141,14 +141,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_dropped_is_given_up() {
+    async fn dropped_pending_cancels_command() {
         let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
         drop(Pending::new(executing(&go, &place), AFTER, &tasks));
         released(&place).await;
     }
 
     #[tokio::test]
-    async fn an_outcome_is_what_the_call_would_have_returned() {
+    async fn then_maps_late_outcome() {
         let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
         let late = GroupError::Timeout(Pending::new(executing(&go, &place), AFTER, &tasks));
         let doubled = |number: u64| Ok((number * 2).to_string());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_of_another_type_and_a_network_that_is_gone_are_errors() {
+    async fn wrong_type_and_shutdown_are_errors() {
         let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
         let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
         go.notify_one();

@@ -37,7 +37,7 @@ impl GroupInner {
     /// Why the group cannot answer, as far as this node knows.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         let status = self.status().borrow().clone();
-        let lacks = what_lacks(&status)?;
+        let lacks = unavailability(&status)?;
         let cause = self.cause(&status, &lacks);
         Some(Obstacle { lacks, cause })
     }
@@ -46,7 +46,7 @@ impl GroupInner {
     /// cause.
     pub(crate) fn lacks(&self, began: Instant) -> Option<Unavailable> {
         self.report_cause(began);
-        let lacks = what_lacks(&self.status().borrow())?;
+        let lacks = unavailability(&self.status().borrow())?;
         if matches!(lacks, Unavailable::NotFounded | Unavailable::NoMember)
             && let Some(why) = self.discovery().and_then(|discovery| discovery.exclusion())
         {
@@ -156,7 +156,7 @@ fn concerns(status: &GroupStatus, lacks: &Unavailable, peer: &PeerId) -> bool {
     }
 }
 
-fn what_lacks(status: &GroupStatus) -> Option<Unavailable> {
+fn unavailability(status: &GroupStatus) -> Option<Unavailable> {
     let founding = matches!(status.phase, Phase::Opening | Phase::Founding(_));
     match &status.unavailable {
         Some(why) => Some(why.clone()),

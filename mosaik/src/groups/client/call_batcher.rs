@@ -28,8 +28,8 @@ use super::{group_inner::GroupInner, pending_command::PendingCommand};
 use crate::{
     groups::{
         api::error::GroupError,
-        leader::batch_loop::{BatchFuture, BatchSource, gather},
-        machine::{MAX_APART, Outputs},
+        leader::batch_loop::{BatchFuture, BatchSource, run_batches},
+        machine::{MAX_CALLS_OUTPUT, Outputs},
         proto::blob::Blob,
     },
     rt::{self, lock},
@@ -37,7 +37,7 @@ use crate::{
 
 /// The number of calls in flight at which batching starts. Fewer calls are answered sooner without
 /// batching.
-const CROWD: usize = 16;
+const MIN_CALLS: usize = 16;
 /// Longest command that is batched, in bytes. Longer commands gain little.
 const MAX_LEN: usize = 4096;
 /// Maximum number of calls in a batch.
@@ -54,7 +54,7 @@ const LINGER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct CallBatcher {
     /// The number of calls in flight, batched or not.
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
     queue: Mutex<Queue>,
     enough: Notify,
 }
@@ -65,9 +65,9 @@ struct Queue {
     calls: Vec<QueuedCall>,
     /// The batch size limit, derived from the output size of the last batch. When the queue is this
     /// long, new calls are sent alone.
-    most: usize,
+    max_calls: usize,
     /// The number of calls that must still bypass batching.
-    apart: usize,
+    bypass: usize,
     /// The length of the last back-off, in calls.
     penalty: usize,
     /// The number to assign to the next call.
@@ -75,7 +75,7 @@ struct Queue {
     /// The queue length that the sender task waits for.
     target: usize,
     /// Whether a sender task is running.
-    served: bool,
+    has_sender: bool,
 }
 
 #[derive(Debug)]
@@ -91,7 +91,7 @@ pub(crate) enum BatchResult {
     /// The call was applied, on the local replica too, and returned this output.
     Applied(Blob),
     /// The call was not applied with the batch and never will be. The caller must send it alone.
-    Alone,
+    RetryAlone,
     /// The call may or may not have been applied.
     Unknown,
     /// The network is shut down.
@@ -102,14 +102,14 @@ pub(crate) enum BatchResult {
 #[derive(Debug)]
 pub(crate) struct BatchedCall {
     number: u64,
-    told: oneshot::Receiver<BatchResult>,
+    results: oneshot::Receiver<BatchResult>,
 }
 
 impl Future for BatchedCall {
     type Output = BatchResult;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<BatchResult> {
-        let joined = ready!(self.told.poll_unpin(cx));
+        let joined = ready!(self.results.poll_unpin(cx));
         Poll::Ready(joined.unwrap_or(BatchResult::Ended))
     }
 }
@@ -117,26 +117,26 @@ impl Future for BatchedCall {
 impl CallBatcher {
     /// Counts a call as in flight.
     pub(crate) fn enter(&self) {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
+        self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a call as finished.
     pub(crate) fn leave(&self) {
-        self.under_way.fetch_sub(1, Ordering::Relaxed);
+        self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Queues a command for the next batch. Returns `None` if the command should be sent alone.
     pub(crate) fn join(&self, shared: &Arc<GroupInner>, command: &Bytes) -> Option<BatchedCall> {
-        if self.under_way.load(Ordering::Relaxed) < CROWD || command.len() > MAX_LEN {
+        if self.in_flight.load(Ordering::Relaxed) < MIN_CALLS || command.len() > MAX_LEN {
             return None;
         }
-        let (reply, told) = oneshot::channel();
+        let (reply, results) = oneshot::channel();
         let mut queue = lock(&self.queue);
-        if queue.apart > 0 {
-            queue.apart -= 1;
+        if queue.bypass > 0 {
+            queue.bypass -= 1;
             return None;
         }
-        if queue.calls.len() >= queue.most {
+        if queue.calls.len() >= queue.max_calls {
             return None;
         }
         let number = queue.next;
@@ -147,18 +147,18 @@ impl CallBatcher {
             reply,
         });
         let enough = queue.calls.len() >= queue.target;
-        let served = std::mem::replace(&mut queue.served, true);
+        let has_sender = std::mem::replace(&mut queue.has_sender, true);
         drop(queue);
-        if !served {
+        if !has_sender {
             let sending = BatchSender {
                 shared: shared.clone(),
                 ended: false,
             };
-            shared.tasks().spawn(gather(sending));
+            shared.tasks().spawn(run_batches(sending));
         } else if enough {
             self.enough.notify_one();
         }
-        Some(BatchedCall { number, told })
+        Some(BatchedCall { number, results })
     }
 
     /// Removes a call from the queue. Returns `false` if the call was already sent.
@@ -193,12 +193,12 @@ impl Default for Queue {
     fn default() -> Self {
         Self {
             calls: Vec::new(),
-            most: MAX_CALLS,
-            apart: 0,
+            max_calls: MAX_CALLS,
+            bypass: 0,
             penalty: 0,
             next: 0,
             target: 0,
-            served: false,
+            has_sender: false,
         }
     }
 }
@@ -206,14 +206,14 @@ impl Default for Queue {
 impl Queue {
     /// Takes the next batch if `target` calls are queued. Otherwise records the target to wait for.
     fn take(&mut self, target: usize) -> Option<Vec<QueuedCall>> {
-        let target = target.min(self.most);
+        let target = target.min(self.max_calls);
         if self.calls.len() < target {
             self.target = target;
             return None;
         }
         // The sender task will check the queue again, so new calls need not notify it.
         self.target = usize::MAX;
-        let rest = self.calls.split_off(self.calls.len().min(self.most));
+        let rest = self.calls.split_off(self.calls.len().min(self.max_calls));
         Some(std::mem::replace(&mut self.calls, rest))
     }
 
@@ -221,11 +221,11 @@ impl Queue {
     /// applied calls, in bytes.
     fn learn(&mut self, calls: usize, applied: usize, returned: usize) {
         // Aim at half the output limit, because later calls may return more.
-        let fit = MAX_APART / 2 * applied.max(1) / returned.max(1);
-        self.most = fit.clamp(CROWD, MAX_CALLS);
-        if applied < calls || fit < CROWD {
+        let fit = MAX_CALLS_OUTPUT / 2 * applied.max(1) / returned.max(1);
+        self.max_calls = fit.clamp(MIN_CALLS, MAX_CALLS);
+        if applied < calls || fit < MIN_CALLS {
             self.penalty = (self.penalty * 2).clamp(FIRST_PENALTY, MAX_PENALTY);
-            self.apart = self.penalty;
+            self.bypass = self.penalty;
         } else {
             self.penalty /= 2;
         }
@@ -233,8 +233,8 @@ impl Queue {
 
     /// If the queue is empty, marks the sender task as stopped and returns `true`.
     fn end(&mut self) -> bool {
-        self.served = !self.calls.is_empty();
-        !self.served
+        self.has_sender = !self.calls.is_empty();
+        !self.has_sender
     }
 }
 
@@ -250,9 +250,9 @@ impl Drop for BatchSender {
     /// itself.
     fn drop(&mut self) {
         if !self.ended {
-            let mut queue = lock(&self.shared.client().joining().queue);
-            queue.served = false;
-            tell_all(std::mem::take(&mut queue.calls), &BatchResult::Alone);
+            let mut queue = lock(&self.shared.client().batcher().queue);
+            queue.has_sender = false;
+            complete_all(std::mem::take(&mut queue.calls), &BatchResult::RetryAlone);
         }
     }
 }
@@ -265,11 +265,11 @@ impl BatchSource for BatchSender {
     const MAX_IN_FLIGHT: usize = 1024;
 
     fn len(&mut self) -> usize {
-        lock(&self.shared.client().joining().queue).calls.len()
+        lock(&self.shared.client().batcher().queue).calls.len()
     }
 
     async fn next(&mut self, target: usize) -> Option<Vec<QueuedCall>> {
-        let next = self.shared.client().joining().next(target).await;
+        let next = self.shared.client().batcher().next(target).await;
         self.ended = next.is_none();
         next
     }
@@ -288,7 +288,7 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
     }
     // Without a leader, each call waits alone and gets its own error.
     if !shared.is_led() {
-        tell_all(calls, &BatchResult::Alone);
+        complete_all(calls, &BatchResult::RetryAlone);
         return 0;
     }
     let len = calls.iter().map(|call| call.command.len()).sum();
@@ -313,54 +313,54 @@ async fn send(shared: Arc<GroupInner>, mut calls: Vec<QueuedCall>) -> usize {
         () = all_gave_up => return 0,
     };
     let (applied, returned) = match outcome {
-        Ok(outputs) => (tell_each(calls, &outputs), outputs.len()),
+        Ok(outputs) => (deliver_outputs(calls, &outputs), outputs.len()),
         Err(error) => {
             debug!(%error, "batch of calls was not applied");
             let joined = match error {
                 GroupError::SessionExpired => BatchResult::Unknown,
                 // A retry is safe: either the batch was not applied, or the group is closed and
                 // nothing can be sent.
-                _ => BatchResult::Alone,
+                _ => BatchResult::RetryAlone,
             };
-            tell_all(calls, &joined);
+            complete_all(calls, &joined);
             (0, 0)
         }
     };
-    lock(&shared.client().joining().queue).learn(called, applied, returned);
+    lock(&shared.client().batcher().queue).learn(called, applied, returned);
     applied
 }
 
-fn tell_all(calls: Vec<QueuedCall>, joined: &BatchResult) {
+fn complete_all(calls: Vec<QueuedCall>, joined: &BatchResult) {
     for call in calls {
-        call.tell(joined.clone());
+        call.complete(joined.clone());
     }
 }
 
 /// Delivers the encoded [`Outputs`] to the calls. Calls without an output retry alone. Returns the
 /// number of applied calls.
-fn tell_each(calls: Vec<QueuedCall>, outputs: &[u8]) -> usize {
+fn deliver_outputs(calls: Vec<QueuedCall>, outputs: &[u8]) -> usize {
     let outputs = match Outputs::decode(outputs) {
         Ok(outputs) => outputs,
         Err(error) => {
             // The calls were applied, but their outputs are unknown.
             warn!(%error, "the answer to a batch of calls cannot be read");
-            tell_all(calls, &BatchResult::Unknown);
+            complete_all(calls, &BatchResult::Unknown);
             return 0;
         }
     };
     let mut outputs = outputs.iter();
     let applied = outputs.len();
     for call in calls {
-        call.tell(match outputs.next() {
+        call.complete(match outputs.next() {
             Some(output) => BatchResult::Applied(output.into()),
-            None => BatchResult::Alone,
+            None => BatchResult::RetryAlone,
         });
     }
     applied
 }
 
 impl QueuedCall {
-    fn tell(self, joined: BatchResult) {
+    fn complete(self, joined: BatchResult) {
         // The caller may have stopped waiting.
         drop(self.reply.send(joined));
     }
@@ -380,18 +380,18 @@ mod tests {
     /// Tries to queue a call of `len` bytes.
     fn join(shared: &Arc<GroupInner>, len: usize) -> Option<BatchedCall> {
         let command = Bytes::from(vec![7; len]);
-        shared.client().joining().join(shared, &command)
+        shared.client().batcher().join(shared, &command)
     }
 
     /// A group with enough calls in flight to enable batching.
     fn crowded(tasks: &Tasks) -> Arc<GroupInner> {
         let shared = shared(tasks);
-        (0..CROWD).for_each(|_| shared.client().joining().enter());
+        (0..MIN_CALLS).for_each(|_| shared.client().batcher().enter());
         shared
     }
 
     #[tokio::test]
-    async fn few_calls_and_long_ones_go_alone() {
+    async fn few_or_large_calls_are_not_batched() {
         let tasks = Tasks::new(tracing::Span::none());
         assert!(join(&shared(&tasks), 1).is_none());
         let shared = crowded(&tasks);
@@ -400,20 +400,20 @@ mod tests {
         let joined = (0..MAX_CALLS + 10).filter_map(|_| join(&shared, 1));
         let joined: Vec<BatchedCall> = joined.collect();
         assert_eq!(joined.len(), MAX_CALLS - 1);
-        shared.client().joining().leave();
-        assert!(shared.client().joining().take_back(&joined[0]));
+        shared.client().batcher().leave();
+        assert!(shared.client().batcher().take_back(&joined[0]));
         assert!(join(&shared, 1).is_none());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn those_who_lack_a_leader_are_told_to_go_alone_and_nothing_stays_behind() {
+    async fn leaderless_calls_retry_alone_and_task_exits() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
         let before = tasks.len();
         for _ in 0..2 {
             let joined = (0..100).filter_map(|_| join(&shared, 1));
-            let told = join_all(joined.collect::<Vec<_>>()).await;
-            assert_eq!(told, vec![BatchResult::Alone; 100]);
+            let results = join_all(joined.collect::<Vec<_>>()).await;
+            assert_eq!(results, vec![BatchResult::RetryAlone; 100]);
             assert_eq!(tasks.len(), before + 1);
             rt::sleep(LINGER * 2).await;
             assert_eq!(tasks.len(), before);
@@ -421,102 +421,111 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_is_taken_back_or_sent() {
+    async fn only_unsent_call_can_be_taken_back() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
-        let joining = shared.client().joining();
+        let batcher = shared.client().batcher();
         let waits: Vec<BatchedCall> = (0..3).filter_map(|_| join(&shared, 1)).collect();
-        assert!(joining.take_back(&waits[1]) && !joining.take_back(&waits[1]));
+        assert!(batcher.take_back(&waits[1]) && !batcher.take_back(&waits[1]));
         // Two calls are queued, and the target is three.
-        assert!(joining.next(3).now_or_never().is_none());
+        assert!(batcher.next(3).now_or_never().is_none());
         let last = join(&shared, 1).unwrap();
-        let batch = joining.next(3).await.unwrap();
+        let batch = batcher.next(3).await.unwrap();
         let numbers: Vec<u64> = batch.iter().map(|call| call.number).collect();
         assert_eq!(numbers, [0, 2, 3]);
-        assert!(!joining.take_back(&waits[0]) && !joining.take_back(&last));
+        assert!(!batcher.take_back(&waits[0]) && !batcher.take_back(&last));
     }
 
     #[tokio::test]
-    async fn a_batch_holds_so_many_calls_and_others_go_alone() {
+    async fn calls_beyond_full_batch_are_sent_alone() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
-        let joining = shared.client().joining();
-        lock(&joining.queue).most = 20;
+        let batcher = shared.client().batcher();
+        lock(&batcher.queue).max_calls = 20;
         let waits: Vec<_> = (0..30).filter_map(|_| join(&shared, 1)).collect();
         assert_eq!(waits.len(), 20);
-        assert_eq!(joining.next(1000).await.unwrap().len(), 20);
+        assert_eq!(batcher.next(1000).await.unwrap().len(), 20);
         assert!(join(&shared, 1).is_some());
     }
 
     /// The results of three calls, given outputs of these lengths. Each output is filled with its
     /// length.
-    fn told(lens: &[usize]) -> Vec<BatchResult> {
+    fn results(lens: &[usize]) -> Vec<BatchResult> {
         let call = |number| {
-            let (reply, told) = oneshot::channel();
+            let (reply, results) = oneshot::channel();
             let command = Bytes::new();
             let call = QueuedCall {
                 number,
                 command,
                 reply,
             };
-            (call, told)
+            (call, results)
         };
-        let (calls, told): (Vec<_>, Vec<_>) = (0..3).map(call).unzip();
+        let (calls, results): (Vec<_>, Vec<_>) = (0..3).map(call).unzip();
         let (mut ends, mut bytes) = (Vec::new(), Vec::new());
         for len in lens {
             bytes.resize(bytes.len() + len, *len as u8);
             ends.push(bytes.len());
         }
         let outputs = Outputs::encode(&ends, &bytes).unwrap();
-        assert_eq!(tell_each(calls, &outputs), lens.len());
-        let told = told.into_iter().map(|mut told| told.try_recv().unwrap());
-        told.collect()
+        assert_eq!(deliver_outputs(calls, &outputs), lens.len());
+        let results = results
+            .into_iter()
+            .map(|mut results| results.try_recv().unwrap());
+        results.collect()
     }
 
     #[test]
-    fn each_call_gets_its_own_output_or_goes_alone() {
+    fn each_call_gets_its_output_or_retries_alone() {
         let applied = |bytes: &[u8]| BatchResult::Applied(bytes.into());
         let each = [applied(&[2, 2]), applied(&[]), applied(&[3, 3, 3])];
-        assert_eq!(told(&[2, 0, 3]), each);
+        assert_eq!(results(&[2, 0, 3]), each);
         assert_eq!(
-            told(&[2]),
-            [applied(&[2, 2]), BatchResult::Alone, BatchResult::Alone]
+            results(&[2]),
+            [
+                applied(&[2, 2]),
+                BatchResult::RetryAlone,
+                BatchResult::RetryAlone
+            ]
         );
-        assert_eq!(told(&[]), [const { BatchResult::Alone }; 3]);
+        assert_eq!(results(&[]), [const { BatchResult::RetryAlone }; 3]);
     }
 
     #[test]
-    fn batches_are_as_large_as_what_they_return_allows() {
+    fn batch_size_adapts_to_output_size() {
         let mut queue = Queue::default();
         queue.learn(1024, 1024, 1024);
-        assert_eq!((queue.most, queue.apart), (MAX_CALLS, 0));
+        assert_eq!((queue.max_calls, queue.bypass), (MAX_CALLS, 0));
         queue.learn(100, 100, 100 * 1024);
-        assert_eq!((queue.most, queue.apart), (128, 0));
+        assert_eq!((queue.max_calls, queue.bypass), (128, 0));
         // Tiny batches gain little, and partly applied batches waste work. Both increase the
         // back-off.
-        queue.learn(4, 4, MAX_APART);
-        assert_eq!((queue.most, queue.apart), (CROWD, FIRST_PENALTY));
+        queue.learn(4, 4, MAX_CALLS_OUTPUT);
+        assert_eq!((queue.max_calls, queue.bypass), (MIN_CALLS, FIRST_PENALTY));
         queue.learn(4, 3, 0);
-        assert_eq!((queue.most, queue.apart), (MAX_CALLS, FIRST_PENALTY * 2));
+        assert_eq!(
+            (queue.max_calls, queue.bypass),
+            (MAX_CALLS, FIRST_PENALTY * 2)
+        );
     }
 
     #[tokio::test]
-    async fn after_a_batch_that_was_cut_short_calls_go_alone_for_a_while() {
+    async fn partial_batch_suspends_batching() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
-        lock(&shared.client().joining().queue).learn(2, 1, 1);
+        lock(&shared.client().batcher().queue).learn(2, 1, 1);
         assert!((0..FIRST_PENALTY).all(|_| join(&shared, 1).is_none()));
         assert!(join(&shared, 1).is_some());
     }
 
     #[tokio::test]
-    async fn those_who_wait_when_the_network_stops_are_told_so() {
+    async fn shutdown_releases_queued_calls() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = crowded(&tasks);
         let waits: Vec<_> = (0..20).filter_map(|_| join(&shared, 1)).collect();
         tasks.cancel();
         tasks.wait().await;
-        assert_eq!(join_all(waits).await, vec![BatchResult::Alone; 20]);
-        assert!(!lock(&shared.client().joining().queue).served);
+        assert_eq!(join_all(waits).await, vec![BatchResult::RetryAlone; 20]);
+        assert!(!lock(&shared.client().batcher().queue).has_sender);
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{remote::Remote, route::LeaderRoute, session::ClientSession};
+use super::{remote::ViaMember, route::LeaderRoute, session::ClientSession};
 use crate::{
     discovery::Discovery,
     groups::{
@@ -61,13 +61,13 @@ pub(crate) struct RecoveryRequests {
 }
 
 /// Counts as a waiting recovery request until it is dropped.
-struct Asking<'a> {
+struct RecoveryWaiter<'a> {
     asked: &'a watch::Sender<RecoveryRequests>,
     /// The number of results that were published before this request.
     seen: u64,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> RecoveryWaiter<'a> {
     fn new(asked: &'a watch::Sender<RecoveryRequests>) -> Self {
         let mut seen = 0;
         asked.send_modify(|asked| {
@@ -78,7 +78,7 @@ impl<'a> Asking<'a> {
     }
 }
 
-impl Drop for Asking<'_> {
+impl Drop for RecoveryWaiter<'_> {
     fn drop(&mut self) {
         self.asked.send_modify(|asked| {
             // An answered request has already been removed from the count.
@@ -175,7 +175,7 @@ impl GroupInner {
     }
 
     /// Whether calls fail immediately in this status instead of waiting.
-    pub(crate) fn is_shut(&self, status: &GroupStatus) -> bool {
+    pub(crate) fn rejects_calls(&self, status: &GroupStatus) -> bool {
         match &status.unavailable {
             Some(
                 Unavailable::Storage { .. }
@@ -259,18 +259,18 @@ impl GroupInner {
     }
 
     /// On a client, sets or clears the route through the serving member.
-    pub(crate) fn serve_by(&self, remote: Option<&Arc<Remote>>) {
+    pub(crate) fn serve_by(&self, remote: Option<&Arc<ViaMember>>) {
         self.route.send_if_modified(|current| {
             let Ok(known) = current else {
                 return false;
             };
             let same = match (&*known, remote) {
                 (None, None) => true,
-                (Some(LeaderRoute::Remote(known)), Some(remote)) => Arc::ptr_eq(known, remote),
+                (Some(LeaderRoute::ViaMember(known)), Some(remote)) => Arc::ptr_eq(known, remote),
                 _ => false,
             };
             if !same {
-                *known = remote.cloned().map(LeaderRoute::Remote);
+                *known = remote.cloned().map(LeaderRoute::ViaMember);
             }
             !same
         });
@@ -355,7 +355,7 @@ impl GroupInner {
             Ok(_) => {}
         }
         let mut asked = self.asked.subscribe();
-        let asking = Asking::new(&self.asked);
+        let asking = RecoveryWaiter::new(&self.asked);
         let answered = asked.wait_for(|asked| asked.answered.0 > asking.seen);
         match rt::timeout(RECOVERY, answered).await {
             Ok(Ok(asked)) => asked.answered.1.clone().map_or(Ok(()), Err),

@@ -36,7 +36,7 @@ use crate::{
 /// Capacity of the send queue. Further requests wait for room.
 const BACKLOG: usize = 1024;
 /// Capacity that the write buffer retains between writes: 16 KiB.
-const KEPT: usize = 16 * 1024;
+const RETAINED_CAPACITY: usize = 16 * 1024;
 /// Approximate maximum size of one write: 64 KiB.
 pub(crate) const WRITE: usize = 64 * 1024;
 
@@ -106,7 +106,7 @@ struct PendingRequests {
 impl PendingRequests {
     /// Whether more than one caller waits for the result of an item. Callers that already have
     /// their result do not count.
-    fn are_several(&self) -> bool {
+    fn has_several_waiters(&self) -> bool {
         let waiting = self.submitted.values().rev();
         waiting.filter(|reply| !reply.is_closed()).nth(1).is_some()
     }
@@ -117,7 +117,7 @@ impl LeaderClient {
     /// the watch channel.
     pub(crate) fn start(
         halves: Halves,
-        standing: watch::Sender<Option<GroupStatusUpdate>>,
+        status_updates: watch::Sender<Option<GroupStatusUpdate>>,
         tasks: &Tasks,
     ) -> Self {
         let (requests, queue) = mpsc::channel(BACKLOG);
@@ -129,13 +129,13 @@ impl LeaderClient {
         let Link { tx, rx } = Link::<Request, Response>::resume(halves, wire::MAX_FRAME);
         // Created outside the task, so that requests fail even if the task is cancelled before it
         // runs.
-        let guard = Guard(waiting);
+        let guard = FailOnDrop(waiting);
         tasks.spawn(async move {
             let guard = guard;
             let mut half = tx.into_half();
             let mut queue = queue;
             let sent = send(&mut half, &mut queue, &guard.0);
-            let received = receive(rx, &guard.0, &standing);
+            let received = receive(rx, &guard.0, &status_updates);
             tokio::select! {
                 biased;
                 result = received => debug!(?result, "stream to the leader closed"),
@@ -151,8 +151,8 @@ impl LeaderClient {
 
     /// Asks the leader to apply an item.
     pub(crate) async fn submit(&self, item: Item) -> SubmitResult {
-        let told = self.send(item).await?;
-        told.await.unwrap_or(Err(SubmitError::Unknown))
+        let receiver = self.send(item).await?;
+        receiver.await.unwrap_or(Err(SubmitError::Unknown))
     }
 
     /// Queues an item and returns the receiver for its result. If the future is dropped before it
@@ -192,7 +192,7 @@ impl LeaderClient {
         kind: impl Fn(&mut PendingRequests) -> &mut PendingReply<T>,
         request: impl FnOnce(u64) -> Request,
     ) -> Result<oneshot::Receiver<Result<T, SubmitError>>, SubmitError> {
-        let (reply, told) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         const UNSENT: SubmitError = SubmitError::NotLeader { leader: None };
         // Reserve room first, so that a call that is cancelled while it waits leaves no request
         // behind.
@@ -215,7 +215,7 @@ impl LeaderClient {
             id
         };
         room.send(request(id));
-        Ok(told)
+        Ok(receiver)
     }
 }
 
@@ -223,9 +223,9 @@ impl LeaderClient {
 type PendingReply<T> = BTreeMap<u64, oneshot::Sender<Result<T, SubmitError>>>;
 
 /// Fails all pending requests when it is dropped.
-struct Guard(Arc<Mutex<PendingRequests>>);
+struct FailOnDrop(Arc<Mutex<PendingRequests>>);
 
-impl Drop for Guard {
+impl Drop for FailOnDrop {
     fn drop(&mut self) {
         let mut waiting = lock(&self.0);
         waiting.closed = true;
@@ -242,7 +242,7 @@ async fn send(
 ) -> Result<(), LinkError> {
     let mut bytes = Vec::new();
     while let Some(first) = queue.recv().await {
-        if lock(waiting).are_several() {
+        if lock(waiting).has_several_waiters() {
             // Callers that were answered together call again together, so let all runnable callers
             // enqueue first.
             tokio::task::yield_now().await;
@@ -255,7 +255,7 @@ async fn send(
             wire::encode_frame_onto(&next, wire::MAX_FRAME, &mut bytes)?;
         }
         half.write_all(&bytes).await?;
-        emptied(&mut bytes);
+        reset_buffer(&mut bytes);
     }
     Ok(())
 }
@@ -263,7 +263,7 @@ async fn send(
 async fn receive(
     mut rx: LinkReceiver<Response>,
     waiting: &Mutex<PendingRequests>,
-    standing: &watch::Sender<Option<GroupStatusUpdate>>,
+    status_updates: &watch::Sender<Option<GroupStatusUpdate>>,
 ) -> Result<(), LinkError> {
     // Send errors are ignored, because a caller may have stopped waiting.
     while let Some(response) = rx.recv().await? {
@@ -283,16 +283,16 @@ async fn receive(
                     drop(reply.send(result));
                 }
             }
-            Response::Standing(now) => drop(standing.send_replace(Some(now))),
+            Response::Standing(now) => drop(status_updates.send_replace(Some(now))),
         }
     }
     Ok(())
 }
 
 /// Clears a write buffer for reuse, and frees any excess capacity.
-pub(crate) fn emptied(bytes: &mut Vec<u8>) {
+pub(crate) fn reset_buffer(bytes: &mut Vec<u8>) {
     bytes.clear();
-    bytes.shrink_to(KEPT);
+    bytes.shrink_to(RETAINED_CAPACITY);
 }
 
 #[cfg(test)]
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_waiting_for_room_has_not_asked() {
+    async fn cancelled_request_is_not_sent() {
         let (requests, mut queue) = mpsc::channel(1);
         let forwarding = LeaderClient {
             requests,

@@ -15,7 +15,7 @@ use super::{
     call_batcher::{BatchResult, BatchedCall},
     group_inner::GroupInner,
     route::LeaderRoute,
-    session::{ClientSession, SequenceSlot, known, or_unavailable, pause, usable},
+    session::{ClientSession, SequenceSlot, current_route, or_unavailable, pause, wait_for_route},
 };
 use crate::{
     groups::{
@@ -37,14 +37,14 @@ pub(crate) struct PendingCommand {
     count: u32,
     commands: Bytes,
     /// Whether the commands come from several calls and are independent of each other.
-    apart: bool,
+    independent: bool,
     /// Whether the in-flight permits have been acquired.
-    acquire_permits: bool,
+    has_permits: bool,
     /// Whether the item is waiting for room in the send queue, or was when the wait was cancelled.
     queues: bool,
     stage: Stage,
     /// The sequence number that identifies the item. Allocated just before the first send.
-    place: Option<SequenceSlot>,
+    slot: Option<SequenceSlot>,
     sends: u64,
     /// A command and a voter that does not know it, as reported by a leader on a retry.
     unsupported: Option<Box<(u64, PeerId)>>,
@@ -53,7 +53,7 @@ pub(crate) struct PendingCommand {
 #[derive(Debug)]
 enum Stage {
     /// The command is part of a batch of calls.
-    Joined(BatchedCall),
+    Batched(BatchedCall),
     /// The item must be sent or resent.
     Due,
     Sent(InFlight),
@@ -75,7 +75,7 @@ impl PendingCommand {
         shared: Arc<GroupInner>,
         count: u32,
         commands: Bytes,
-        apart: bool,
+        independent: bool,
     ) -> Result<Self, GroupError> {
         let len = commands.len();
         if len > MAX_ITEM {
@@ -85,18 +85,18 @@ impl PendingCommand {
                 unit: "bytes",
             });
         }
-        if !apart {
-            shared.client().joining().enter();
+        if !independent {
+            shared.client().batcher().enter();
         }
         Ok(Self {
             shared,
             count,
             commands,
-            apart,
-            acquire_permits: false,
+            independent,
+            has_permits: false,
             queues: false,
             stage: Stage::Due,
-            place: None,
+            slot: None,
             sends: 0,
             unsupported: None,
         })
@@ -107,9 +107,9 @@ impl PendingCommand {
         let mut execution = Self::new(shared, 1, command)?;
         let (shared, command) = (&execution.shared, &execution.commands);
         if shared.is_led()
-            && let Some(wait) = shared.client().joining().join(shared, command)
+            && let Some(wait) = shared.client().batcher().join(shared, command)
         {
-            execution.stage = Stage::Joined(wait);
+            execution.stage = Stage::Batched(wait);
         }
         Ok(execution)
     }
@@ -127,75 +127,76 @@ impl PendingCommand {
     /// for a batch is removed from that queue.
     pub(crate) fn is_sent(&mut self) -> bool {
         match &self.stage {
-            Stage::Joined(wait) if self.shared.client().joining().take_back(wait) => {
+            Stage::Batched(wait) if self.shared.client().batcher().take_back(wait) => {
                 self.stage = Stage::Due;
                 false
             }
-            Stage::Joined(_) => true,
+            Stage::Batched(_) => true,
             _ => self.sends > 0,
         }
     }
 
     /// Whether back-pressure was holding the commands when the wait was cancelled.
     pub(crate) fn waits_for_room(&self) -> bool {
-        !self.acquire_permits || self.queues
+        !self.has_permits || self.queues
     }
 
     /// Waits until the local replica has applied the commands, and returns their outputs. Must not
     /// be called again after it returns.
     pub(crate) async fn outcome(&mut self) -> Result<Blob, GroupError> {
-        if let Stage::Joined(wait) = &mut self.stage {
+        if let Stage::Batched(wait) = &mut self.stage {
             let joined = wait.await;
             self.stage = Stage::Due;
             match joined {
                 BatchResult::Applied(outputs) => return Ok(outputs),
-                BatchResult::Alone => {}
+                BatchResult::RetryAlone => {}
                 BatchResult::Unknown => return Err(GroupError::SessionExpired),
                 BatchResult::Ended => return Err(self.shared.gone()),
             }
         }
-        if !self.acquire_permits {
+        if !self.has_permits {
             let client = self.shared.client();
-            let mut acquire_permits =
-                pin!(client.acquire_permits(&self.shared, self.commands.len()));
-            match acquire_permits.as_mut().now_or_never() {
-                Some(acquire_permits) => acquire_permits?,
+            let mut acquire = pin!(client.acquire_permits(&self.shared, self.commands.len()));
+            match acquire.as_mut().now_or_never() {
+                Some(acquire) => acquire?,
                 // Fail the batch, so that each call waits for permits on its own.
-                None if self.apart => return Err(GroupError::Busy),
-                None => acquire_permits.await?,
+                None if self.independent => return Err(GroupError::Busy),
+                None => acquire.await?,
             }
-            self.acquire_permits = true;
+            self.has_permits = true;
         }
         let mut routes = self.shared.routes();
         loop {
-            let goes_on = match &mut self.stage {
+            let progressed = match &mut self.stage {
                 Stage::Applied(at, outputs) => {
-                    self.shared.progress().reach(at.index).await;
+                    self.shared.progress().wait_for(at.index).await;
                     return Ok(std::mem::take(outputs));
                 }
-                Stage::Sent(under_way) => {
-                    let fate = under_way.await;
-                    self.judge(fate)?
+                Stage::Sent(in_flight) => {
+                    let result = in_flight.await;
+                    self.on_result(result)?
                 }
-                Stage::Due | Stage::Joined(_) => {
-                    let route = match known(&mut routes) {
+                Stage::Due | Stage::Batched(_) => {
+                    let route = match current_route(&mut routes) {
                         Some(route) => route,
                         // A sent item may still be applied, so keep waiting even if the local log
                         // is unavailable.
-                        None if self.sends > 0 => usable(&self.shared, &mut routes).boxed().await?,
+                        None if self.sends > 0 => {
+                            wait_for_route(&self.shared, &mut routes).boxed().await?
+                        }
                         // Fail the batch, so that each call gets its own error.
-                        None if self.apart => {
+                        None if self.independent => {
                             return Err(GroupError::Unavailable(Unavailable::NoLeader));
                         }
                         None => {
-                            let route = usable(&self.shared, &mut routes);
+                            let route = wait_for_route(&self.shared, &mut routes);
                             or_unavailable(&self.shared, route).boxed().await??
                         }
                     };
                     self.send(&route).await?
                 }
             };
-            if !goes_on {
+            if !progressed {
                 pause(&mut routes).boxed().await;
             }
         }
@@ -203,8 +204,8 @@ impl PendingCommand {
 
     /// Makes one attempt to send the item. Returns `false` if a retry is needed.
     async fn send(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
-        if !self.is_placed(route.charter_id())? {
-            self.place = ClientSession::place(&self.shared, route).await?;
+        if !self.has_slot(route.charter_id())? {
+            self.slot = ClientSession::slot(&self.shared, route).await?;
         }
         let Some(item) = self.item() else {
             return Ok(false);
@@ -220,18 +221,18 @@ impl PendingCommand {
         };
         self.sends += 1;
         match sent {
-            Ok(under_way) => {
-                self.stage = Stage::Sent(under_way);
+            Ok(in_flight) => {
+                self.stage = Stage::Sent(in_flight);
                 Ok(true)
             }
-            Err(failed) => self.judge(Err(failed)),
+            Err(failed) => self.on_result(Err(failed)),
         }
     }
 
     /// Whether the item has a sequence number in a session of this charter.
-    fn is_placed(&self, charter_id: CharterId) -> Result<bool, GroupError> {
-        match &self.place {
-            Some(place) if place.charter_id() == charter_id => Ok(true),
+    fn has_slot(&self, charter_id: CharterId) -> Result<bool, GroupError> {
+        match &self.slot {
+            Some(slot) if slot.charter_id() == charter_id => Ok(true),
             // A sequence number from one charter means nothing under another, so a retry is unsafe.
             Some(_) if self.sends > 0 => Err(GroupError::SessionExpired),
             _ => Ok(false),
@@ -239,12 +240,12 @@ impl PendingCommand {
     }
 
     fn item(&self) -> Option<Item> {
-        let request = self.place.as_ref()?.request();
+        let request = self.slot.as_ref()?.request();
         if self.unsupported.is_some() {
             return Some(Item::Withdraw { request });
         }
         let (count, commands) = (self.count, self.commands.clone());
-        Some(match self.apart {
+        Some(match self.independent {
             true => Item::Calls {
                 request,
                 count,
@@ -259,13 +260,13 @@ impl PendingCommand {
     }
 
     /// Handles the result of an attempt. Returns `false` if a retry is needed.
-    fn judge(&mut self, fate: SubmitResult) -> Result<bool, GroupError> {
+    fn on_result(&mut self, result: SubmitResult) -> Result<bool, GroupError> {
         let first = self.sends == 1;
         self.stage = Stage::Due;
-        match fate {
+        match result {
             Ok((at, reply)) => match reply {
                 ItemReply::Applied(outputs) => {
-                    self.place = None;
+                    self.slot = None;
                     self.stage = Stage::Applied(at, outputs);
                     return Ok(true);
                 }
@@ -274,8 +275,8 @@ impl PendingCommand {
                 }
                 ItemReply::Superseded => return Err(GroupError::Superseded),
                 ItemReply::Expired => {
-                    if let Some(place) = self.place.take() {
-                        place.forget();
+                    if let Some(slot) = self.slot.take() {
+                        slot.forget();
                     }
                     if !first {
                         return Err(GroupError::SessionExpired);
@@ -314,10 +315,10 @@ impl PendingCommand {
 
 impl Drop for PendingCommand {
     fn drop(&mut self) {
-        if !self.apart {
-            self.shared.client().joining().leave();
+        if !self.independent {
+            self.shared.client().batcher().leave();
         }
-        if self.acquire_permits {
+        if self.has_permits {
             self.shared.client().release_permits(self.commands.len());
         }
     }
@@ -345,22 +346,22 @@ mod tests {
     /// A command that has a sequence number in a session.
     fn placed(tasks: &Tasks) -> PendingCommand {
         let shared = shared(tasks);
-        let place = shared
+        let slot = shared
             .client()
             .opened(&shared, CharterId::from_bytes([1; 16]), SessionId(1));
         let mut execution = execution(&shared);
-        execution.place = place;
+        execution.slot = slot;
         execution
     }
 
     /// Simulates one attempt with the given result.
-    fn sent(execution: &mut PendingCommand, fate: SubmitResult) -> Result<bool, GroupError> {
+    fn sent(execution: &mut PendingCommand, result: SubmitResult) -> Result<bool, GroupError> {
         execution.sends += 1;
-        execution.judge(fate)
+        execution.on_result(result)
     }
 
     #[tokio::test]
-    async fn what_is_superseded_takes_no_commands() {
+    async fn superseded_group_rejects_commands() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = shared(&tasks);
         shared.end(CloseReason::Superseded);
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_supported_any_more_is_withdrawn_if_it_was_sent_before() {
+    async fn unsupported_retry_is_withdrawn() {
         let tasks = Tasks::new(tracing::Span::none());
         let unsupported = || SubmitError::Unsupported {
             command: 7,
@@ -386,7 +387,7 @@ mod tests {
         // the first attempt was applied.
         let lost = || {
             let mut execution = placed(&tasks);
-            let request = execution.place.as_ref().unwrap().request();
+            let request = execution.slot.as_ref().unwrap().request();
             for failed in [SubmitError::Unknown, unsupported(), SubmitError::Unknown] {
                 assert!(!sent(&mut execution, Err(failed)).unwrap());
             }
@@ -407,18 +408,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_waiting_leaves_it_where_it_is() {
+    async fn cancelled_wait_resumes_at_same_stage() {
         let tasks = Tasks::new(tracing::Span::none());
         let mut execution = placed(&tasks);
-        let request = execution.place.as_ref().unwrap().request();
-        let (tell, told) = tokio::sync::oneshot::channel();
-        let told: ResultReceiver = told;
-        (execution.sends, execution.stage) = (1, Stage::Sent(told.into()));
+        let request = execution.slot.as_ref().unwrap().request();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let receiver: ResultReceiver = receiver;
+        (execution.sends, execution.stage) = (1, Stage::Sent(receiver.into()));
         let outputs = Blob::from(&b"!"[..]);
         let at = LogId { term: 1, index: 9 };
         assert!(execution.outcome().now_or_never().is_none());
         assert!(execution.is_sent());
-        tell.send(Ok((at, ItemReply::Applied(outputs.clone()))))
+        sender
+            .send(Ok((at, ItemReply::Applied(outputs.clone()))))
             .unwrap();
         // The leader has applied the command, but the local replica has not.
         assert!(execution.outcome().now_or_never().is_none());
@@ -430,9 +432,9 @@ mod tests {
 
         // A lost item is resent unchanged, whichever wait resumes it.
         let mut lost = placed(&tasks);
-        let (tell, told) = tokio::sync::oneshot::channel::<SubmitResult>();
-        (lost.sends, lost.stage) = (1, Stage::Sent(told.into()));
-        drop(tell);
+        let (sender, receiver) = tokio::sync::oneshot::channel::<SubmitResult>();
+        (lost.sends, lost.stage) = (1, Stage::Sent(receiver.into()));
+        drop(sender);
         assert!(lost.outcome().now_or_never().is_none());
         assert!(matches!(lost.stage, Stage::Due) && lost.is_sent());
         let commands = Item::Commands {
@@ -444,21 +446,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_sent_under_one_charter_is_not_sent_under_another() {
+    async fn sent_command_is_not_resent_under_new_charter() {
         let tasks = Tasks::new(tracing::Span::none());
         let (one, other) = (
             CharterId::from_bytes([1; 16]),
             CharterId::from_bytes([2; 16]),
         );
         let mut execution = placed(&tasks);
-        assert!(execution.is_placed(one).unwrap());
-        assert!(!execution.is_placed(other).unwrap());
+        assert!(execution.has_slot(one).unwrap());
+        assert!(!execution.has_slot(other).unwrap());
         let not_applied = SubmitError::NotLeader { leader: None };
         assert!(!sent(&mut execution, Err(not_applied)).unwrap());
-        assert!(!execution.is_placed(other).unwrap());
+        assert!(!execution.has_slot(other).unwrap());
         assert!(!sent(&mut execution, Err(SubmitError::Unknown)).unwrap());
-        assert!(execution.is_placed(one).unwrap());
-        let refused = execution.is_placed(other);
+        assert!(execution.has_slot(one).unwrap());
+        let refused = execution.has_slot(other);
         assert!(
             matches!(refused, Err(GroupError::SessionExpired)),
             "{refused:?}"
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_given_back() {
+    async fn drop_releases_permits() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = shared(&tasks);
         // Counts the commands of `len` bytes that get permits.
@@ -476,7 +478,7 @@ mod tests {
                 let commands = Bytes::from(vec![0; len]);
                 let mut execution = PendingCommand::new(shared.clone(), 1, commands).unwrap();
                 assert!(execution.outcome().now_or_never().is_none());
-                if !execution.acquire_permits {
+                if !execution.has_permits {
                     return all.len();
                 }
                 all.push(execution);
@@ -489,7 +491,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_small() {
+    async fn command_and_future_stay_small() {
         let tasks = Tasks::new(tracing::Span::none());
         let mut execution = execution(&shared(&tasks));
         let (held, waits) = (size_of_val(&execution), size_of_val(&execution.outcome()));

@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 
 use super::{
     leader_client::LeaderClient,
-    remote::{Answered, Remote},
+    remote::{Answered, ViaMember},
 };
 use crate::{
     groups::{
@@ -38,22 +38,22 @@ const MAX_HEADER: usize = 1024;
 #[derive(Clone)]
 pub(crate) enum LeaderRoute {
     /// This member is the leader.
-    Here(Arc<Replica>),
+    Local(Arc<Replica>),
     /// Another member is the leader.
-    There(Arc<PeerRoute>),
+    Peer(Arc<PeerRoute>),
     /// This node is a client, and a member forwards its requests.
-    Remote(Arc<Remote>),
+    ViaMember(Arc<ViaMember>),
 }
 
 /// A route that is ready to accept items.
 #[derive(Debug)]
 pub(crate) enum OpenRoute<'r> {
     /// To the local proposer.
-    Here(&'r Replica),
+    Local(&'r Replica),
     /// To the proposer of another member.
-    There(&'r PeerRoute, LeaderClient),
+    Peer(&'r PeerRoute, LeaderClient),
     /// To a member that forwards the items.
-    Remote(&'r Arc<Remote>),
+    ViaMember(&'r Arc<ViaMember>),
 }
 
 /// The route to a leader on another node.
@@ -68,13 +68,13 @@ pub(crate) struct PeerRoute {
 }
 
 impl LeaderRoute {
-    pub(crate) fn there(
+    pub(crate) fn peer_route(
         local_member: Arc<LocalMember>,
         charter_id: CharterId,
         leader: MemberId,
         tasks: &Tasks,
     ) -> Self {
-        Self::There(Arc::new(PeerRoute {
+        Self::Peer(Arc::new(PeerRoute {
             local_member,
             charter_id,
             leader,
@@ -86,25 +86,25 @@ impl LeaderRoute {
     /// Fails all pending requests on this route. The connection to a dead leader would take seconds
     /// to time out.
     pub(crate) fn close(&self) {
-        if let Self::There(there) = self {
-            there.tasks.cancel();
+        if let Self::Peer(peer_route) = self {
+            peer_route.tasks.cancel();
         }
     }
 
     pub(crate) fn charter_id(&self) -> CharterId {
         match self {
-            Self::Here(replica) => replica.charter_id(),
-            Self::There(there) => there.charter_id,
-            Self::Remote(remote) => remote.charter_id(),
+            Self::Local(replica) => replica.charter_id(),
+            Self::Peer(peer_route) => peer_route.charter_id,
+            Self::ViaMember(remote) => remote.charter_id(),
         }
     }
 
     /// The far end of the route: the leader or, on a client, the serving member.
     pub(crate) fn leader(&self) -> MemberId {
         match self {
-            Self::Here(replica) => replica.me(),
-            Self::There(there) => there.leader,
-            Self::Remote(remote) => remote.member(),
+            Self::Local(replica) => replica.me(),
+            Self::Peer(peer_route) => peer_route.leader,
+            Self::ViaMember(remote) => remote.member(),
         }
     }
 
@@ -116,18 +116,18 @@ impl LeaderRoute {
     /// Opens the route's stream if needed.
     pub(crate) async fn opened(&self) -> Result<OpenRoute<'_>, SubmitError> {
         Ok(match self {
-            Self::Here(replica) => OpenRoute::Here(replica),
-            Self::There(there) => OpenRoute::There(there, there.forwarding().await?),
-            Self::Remote(remote) => OpenRoute::Remote(remote),
+            Self::Local(replica) => OpenRoute::Local(replica),
+            Self::Peer(peer_route) => OpenRoute::Peer(peer_route, peer_route.forwarding().await?),
+            Self::ViaMember(remote) => OpenRoute::ViaMember(remote),
         })
     }
 
     /// Sends a query to the serving member. Only for clients.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
         match self {
-            Self::Remote(remote) => remote.query(query).await,
+            Self::ViaMember(remote) => remote.query(query).await,
             // A member answers queries from its own state.
-            Self::Here(_) | Self::There(_) => Err(SubmitError::Malformed),
+            Self::Local(_) | Self::Peer(_) => Err(SubmitError::Malformed),
         }
     }
 
@@ -135,10 +135,10 @@ impl LeaderRoute {
     /// read.
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match self {
-            Self::Here(replica) => replica.read_index().await,
-            Self::There(there) => there.forwarding().await?.read().await,
+            Self::Local(replica) => replica.read_index().await,
+            Self::Peer(peer_route) => peer_route.forwarding().await?.read().await,
             // A client has no state to read.
-            Self::Remote(_) => Err(SubmitError::Malformed),
+            Self::ViaMember(_) => Err(SubmitError::Malformed),
         }
     }
 }
@@ -148,16 +148,16 @@ impl OpenRoute<'_> {
     /// is not sent.
     pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
         match self {
-            Self::Here(replica) => replica.send(item).await,
-            Self::There(there, forwarding) => {
-                let expected = item.request().map(|request| there.expect(request));
-                let told = forwarding.send(item).await?;
+            Self::Local(replica) => replica.send(item).await,
+            Self::Peer(peer_route, forwarding) => {
+                let expected = item.request().map(|request| peer_route.expect(request));
+                let channel_end = forwarding.send(item).await?;
                 Ok(match expected {
-                    Some(expected) => InFlight::Forwarded(told, expected),
-                    None => InFlight::Proposed(told),
+                    Some(expected) => InFlight::Forwarded(channel_end, expected),
+                    None => InFlight::Proposed(channel_end),
                 })
             }
-            Self::Remote(remote) => Ok(InFlight::Passed(remote.submit(item))),
+            Self::ViaMember(remote) => Ok(InFlight::Passed(remote.submit(item))),
         }
     }
 }
@@ -206,8 +206,8 @@ impl PeerRoute {
         };
         let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
-        let (told, _) = watch::channel(None);
-        Ok(LeaderClient::start(halves, told, &self.tasks))
+        let (channel_end, _) = watch::channel(None);
+        Ok(LeaderClient::start(halves, channel_end, &self.tasks))
     }
 }
 

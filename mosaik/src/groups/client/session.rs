@@ -53,9 +53,9 @@ pub(crate) struct ClientSession {
     session: Mutex<Session>,
     /// Held while a session is being opened.
     opening: Arc<Turn<()>>,
-    under_way: Semaphore,
+    in_flight: Semaphore,
     kib: Semaphore,
-    joining: CallBatcher,
+    batcher: CallBatcher,
 }
 
 #[derive(Debug, Default)]
@@ -72,9 +72,9 @@ impl Default for ClientSession {
         Self {
             session: Mutex::default(),
             opening: Arc::default(),
-            under_way: Semaphore::new(MAX_IN_FLIGHT),
+            in_flight: Semaphore::new(MAX_IN_FLIGHT),
             kib: Semaphore::new(MAX_KIB as usize),
-            joining: CallBatcher::default(),
+            batcher: CallBatcher::default(),
         }
     }
 }
@@ -128,20 +128,20 @@ impl ClientSession {
         shared: &GroupInner,
         bytes: usize,
     ) -> Result<(), GroupError> {
-        let place = acquire(shared, &self.under_way, 1).await?;
+        let slot = acquire(shared, &self.in_flight, 1).await?;
         let room = acquire(shared, &self.kib, kib(bytes)).await?;
-        place.forget();
+        slot.forget();
         room.forget();
         Ok(())
     }
 
     pub(crate) fn release_permits(&self, bytes: usize) {
-        self.under_way.add_permits(1);
+        self.in_flight.add_permits(1);
         self.kib.add_permits(kib(bytes) as usize);
     }
 
-    pub(crate) fn joining(&self) -> &CallBatcher {
-        &self.joining
+    pub(crate) fn batcher(&self) -> &CallBatcher {
+        &self.batcher
     }
 
     /// Waits until this replica can serve a linearizable read.
@@ -160,15 +160,15 @@ impl ClientSession {
     async fn committed(shared: &Arc<GroupInner>) -> Result<Option<u64>, GroupError> {
         let mut routes = shared.routes();
         loop {
-            let route = match or_unavailable(shared, usable(shared, &mut routes)).await? {
+            let route = match or_unavailable(shared, wait_for_route(shared, &mut routes)).await? {
                 // This replica has applied the entry that ended the charter, and no command is
                 // applied after that entry.
                 Err(GroupError::Superseded) => return Ok(None),
                 route => route?,
             };
             let found = match &route {
-                LeaderRoute::Here(replica) => replica.read_index().await,
-                LeaderRoute::There(_) | LeaderRoute::Remote(_) => shared.reads().index().await,
+                LeaderRoute::Local(replica) => replica.read_index().await,
+                LeaderRoute::Peer(_) | LeaderRoute::ViaMember(_) => shared.reads().index().await,
             };
             match found {
                 Ok(index) => return Ok(index),
@@ -194,7 +194,7 @@ impl ClientSession {
         }
         let mut routes = shared.routes();
         loop {
-            let route = or_unavailable(shared, usable(shared, &mut routes)).await??;
+            let route = or_unavailable(shared, wait_for_route(shared, &mut routes)).await??;
             match route.query(query.clone()).await {
                 Ok(answered) => return Ok(answered),
                 Err(failed) => {
@@ -220,12 +220,12 @@ impl ClientSession {
 
     /// Allocates a sequence number, and opens a session first if needed. Returns `None` if the
     /// leader did not open a session.
-    pub(crate) async fn place(
+    pub(crate) async fn slot(
         shared: &Arc<GroupInner>,
         route: &LeaderRoute,
     ) -> Result<Option<SequenceSlot>, GroupError> {
         match shared.client().allocate(shared, route.charter_id()) {
-            Some(place) => Ok(Some(place)),
+            Some(slot) => Ok(Some(slot)),
             None => Self::open(shared, route).boxed().await,
         }
     }
@@ -237,26 +237,26 @@ impl ClientSession {
         route: &LeaderRoute,
     ) -> Result<Option<SequenceSlot>, GroupError> {
         let turn = shared.client().opening.clone().lock_owned().await;
-        if let Some(place) = shared.client().allocate(shared, route.charter_id()) {
-            return Ok(Some(place));
+        if let Some(slot) = shared.client().allocate(shared, route.charter_id()) {
+            return Ok(Some(slot));
         }
         // Open the session in a task. Otherwise, a cancelled call would leave an orphaned session
         // in the group.
-        let (told, opened) = oneshot::channel();
-        let (opening, way) = (shared.clone(), route.clone());
+        let (sender, opened) = oneshot::channel();
+        let (opening, task_route) = (shared.clone(), route.clone());
         shared.tasks().spawn(async move {
             let _turn = turn;
             let open = Item::Open {
                 peer: opening.peer(),
             };
-            let opened = way.submit(open).await;
+            let opened = task_route.submit(open).await;
             if let Ok((_, ItemReply::Opened(id))) = opened {
                 *lock(&opening.client().session) = Session {
-                    id: Some((way.charter_id(), id)),
+                    id: Some((task_route.charter_id(), id)),
                     ..Session::default()
                 };
             }
-            drop(told.send(opened));
+            drop(sender.send(opened));
         });
         match opened.await {
             Ok(Ok((_, ItemReply::Opened(_)))) => {
@@ -320,7 +320,7 @@ where
         let Some(last) = least.checked_sub(1) else {
             return Ok(0);
         };
-        let reached = or_unavailable(shared, shared.progress().reach(last));
+        let reached = or_unavailable(shared, shared.progress().wait_for(last));
         if let Ok(reached) = rt::timeout(ASK_AGAIN, reached).await {
             return reached.map(|()| least);
         }
@@ -346,7 +346,7 @@ fn kib(bytes: usize) -> u32 {
     kib.unwrap_or(MAX_KIB).clamp(1, MAX_KIB)
 }
 
-pub(crate) fn known(
+pub(crate) fn current_route(
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Option<LeaderRoute> {
     match &*routes.borrow_and_update() {
@@ -356,7 +356,7 @@ pub(crate) fn known(
 }
 
 /// Waits for a route to the leader. Fails if the group is closed.
-pub(crate) async fn usable(
+pub(crate) async fn wait_for_route(
     shared: &GroupInner,
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
 ) -> Result<LeaderRoute, GroupError> {
@@ -376,7 +376,7 @@ pub(crate) async fn or_unavailable<T>(
 ) -> Result<T, GroupError> {
     let shut = async {
         let mut status = shared.status().subscribe();
-        let shut = |status: &GroupStatus| shared.is_shut(status);
+        let shut = |status: &GroupStatus| shared.rejects_calls(status);
         let known = status.wait_for(shut).await.ok();
         let lacks = known.and_then(|status| status.unavailable.clone());
         let Some(lacks) = lacks else {
@@ -387,7 +387,7 @@ pub(crate) async fn or_unavailable<T>(
     };
     tokio::select! {
         biased;
-        there = awaited => Ok(there),
+        output = awaited => Ok(output),
         why = shut => Err(GroupError::Unavailable(why)),
     }
 }
@@ -404,7 +404,7 @@ mod tests {
     use crate::{id::PeerId, rt::Tasks};
 
     #[tokio::test(start_paused = true)]
-    async fn replica_does_not_wait_for_an_entry_that_was_lost() {
+    async fn catch_up_does_not_wait_for_lost_entry() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // Each pair is a leader's answer and the applied index at that time.
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_superseded_can_be_read() {
+    async fn superseded_group_can_be_read() {
         let tasks = Tasks::new(tracing::Span::none());
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         shared.end(CloseReason::Superseded);

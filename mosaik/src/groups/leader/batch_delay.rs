@@ -19,7 +19,7 @@ use crate::rt::Instant;
 
 /// Minimum number of calls for which a wait is considered. Fewer calls cost little and need low
 /// latency.
-const CROWD: usize = 16;
+const MIN_CALLS: usize = 16;
 /// Maximum duration of a wait. The timer may add up to the same duration again.
 const LIMIT: Duration = Duration::from_millis(1);
 /// Initial back-off: the number of waits that are skipped after the first useless wait.
@@ -32,11 +32,11 @@ const MAX_PENALTY: u32 = 1024;
 pub(crate) struct BatchDelay {
     wait: Option<Wait>,
     /// The batch in flight, if it was delayed.
-    tried: Option<DelayedBatch>,
+    delayed: Option<DelayedBatch>,
     /// The length of the last back-off, in waits.
     penalty: u32,
     /// The number of waits that must still be skipped.
-    left_out: u32,
+    skips: u32,
 }
 
 /// A wait in progress, for `target` calls.
@@ -57,30 +57,30 @@ struct DelayedBatch {
 impl BatchDelay {
     /// Records that the last batch in flight was answered. `items` is its size, or 0 if it was
     /// lost. `queued` calls have arrived in the meantime.
-    pub(crate) fn answered(&mut self, items: usize, there: usize, now: Instant) {
-        let tried = self.tried.take().filter(|_| items > 0);
-        if let Some(tried) = tried {
-            let took = now.duration_since(tried.proposed);
+    pub(crate) fn answered(&mut self, items: usize, queued: usize, now: Instant) {
+        let delayed = self.delayed.take().filter(|_| items > 0);
+        if let Some(delayed) = delayed {
+            let took = now.duration_since(delayed.proposed);
             // Alternating halves lose nothing by waiting for one round. A longer wait pays off if
             // an entry costs more than its commands. So this bound only has to ensure that `missed`
             // detects a steady stream of commands. Within the bound, more than a quarter of such
             // commands arrive during the round rather than the wait.
-            let long = tried.waited > took * 2;
-            if long || tried.missed(there) {
-                self.punish();
+            let long = delayed.waited > took * 2;
+            if long || delayed.missed(queued) {
+                self.back_off();
             } else {
                 self.penalty /= 2;
             }
         }
-        let all = items + there;
+        let all = items + queued;
         // Allow for one caller in eight not to return.
         let target = all - all / 8;
         self.wait = None;
-        if all < CROWD || target <= there {
+        if all < MIN_CALLS || target <= queued {
             return;
         }
-        if self.left_out > 0 {
-            self.left_out -= 1;
+        if self.skips > 0 {
+            self.skips -= 1;
             return;
         }
         self.wait = Some(Wait {
@@ -101,28 +101,32 @@ impl BatchDelay {
     }
 
     /// Records that the wait timed out after it delayed `queued` calls.
-    pub(crate) fn gave_up(&mut self, there: usize) {
-        if self.wait.take().is_some() && there > 0 {
-            self.punish();
+    pub(crate) fn gave_up(&mut self, queued: usize) {
+        if self.wait.take().is_some() && queued > 0 {
+            self.back_off();
         }
     }
 
     /// Records that a batch of `items` calls was sent.
     pub(crate) fn proposed(&mut self, items: usize, now: Instant) {
         // This batch may overlap a delayed batch that is slow and still in flight.
-        if self.tried.take().is_some_and(|tried| tried.missed(items)) {
-            self.punish();
+        if self
+            .delayed
+            .take()
+            .is_some_and(|delayed| delayed.missed(items))
+        {
+            self.back_off();
         }
-        self.tried = self.wait.take().map(|wait| DelayedBatch {
+        self.delayed = self.wait.take().map(|wait| DelayedBatch {
             items,
             waited: now.duration_since(wait.since),
             proposed: now,
         });
     }
 
-    fn punish(&mut self) {
+    fn back_off(&mut self) {
         self.penalty = (self.penalty * 2).clamp(FIRST_PENALTY, MAX_PENALTY);
-        self.left_out = self.penalty;
+        self.skips = self.penalty;
     }
 }
 
@@ -157,13 +161,13 @@ mod tests {
     }
 
     #[derive(Debug, Default)]
-    struct Seen {
+    struct RunStats {
         entries: Vec<usize>,
         waited: usize,
         took: u64,
     }
 
-    impl Seen {
+    impl RunStats {
         /// Items per millisecond.
         fn rate(&self) -> f64 {
             self.entries.iter().sum::<usize>() as f64 * 1000.0 / self.took as f64
@@ -171,7 +175,7 @@ mod tests {
     }
 
     /// Simulates the arrival of calls.
-    struct Coming {
+    struct Arrivals {
         load: Load,
         random: u64,
         now: u64,
@@ -180,7 +184,7 @@ mod tests {
         others: usize,
     }
 
-    impl Coming {
+    impl Arrivals {
         fn new(load: Load) -> Self {
             // The callers start as two alternating halves.
             let half = |at: usize| {
@@ -200,7 +204,7 @@ mod tests {
             }
         }
 
-        fn there(&mut self) -> usize {
+        fn queued(&mut self) -> usize {
             while self.load.others > 0 && self.next_other <= self.now {
                 self.others += 1;
                 self.next_other += self.load.round / self.load.others;
@@ -211,7 +215,7 @@ mod tests {
 
         /// Puts all queued calls into one entry, which is answered after a round.
         fn propose(&mut self) -> usize {
-            let items = self.there();
+            let items = self.queued();
             self.others = 0;
             let (now, answered) = (self.now, self.now + self.load.round);
             for at in self.callers.iter_mut().filter(|at| **at <= now) {
@@ -227,41 +231,41 @@ mod tests {
     }
 
     /// Simulates the load until `entries` entries are proposed.
-    fn run(batching: &mut BatchDelay, load: Load, entries: usize) -> Seen {
-        let (mut coming, mut seen, start) = (Coming::new(load), Seen::default(), rt::now());
+    fn run(batching: &mut BatchDelay, load: Load, entries: usize) -> RunStats {
+        let (mut arrivals, mut seen, start) = (Arrivals::new(load), RunStats::default(), rt::now());
         let instant = |micros| start + Duration::from_micros(micros);
         while seen.entries.len() < entries {
             let until = batching.until();
-            while coming.there() < batching.target() {
-                if until.is_some_and(|until| instant(coming.now) >= until) {
-                    batching.gave_up(coming.there());
-                    if coming.there() > 0 {
+            while arrivals.queued() < batching.target() {
+                if until.is_some_and(|until| instant(arrivals.now) >= until) {
+                    batching.gave_up(arrivals.queued());
+                    if arrivals.queued() > 0 {
                         break;
                     }
                 }
-                coming.now += 5;
+                arrivals.now += 5;
             }
-            let items = coming.propose();
-            batching.proposed(items, instant(coming.now));
+            let items = arrivals.propose();
+            batching.proposed(items, instant(arrivals.now));
             seen.waited += usize::from(until.is_some());
             seen.entries.push(items);
-            coming.now += load.round;
-            batching.answered(items, coming.there(), instant(coming.now));
+            arrivals.now += load.round;
+            batching.answered(items, arrivals.queued(), instant(arrivals.now));
         }
-        seen.took = coming.now;
+        seen.took = arrivals.now;
         seen
     }
 
     /// Never waits.
-    fn hasty() -> BatchDelay {
+    fn never_waiting() -> BatchDelay {
         BatchDelay {
-            left_out: u32::MAX,
+            skips: u32::MAX,
             ..BatchDelay::default()
         }
     }
 
     #[test]
-    fn two_halves_that_take_turns_become_one() {
+    fn alternating_batches_merge() {
         let mut batching = BatchDelay::default();
         for late in [5, 100, 300, 500, 700] {
             let load = Load {
@@ -270,7 +274,7 @@ mod tests {
                 late,
                 ..Load::default()
             };
-            let halves = run(&mut hasty(), load, 100);
+            let halves = run(&mut never_waiting(), load, 100);
             assert!(halves.entries[90..].iter().all(|items| *items <= 32));
             let seen = run(&mut batching, load, 100);
             let last = &seen.entries[90..];
@@ -280,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_thinks_between_calls_loses_little() {
+    fn think_time_costs_little_throughput() {
         for round in [50, 100, 200, 400, 900] {
             for spread in [100, 300, 1000, 3000] {
                 let load = Load {
@@ -289,7 +293,7 @@ mod tests {
                     spread,
                     ..Load::default()
                 };
-                let unwaited = run(&mut hasty(), load, 3_000).rate();
+                let unwaited = run(&mut never_waiting(), load, 3_000).rate();
                 let seen = run(&mut BatchDelay::default(), load, 3_000).rate();
                 assert!(seen > 0.8 * unwaited, "{load:?}: {seen} of {unwaited}");
             }
@@ -297,9 +301,9 @@ mod tests {
     }
 
     #[test]
-    fn few_are_never_waited_for() {
+    fn few_callers_are_never_delayed() {
         let mut batching = BatchDelay::default();
-        for many in 1..CROWD {
+        for many in 1..MIN_CALLS {
             let load = Load {
                 round: 400,
                 many,
@@ -312,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_come_all_the_time_are_seldom_waited_for() {
+    fn steady_arrivals_are_rarely_delayed() {
         for round in [50, 100, 150, 400, 900] {
             for others in [4, 10, 16, 25, 40] {
                 for burst in [0, 64, 1000] {
@@ -330,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_do_not_come_back_are_seldom_waited_for() {
+    fn one_shot_callers_rarely_cause_waits() {
         let (mut batching, now, mut waited) = (BatchDelay::default(), rt::now(), 0);
         for _ in 0..10_000 {
             batching.answered(64, 1, now);
@@ -352,30 +356,30 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_others_go_beside_was_not_all_and_one_that_was_lost_says_nothing() {
+    fn overlapping_batch_is_a_miss_lost_batch_is_ignored() {
         let now = rt::now();
-        let tried = || {
+        let delayed = || {
             let mut batching = BatchDelay::default();
             batching.answered(64, 0, now);
             batching.proposed(60, now);
             batching
         };
-        let mut beside = tried();
+        let mut beside = delayed();
         beside.proposed(16, now);
-        assert_eq!((beside.penalty, beside.left_out), (8, 8));
-        for mut other in [tried(), tried()] {
+        assert_eq!((beside.penalty, beside.skips), (8, 8));
+        for mut other in [delayed(), delayed()] {
             other.proposed(15, now);
-            assert_eq!((other.penalty, other.left_out), (0, 0));
+            assert_eq!((other.penalty, other.skips), (0, 0));
             other.answered(15, 60, now);
-            assert_eq!((other.penalty, other.left_out), (0, 0));
+            assert_eq!((other.penalty, other.skips), (0, 0));
         }
-        let mut lost = tried();
+        let mut lost = delayed();
         lost.answered(0, 60, now);
         assert_eq!((lost.penalty, lost.target()), (0, 1));
     }
 
     #[test]
-    fn a_wait_in_which_nobody_was_there_cost_nobody_anything() {
+    fn wait_with_empty_queue_has_no_penalty() {
         let mut batching = BatchDelay::default();
         for _ in 0..10 {
             batching.answered(64, 0, rt::now());

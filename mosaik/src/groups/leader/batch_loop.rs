@@ -43,30 +43,30 @@ pub(crate) trait BatchSource {
 }
 
 /// Sends batches until the source ends and all batches are answered.
-pub(crate) async fn gather<G: BatchSource>(mut gathered: G) {
-    let mut under_way = FuturesUnordered::new();
+pub(crate) async fn run_batches<G: BatchSource>(mut source: G) {
+    let mut in_flight = FuturesUnordered::new();
     let mut batching = BatchDelay::default();
-    let mut patient_until = rt::now();
+    let mut collect_until = rt::now();
     loop {
-        let room = under_way.len() < G::MAX_IN_FLIGHT;
-        let open = under_way.is_empty() || rt::now() >= patient_until;
+        let room = in_flight.len() < G::MAX_IN_FLIGHT;
+        let open = in_flight.is_empty() || rt::now() >= collect_until;
         let until = if open {
             batching.until()
         } else {
-            Some(patient_until)
+            Some(collect_until)
         };
         let batch = tokio::select! {
             biased;
-            Some(applied) = under_way.next() => {
-                if under_way.is_empty() {
-                    batching.answered(applied, gathered.len(), rt::now());
+            Some(applied) = in_flight.next() => {
+                if in_flight.is_empty() {
+                    batching.answered(applied, source.len(), rt::now());
                 }
                 continue;
             }
-            batch = gathered.next(batching.target()), if room && open => batch,
-            () = rt::sleep_until(until.unwrap_or(patient_until)), if room && until.is_some() => {
+            batch = source.next(batching.target()), if room && open => batch,
+            () = rt::sleep_until(until.unwrap_or(collect_until)), if room && until.is_some() => {
                 if open {
-                    batching.gave_up(gathered.len());
+                    batching.gave_up(source.len());
                 }
                 continue;
             }
@@ -75,9 +75,9 @@ pub(crate) async fn gather<G: BatchSource>(mut gathered: G) {
             break;
         };
         batching.proposed(G::count(&batch), rt::now());
-        let outcome = gathered.send(batch).await;
-        under_way.push(outcome);
-        patient_until = rt::now() + PATIENCE;
+        let outcome = source.send(batch).await;
+        in_flight.push(outcome);
+        collect_until = rt::now() + PATIENCE;
     }
-    while under_way.next().await.is_some() {}
+    while in_flight.next().await.is_some() {}
 }

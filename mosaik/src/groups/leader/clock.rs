@@ -11,7 +11,7 @@ use crate::{
         member::peers::Clocks,
         proto::{
             clock::{Judge, Offset, Verdict, is_known},
-            group_time::{GroupTime, Known, Source},
+            group_time::{GroupTime, Source, TimeSample},
         },
         raft::Status,
     },
@@ -27,11 +27,11 @@ pub(crate) struct Clock {
     status: watch::Receiver<Status>,
     /// The origin for monotonic times.
     began: Instant,
-    kept: Arc<Mutex<Kept>>,
+    state: Arc<Mutex<ClockState>>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ClockState {
     judge: Judge,
     time: GroupTime,
 }
@@ -44,7 +44,7 @@ impl Clock {
         status: watch::Receiver<Status>,
         source: Source,
     ) -> Self {
-        let kept = Kept {
+        let state = ClockState {
             judge: Judge::default(),
             time: GroupTime::new(source),
         };
@@ -53,28 +53,28 @@ impl Clock {
             clocks,
             status,
             began: rt::now(),
-            kept: Arc::new(Mutex::new(kept)),
+            state: Arc::new(Mutex::new(state)),
         }
     }
 
     /// The timestamp for a new entry, in milliseconds since 1970. `applied` holds the timestamp of
     /// an applied entry, and an instant by which that time had been reached.
     pub(crate) fn stamp(&self, applied: Option<(u64, Instant)>) -> u64 {
-        let applied = applied.map(|(time, at)| Known {
+        let applied = applied.map(|(time, at)| TimeSample {
             time,
             at: self.moment(at),
         });
-        let (_, clock) = self.look();
-        lock(&self.kept).time.tell(clock, applied)
+        let (_, clock) = self.read();
+        lock(&self.state).time.next_timestamp(clock, applied)
     }
 
     /// Checks whether the clock is correct. The clock of a non-voter is not checked.
     pub(crate) fn judge(&self) -> Verdict {
-        self.look().0
+        self.read().0
     }
 
     /// Checks the clock, and returns the verdict and the corrected time.
-    fn look(&self) -> (Verdict, Known) {
+    fn read(&self) -> (Verdict, TimeSample) {
         let now = rt::unix_millis();
         let (voters, offsets) = self.voters(now);
         let votes = voters.contains(&self.me);
@@ -83,14 +83,14 @@ impl Clock {
         } else {
             0
         };
-        let mut kept = lock(&self.kept);
-        let verdict = kept.judge.judge(ahead);
-        let clock = Known {
+        let mut state = lock(&self.state);
+        let verdict = state.judge.judge(ahead);
+        let clock = TimeSample {
             time: verdict.correct(now),
             at: self.moment(rt::now()),
         };
         if votes && is_known(&offsets) {
-            kept.time.observe(clock);
+            state.time.observe(clock);
         }
         (verdict, clock)
     }

@@ -24,7 +24,7 @@ use tokio::sync::{
 use tracing::debug;
 
 use super::{
-    batch_loop::{BatchFuture, BatchSource, gather},
+    batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
     request_server::{Responder, Work},
     supported_commands::{Admitted, SupportedCommands},
@@ -53,9 +53,7 @@ pub(crate) const MAX_ITEM: usize = wire::MAX_FRAME - 64 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum SubmitError {
     /// This member is not the leader. The item was not applied.
-    NotLeader {
-        leader: Option<MemberId>,
-    },
+    NotLeader { leader: Option<MemberId> },
     /// Leadership was lost while the item was in flight. The item may still be applied.
     Unknown,
     /// The replica has stopped. The item may still be applied.
@@ -92,24 +90,24 @@ impl Future for InFlight {
     type Output = SubmitResult;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<SubmitResult> {
-        let told = match &mut *self {
-            Self::Proposed(told) => told,
-            Self::Forwarded(told, expected) => {
+        let receiver = match &mut *self {
+            Self::Proposed(receiver) => receiver,
+            Self::Forwarded(receiver, expected) => {
                 if let Poll::Ready(applied) = expected.poll_unpin(cx) {
                     return Poll::Ready(Ok(applied));
                 }
-                told
+                receiver
             }
-            Self::Passed(fate) => return fate.poll_unpin(cx),
+            Self::Passed(result) => return result.poll_unpin(cx),
         };
-        let told = ready!(told.poll_unpin(cx));
-        Poll::Ready(told.unwrap_or(Err(SubmitError::Unknown)))
+        let receiver = ready!(receiver.poll_unpin(cx));
+        Poll::Ready(receiver.unwrap_or(Err(SubmitError::Unknown)))
     }
 }
 
 impl From<ResultReceiver> for InFlight {
-    fn from(told: ResultReceiver) -> Self {
-        Self::Proposed(told)
+    fn from(receiver: ResultReceiver) -> Self {
+        Self::Proposed(receiver)
     }
 }
 
@@ -123,17 +121,17 @@ impl fmt::Debug for InFlight {
 #[derive(Debug)]
 pub(crate) enum ReplyTo {
     /// A caller on this node.
-    Here(oneshot::Sender<SubmitResult>),
+    Local(oneshot::Sender<SubmitResult>),
     /// A remote caller, through its request stream.
     Stream(Responder<(LogId, ItemReply)>),
 }
 
 impl ReplyTo {
-    pub(crate) fn tell(self, fate: SubmitResult) {
+    pub(crate) fn respond(self, result: SubmitResult) {
         match self {
             // The caller may have stopped waiting.
-            Self::Here(reply) => drop(reply.send(fate)),
-            Self::Stream(ticket) => ticket.tell(fate),
+            Self::Local(reply) => drop(reply.send(result)),
+            Self::Stream(responder) => responder.respond(result),
         }
     }
 }
@@ -169,7 +167,7 @@ impl Proposer {
         node: Node,
         applied: Applied,
         clock: Clock,
-        gate: Arc<SupportedCommands>,
+        supported: Arc<SupportedCommands>,
         tasks: &Tasks,
     ) -> Self {
         let (queue, submissions) = mpsc::channel(BACKLOG);
@@ -178,11 +176,11 @@ impl Proposer {
             node,
             applied,
             clock,
-            gate,
+            supported,
             stamped: None,
             checked: None,
         };
-        tasks.spawn(gather(proposing));
+        tasks.spawn(run_batches(proposing));
         Self { queue }
     }
 
@@ -197,14 +195,14 @@ impl Proposer {
         match self.queue.try_send(Submission { admitted, reply_to }) {
             Ok(()) => None,
             Err(TrySendError::Closed(submission)) => {
-                submission.reply_to.tell(Err(SubmitError::Stopped));
+                submission.reply_to.respond(Err(SubmitError::Stopped));
                 None
             }
             Err(TrySendError::Full(submission)) => {
                 let queue = self.queue.clone();
                 let waits = async move {
                     if let Err(SendError(submission)) = queue.send(submission).await {
-                        submission.reply_to.tell(Err(SubmitError::Stopped));
+                        submission.reply_to.respond(Err(SubmitError::Stopped));
                     }
                 };
                 Some(waits.boxed())
@@ -215,11 +213,11 @@ impl Proposer {
 
 /// Runs `hand_over` for a local caller, and returns the receiver for the result.
 pub(crate) async fn ask(hand_over: impl FnOnce(ReplyTo) -> Work) -> ResultReceiver {
-    let (reply, told) = oneshot::channel();
-    if let Some(waits) = hand_over(ReplyTo::Here(reply)) {
+    let (reply, receiver) = oneshot::channel();
+    if let Some(waits) = hand_over(ReplyTo::Local(reply)) {
         waits.await;
     }
-    told
+    receiver
 }
 
 /// Splits the queued submissions into batches that fit in an entry.
@@ -307,7 +305,7 @@ struct ProposerTask {
     node: Node,
     applied: Applied,
     clock: Clock,
-    gate: Arc<SupportedCommands>,
+    supported: Arc<SupportedCommands>,
     /// The term and instant of the last entry. The next entry's uptime counts from that instant.
     stamped: Option<(u64, Instant)>,
     /// The log index of the last digest that was included in an entry.
@@ -335,7 +333,7 @@ impl BatchSource for ProposerTask {
     async fn send(&mut self, batch: Vec<Submission>) -> BatchFuture {
         let calls = Self::count(&batch);
         let (items, reply_targets) =
-            still_admitted(&self.gate, batch, |failed| refused(&self.node, failed));
+            still_admitted(&self.supported, batch, |failed| refused(&self.node, failed));
         if items.is_empty() {
             return Box::pin(std::future::ready(0));
         }
@@ -347,14 +345,14 @@ impl BatchSource for ProposerTask {
             },
             Err(error) => {
                 debug!(%error, "an entry cannot be encoded");
-                tell_all(reply_targets, &SubmitError::Malformed);
+                fail_all(reply_targets, &SubmitError::Malformed);
                 return Box::pin(std::future::ready(0));
             }
         };
         let proposed = match self.node.propose(proposal).await {
             Ok(proposed) => proposed,
             Err(error) => {
-                tell_all(reply_targets, &failed(error));
+                fail_all(reply_targets, &failed(error));
                 return Box::pin(std::future::ready(0));
             }
         };
@@ -371,7 +369,7 @@ impl BatchSource for ProposerTask {
                 Ok((at, reply)) => {
                     let moves_on = reply.moves_on;
                     for (reply, reply_to) in reply.items.into_iter().zip(reply_targets) {
-                        reply_to.tell(match reply {
+                        reply_to.respond(match reply {
                             // The item was not applied, and must be sent to the leader of the
                             // surviving charter.
                             ItemReply::Superseded if moves_on => {
@@ -383,7 +381,7 @@ impl BatchSource for ProposerTask {
                     calls
                 }
                 Err(error) => {
-                    tell_all(reply_targets, &failed(error));
+                    fail_all(reply_targets, &failed(error));
                     0
                 }
             }
@@ -422,7 +420,7 @@ fn whole_millis(duration: Duration) -> u64 {
 
 /// Returns the items that are still supported, with their reply targets. Fails the other items.
 fn still_admitted(
-    gate: &SupportedCommands,
+    supported: &SupportedCommands,
     batch: Vec<Submission>,
     refused: impl Fn(SubmitError) -> SubmitError,
 ) -> (Vec<Item>, Vec<ReplyTo>) {
@@ -431,12 +429,12 @@ fn still_admitted(
         Vec::with_capacity(batch.len()),
     );
     for Submission { admitted, reply_to } in batch {
-        match gate.check_again(&admitted) {
+        match supported.check_again(&admitted) {
             Ok(()) => {
                 still.0.push(admitted.item);
                 still.1.push(reply_to);
             }
-            Err(failed) => reply_to.tell(Err(refused(failed))),
+            Err(failed) => reply_to.respond(Err(refused(failed))),
         }
     }
     still
@@ -455,9 +453,9 @@ pub(crate) fn refused(node: &Node, failed: SubmitError) -> SubmitError {
     }
 }
 
-fn tell_all(reply_targets: Vec<ReplyTo>, failed: &SubmitError) {
+fn fail_all(reply_targets: Vec<ReplyTo>, failed: &SubmitError) {
     for reply_to in reply_targets {
-        reply_to.tell(Err(failed.clone()));
+        reply_to.respond(Err(failed.clone()));
     }
 }
 
@@ -488,7 +486,7 @@ mod tests {
 
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 
-    fn gate() -> SupportedCommands {
+    fn supported() -> SupportedCommands {
         SupportedCommands::new(PEER, Arc::new(ErasedMachine::<Sum<2>>::new()))
     }
 
@@ -510,14 +508,14 @@ mod tests {
             unanswered: 0,
         };
         Submission {
-            admitted: gate()
+            admitted: supported()
                 .admit_known(Item::Commands {
                     request,
                     count: 1,
                     commands: Bytes::from(vec![0; len]),
                 })
                 .unwrap(),
-            reply_to: ReplyTo::Here(oneshot::channel().0),
+            reply_to: ReplyTo::Local(oneshot::channel().0),
         }
     }
 
@@ -530,7 +528,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_there_is_gathered_in_order_and_within_bounds() {
+    async fn batches_keep_order_and_limits() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
         let mut incoming = SubmissionQueue::new(submissions);
         let many = MAX_ITEMS as u64;
@@ -553,7 +551,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_waiting_for_room_has_handed_nothing_over() {
+    async fn cancelled_submit_queues_nothing() {
         let (queue, mut submissions) = mpsc::channel(1);
         let proposer = Proposer { queue };
         let handed_over = |sequence| proposer.submit(submission(sequence, 8).admitted);
@@ -574,7 +572,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_come_together_are_waited_for_and_none_is_lost() {
+    async fn busy_queue_yields_without_losing_items() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
         let mut incoming = SubmissionQueue::new(submissions);
         queue.try_send(submission(0, 8)).unwrap();
@@ -596,7 +594,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn as_many_as_are_wanted_are_waited_for_and_no_more_than_an_entry_holds() {
+    async fn batch_waits_for_target_or_full_entry() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
         let mut incoming = SubmissionQueue::new(submissions);
         for sequence in 0..3 {
@@ -625,7 +623,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_that_go_together_count_for_as_many() {
+    async fn batched_calls_count_individually() {
         let (queue, submissions) = mpsc::channel(BACKLOG);
         let mut incoming = SubmissionQueue::new(submissions);
         queue.try_send(submission(0, 8)).unwrap();
@@ -650,39 +648,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waited_while_the_voters_changed_is_looked_at_again() {
-        let gate = gate();
-        let mut told = Vec::new();
+    async fn queued_items_are_rechecked_on_voter_change() {
+        let supported = supported();
+        let mut receiver = Vec::new();
         let mut batch = Vec::new();
         let mut admit = |item: Item| {
-            let (reply, fate) = oneshot::channel();
-            let admitted = gate.admit(item).unwrap();
+            let (reply, result) = oneshot::channel();
+            let admitted = supported.admit(item).unwrap();
             batch.push(Submission {
                 admitted,
-                reply_to: ReplyTo::Here(reply),
+                reply_to: ReplyTo::Local(reply),
             });
-            told.push(fate);
+            receiver.push(result);
         };
         admit(calls(0, &[("add", 1)]));
         admit(calls(1, &[("add", 1), ("take", 1)]));
         admit(Item::Open { peer: PEER });
         // A new voter does not know one of the commands.
-        gate.set(lacking(&["take"]));
-        let (items, replies) = still_admitted(&gate, batch, |failed| failed);
+        supported.set(lacking(&["take"]));
+        let (items, replies) = still_admitted(&supported, batch, |failed| failed);
         assert_eq!(items, [calls(0, &[("add", 1)]), Item::Open { peer: PEER }]);
         assert_eq!(replies.len(), 2);
-        let refused = told[1].try_recv().unwrap();
+        let refused = receiver[1].try_recv().unwrap();
         let Err(SubmitError::Unsupported { command, .. }) = refused else {
             panic!("{refused:?}");
         };
         assert_eq!(command, number("take"));
-        assert!(told[0].try_recv().is_err(), "item is still pending");
+        assert!(receiver[0].try_recv().is_err(), "item is still pending");
         // If the gaps have not changed, an admitted item is not checked again.
-        let admitted = gate.admit_known(calls(2, &[("add", 1)])).unwrap();
-        gate.set(lacking(&["take"]));
-        assert_eq!(gate.check_again(&admitted), Ok(()));
-        gate.set(Gaps::default());
-        let admitted = gate.admit_known(calls(2, &[("take", 1)])).unwrap();
-        assert_eq!(gate.check_again(&admitted), Ok(()));
+        let admitted = supported.admit_known(calls(2, &[("add", 1)])).unwrap();
+        supported.set(lacking(&["take"]));
+        assert_eq!(supported.check_again(&admitted), Ok(()));
+        supported.set(Gaps::default());
+        let admitted = supported.admit_known(calls(2, &[("take", 1)])).unwrap();
+        assert_eq!(supported.check_again(&admitted), Ok(()));
     }
 }

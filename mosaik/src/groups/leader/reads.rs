@@ -62,7 +62,7 @@ impl Reads {
 
     /// Waits for the next round and returns its read index.
     pub(crate) async fn index(&self) -> ReadIndexResult {
-        let (found, told) = oneshot::channel();
+        let (found, receiver) = oneshot::channel();
         {
             let mut waiting = lock(&self.inner.waiting);
             if waiting.len() >= MAX_WAITING {
@@ -71,7 +71,7 @@ impl Reads {
             waiting.push(found);
         }
         self.inner.asked.notify_one();
-        told.await.unwrap_or(Err(SubmitError::Stopped))
+        receiver.await.unwrap_or(Err(SubmitError::Stopped))
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
 
     /// A query never joins a round that started before the query arrived.
     #[tokio::test]
-    async fn a_round_serves_only_who_asked_before_it() {
+    async fn round_serves_only_earlier_queries() {
         let tasks = Tasks::new(tracing::Span::none());
         let (rounds, go) = (Arc::new(AtomicU64::new(0)), Arc::new(Semaphore::new(0)));
         let (counted, gate) = (rounds.clone(), go.clone());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_a_stopped_replica_is_told() {
+    async fn stopped_replica_fails_pending_read() {
         let tasks = Tasks::new(tracing::Span::none());
         let reads = Reads::start(std::future::pending, &tasks);
         let mut asked = Box::pin(reads.index());

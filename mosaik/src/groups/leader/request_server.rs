@@ -15,11 +15,11 @@ use super::proposer::SubmitError;
 use crate::{
     groups::{
         client::{
-            leader_client::{Request, Response, WRITE, emptied},
+            leader_client::{Request, Response, WRITE, reset_buffer},
             remote::{Answer, GroupStatusUpdate, Unanswered},
         },
         machine::{Item, ItemReply},
-        member::client_server::Standings,
+        member::client_server::StatusUpdates,
         proto::log_id::LogId,
     },
     rt,
@@ -45,11 +45,15 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// results](crate::groups::machine::local_results) of applied items locally.
     const CLIENT_HAS_REPLICA: bool;
 
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work;
+    fn answer_submit(
+        self: &Arc<Self>,
+        item: Item,
+        responder: Responder<(LogId, ItemReply)>,
+    ) -> Work;
 
     /// Responds with the read index. The default refuses, because clients have no log to apply.
-    fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
-        ticket.tell(Err(SubmitError::Malformed));
+    fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
+        responder.respond(Err(SubmitError::Malformed));
         None
     }
 
@@ -57,10 +61,10 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     fn answer_query(
         self: &Arc<Self>,
         query: Bytes,
-        ticket: Responder<Result<Answer, Unanswered>>,
+        responder: Responder<Result<Answer, Unanswered>>,
     ) -> Work {
         drop(query);
-        ticket.tell(Err(SubmitError::Malformed));
+        responder.respond(Err(SubmitError::Malformed));
         None
     }
 }
@@ -102,16 +106,16 @@ pub(crate) struct Responder<T: Reply> {
 type Answered = (Response, usize);
 
 impl<T: Reply> Responder<T> {
-    pub(crate) fn tell(mut self, result: Result<T, SubmitError>) {
+    pub(crate) fn respond(mut self, result: Result<T, SubmitError>) {
         self.put(result);
     }
 
     fn put(&mut self, result: Result<T, SubmitError>) {
         if let Some(answers) = self.answers.take() {
-            let told = answers.try_send((T::response(self.id, result), self.size));
+            let sent = answers.try_send((T::response(self.id, result), self.size));
             // The stream may be closed. The channel is never full, because it has room for every
             // request in flight.
-            debug_assert!(!matches!(told, Err(TrySendError::Full(_))));
+            debug_assert!(!matches!(sent, Err(TrySendError::Full(_))));
         }
     }
 }
@@ -131,18 +135,18 @@ struct Requests {
     work: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Each request has one response, so this channel never holds more than `MAX_IN_FLIGHT`.
     answers: mpsc::Receiver<Answered>,
-    tell: mpsc::Sender<Answered>,
+    respond: mpsc::Sender<Answered>,
 }
 
 impl Requests {
     fn new() -> Self {
-        let (tell, answers) = mpsc::channel(MAX_IN_FLIGHT);
+        let (respond, answers) = mpsc::channel(MAX_IN_FLIGHT);
         Self {
             count: 0,
             held: 0,
             work: FuturesUnordered::new(),
             answers,
-            tell,
+            respond,
         }
     }
 
@@ -157,18 +161,18 @@ impl Requests {
         self.count += 1;
         self.held += size;
         let work = match request {
-            Request::Submit { id, item } => service.answer_submit(item, self.ticket(id, size)),
-            Request::Read { id } => service.answer_read(self.ticket(id, size)),
-            Request::Query { id, query } => service.answer_query(query, self.ticket(id, size)),
+            Request::Submit { id, item } => service.answer_submit(item, self.responder(id, size)),
+            Request::Read { id } => service.answer_read(self.responder(id, size)),
+            Request::Query { id, query } => service.answer_query(query, self.responder(id, size)),
         };
         self.work.extend(work);
     }
 
-    fn ticket<T: Reply>(&self, id: u64, size: usize) -> Responder<T> {
+    fn responder<T: Reply>(&self, id: u64, size: usize) -> Responder<T> {
         Responder {
             id,
             size,
-            answers: Some(self.tell.clone()),
+            answers: Some(self.respond.clone()),
             what: PhantomData,
         }
     }
@@ -202,37 +206,37 @@ impl Requests {
 pub(crate) async fn serve<S: RequestHandler>(
     service: &Arc<S>,
     halves: Halves,
-    mut standings: Option<Standings>,
+    mut standings: Option<StatusUpdates>,
 ) -> Result<(), LinkError> {
     let Link { tx, mut rx } = Link::<Response, Request>::resume(halves, wire::MAX_FRAME);
     let mut half = tx.into_half();
-    let mut under_way = Requests::new();
+    let mut in_flight = Requests::new();
     let mut answers = Answers::default();
     let mut overdue = pin!(rt::sleep(HELD_BACK));
     loop {
         tokio::select! {
             biased;
-            response = under_way.answered() => {
+            response = in_flight.answered() => {
                 if answers.bytes.is_empty() {
                     overdue.set(rt::sleep(HELD_BACK));
                 }
                 let mut next = Some(response);
                 while let Some(response) = next {
                     answers.add(&response, S::CLIENT_HAS_REPLICA)?;
-                    let more = !answers.are_many();
-                    next = more.then(|| under_way.next_answered()).flatten();
+                    let more = !answers.is_full();
+                    next = more.then(|| in_flight.next_answered()).flatten();
                 }
-                if answers.urgent || answers.are_many() {
+                if answers.urgent || answers.is_full() {
                     answers.send(&mut half).await?;
                 }
             }
             () = &mut overdue, if !answers.bytes.is_empty() => answers.send(&mut half).await?,
-            standing = changed(&mut standings) => {
-                let response = Response::Standing(standing);
+            update = changed(&mut standings) => {
+                let response = Response::Standing(update);
                 half.write_all(&wire::encode_frame(&response, wire::MAX_FRAME)?).await?;
             }
-            request = rx.recv(), if under_way.has_room() => match request? {
-                Some(request) => under_way.begin(service, request),
+            request = rx.recv(), if in_flight.has_room() => match request? {
+                Some(request) => in_flight.begin(service, request),
                 None => return Ok(()),
             },
         }
@@ -250,18 +254,18 @@ struct Answers {
 impl Answers {
     /// Appends a response. The response is urgent unless the peer's own replica produces the same
     /// result.
-    fn add(&mut self, response: &Response, knows: bool) -> Result<(), wire::EncodeError> {
-        self.urgent |= !(knows && is_known(response));
+    fn add(&mut self, response: &Response, has_replica: bool) -> Result<(), wire::EncodeError> {
+        self.urgent |= !(has_replica && is_known(response));
         wire::encode_frame_onto(response, wire::MAX_FRAME, &mut self.bytes)
     }
 
-    fn are_many(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.bytes.len() >= WRITE
     }
 
     async fn send(&mut self, half: &mut SendHalf) -> Result<(), LinkError> {
         half.write_all(&self.bytes).await?;
-        emptied(&mut self.bytes);
+        reset_buffer(&mut self.bytes);
         self.urgent = false;
         Ok(())
     }
@@ -274,13 +278,13 @@ fn is_known(response: &Response) -> bool {
 }
 
 /// Waits for the next status update.
-async fn changed(standings: &mut Option<Standings>) -> GroupStatusUpdate {
+async fn changed(standings: &mut Option<StatusUpdates>) -> GroupStatusUpdate {
     let next = match standings {
         Some(standings) => standings.next().await,
         None => None,
     };
     match next {
-        Some(standing) => standing,
+        Some(update) => update,
         None => pending().await,
     }
 }
@@ -299,24 +303,28 @@ mod tests {
 
     /// Holds the responders of submitted items, and answers a read with their count.
     #[derive(Debug, Default)]
-    struct Kept {
-        tickets: Mutex<Vec<Responder<(LogId, ItemReply)>>>,
+    struct HoldingHandler {
+        responders: Mutex<Vec<Responder<(LogId, ItemReply)>>>,
     }
 
-    impl RequestHandler for Kept {
+    impl RequestHandler for HoldingHandler {
         const CLIENT_HAS_REPLICA: bool = true;
 
-        fn answer_submit(self: &Arc<Self>, _: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
-            lock(&self.tickets).push(ticket);
+        fn answer_submit(
+            self: &Arc<Self>,
+            _: Item,
+            responder: Responder<(LogId, ItemReply)>,
+        ) -> Work {
+            lock(&self.responders).push(responder);
             None
         }
 
-        fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
+        fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
             let kept = self.clone();
             let work = async move {
                 tokio::task::yield_now().await;
-                let count = lock(&kept.tickets).len();
-                ticket.tell(Ok(Some(count as u64)));
+                let count = lock(&kept.responders).len();
+                responder.respond(Ok(Some(count as u64)));
             };
             Some(work.boxed())
         }
@@ -335,10 +343,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_request_gets_its_answer_and_room_is_given_back() {
-        let (service, mut under_way) = (Arc::new(Kept::default()), Requests::new());
+    async fn each_request_is_answered_and_frees_capacity() {
+        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
         for id in 0..4 {
-            under_way.begin(
+            in_flight.begin(
                 &service,
                 Request::Submit {
                     id,
@@ -346,31 +354,31 @@ mod tests {
                 },
             );
         }
-        under_way.begin(&service, Request::Read { id: 4 });
+        in_flight.begin(&service, Request::Read { id: 4 });
         let query = Bytes::from_static(b"?");
-        under_way.begin(&service, Request::Query { id: 5, query });
-        assert_eq!((under_way.count, under_way.held), (6, 401));
-        let tickets = std::mem::take(&mut *lock(&service.tickets));
+        in_flight.begin(&service, Request::Query { id: 5, query });
+        assert_eq!((in_flight.count, in_flight.held), (6, 401));
+        let responders = std::mem::take(&mut *lock(&service.responders));
         let at = LogId { term: 1, index: 9 };
-        for (id, ticket) in tickets.into_iter().enumerate() {
+        for (id, responder) in responders.into_iter().enumerate() {
             // The third responder is dropped, so its result is unknown.
             if id != 2 {
-                ticket.tell(Ok((at, ItemReply::Withdrawn)));
+                responder.respond(Ok((at, ItemReply::Withdrawn)));
             }
         }
-        let mut told = Vec::new();
+        let mut sent = Vec::new();
         for _ in 0..6 {
-            told.push(match under_way.answered().await {
+            sent.push(match in_flight.answered().await {
                 Response::Submitted { id, result } => (id, result.map(|(at, _)| Some(at.index))),
                 Response::Read { id, result } => (id, result),
                 Response::Queried { id, result } => (id, result.map(|_| None)),
-                Response::Standing(standing) => panic!("{standing:?}"),
+                Response::Standing(update) => panic!("{update:?}"),
             });
         }
-        told.sort_by_key(|(id, _)| *id);
+        sent.sort_by_key(|(id, _)| *id);
         let applied = Ok(Some(9));
         assert_eq!(
-            told,
+            sent,
             [
                 (0, applied.clone()),
                 (1, applied.clone()),
@@ -380,20 +388,20 @@ mod tests {
                 (5, Err(SubmitError::Malformed)),
             ]
         );
-        assert_eq!((under_way.count, under_way.held), (0, 0));
-        assert!(under_way.next_answered().is_none());
-        assert!(under_way.answered().now_or_never().is_none());
+        assert_eq!((in_flight.count, in_flight.held), (0, 0));
+        assert!(in_flight.next_answered().is_none());
+        assert!(in_flight.answered().now_or_never().is_none());
     }
 
     #[test]
-    fn only_what_a_replica_tells_too_may_wait() {
+    fn only_locally_known_results_are_delayed() {
         let at = LogId { term: 1, index: 9 };
         let submitted = |result| Response::Submitted { id: 1, result };
         let applied = submitted(Ok((at, ItemReply::Applied(Blob::default()))));
-        let urgent = |response: &Response, knows| {
+        let urgent = |response: &Response, has_replica| {
             let mut answers = Answers::default();
-            answers.add(&applied, knows).unwrap();
-            answers.add(response, knows).unwrap();
+            answers.add(&applied, has_replica).unwrap();
+            answers.add(response, has_replica).unwrap();
             answers.urgent
         };
         assert!(!urgent(&applied, true) && urgent(&applied, false));
@@ -409,49 +417,49 @@ mod tests {
         }
 
         let mut answers = Answers::default();
-        while !answers.are_many() {
+        while !answers.is_full() {
             answers.add(&applied, true).unwrap();
         }
         assert!(!answers.urgent && (WRITE..WRITE + 100).contains(&answers.bytes.len()));
     }
 
     #[tokio::test]
-    async fn so_many_are_under_way_at_once_and_so_large() {
-        let (service, mut under_way) = (Arc::new(Kept::default()), Requests::new());
+    async fn requests_are_limited_by_count_and_size() {
+        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
         let submit = |id, len| Request::Submit {
             id,
             item: item(len),
         };
-        while under_way.has_room() {
-            under_way.begin(&service, submit(under_way.count as u64, 1));
+        while in_flight.has_room() {
+            in_flight.begin(&service, submit(in_flight.count as u64, 1));
         }
-        assert_eq!(under_way.count, MAX_IN_FLIGHT);
-        drop(lock(&service.tickets).pop());
-        assert!(!under_way.has_room());
-        assert!(under_way.next_answered().is_some() && under_way.has_room());
-        under_way.begin(&service, submit(0, MAX_HELD));
-        lock(&service.tickets).drain(..100).for_each(drop);
-        while under_way.count > MAX_IN_FLIGHT - 100 {
-            assert!(under_way.next_answered().is_some());
+        assert_eq!(in_flight.count, MAX_IN_FLIGHT);
+        drop(lock(&service.responders).pop());
+        assert!(!in_flight.has_room());
+        assert!(in_flight.next_answered().is_some() && in_flight.has_room());
+        in_flight.begin(&service, submit(0, MAX_HELD));
+        lock(&service.responders).drain(..100).for_each(drop);
+        while in_flight.count > MAX_IN_FLIGHT - 100 {
+            assert!(in_flight.next_answered().is_some());
         }
-        assert!(!under_way.has_room());
-        lock(&service.tickets).clear();
-        while under_way.next_answered().is_some() {}
-        assert_eq!((under_way.count, under_way.held), (0, 0));
+        assert!(!in_flight.has_room());
+        lock(&service.responders).clear();
+        while in_flight.next_answered().is_some() {}
+        assert_eq!((in_flight.count, in_flight.held), (0, 0));
     }
 
     #[tokio::test]
-    async fn who_answers_a_stream_that_is_gone_does_not_mind() {
-        let (service, mut under_way) = (Arc::new(Kept::default()), Requests::new());
-        under_way.begin(
+    async fn response_to_closed_stream_is_ignored() {
+        let (service, mut in_flight) = (Arc::new(HoldingHandler::default()), Requests::new());
+        in_flight.begin(
             &service,
             Request::Submit {
                 id: 0,
                 item: item(1),
             },
         );
-        drop(under_way);
-        let ticket = lock(&service.tickets).pop().unwrap();
-        ticket.tell(Err(SubmitError::Stopped));
+        drop(in_flight);
+        let responder = lock(&service.responders).pop().unwrap();
+        responder.respond(Err(SubmitError::Stopped));
     }
 }

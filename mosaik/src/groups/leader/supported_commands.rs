@@ -29,7 +29,7 @@ pub(crate) struct SupportedCommands {
     me: PeerId,
     /// Used to decode commands.
     machine: Arc<dyn Machine>,
-    narrow: AtomicBool,
+    has_gaps: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
     changes: AtomicU64,
 }
@@ -48,20 +48,20 @@ impl SupportedCommands {
         Self {
             me,
             machine,
-            narrow: AtomicBool::new(false),
+            has_gaps: AtomicBool::new(false),
             gaps: Mutex::default(),
             changes: AtomicU64::new(0),
         }
     }
 
     pub(crate) fn set(&self, gaps: Gaps) {
-        let narrow = !gaps.is_empty();
+        let has_gaps = !gaps.is_empty();
         let mut held = lock(&self.gaps);
         if **held == gaps {
             return;
         }
         *held = Arc::new(gaps);
-        self.narrow.store(narrow, Ordering::Release);
+        self.has_gaps.store(has_gaps, Ordering::Release);
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -77,7 +77,7 @@ impl SupportedCommands {
     /// check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
-        if self.narrow.load(Ordering::Acquire) {
+        if self.has_gaps.load(Ordering::Acquire) {
             self.check(&item)?;
         }
         Ok(Admitted { item, change })
@@ -108,7 +108,7 @@ impl SupportedCommands {
         let gaps = self.gaps();
         let mut lacking = None;
         let checked = self.machine.check(*count, commands, &mut |number| {
-            let gap = || Some((number, gaps.as_ref()?.who_lacks(number)?.peer));
+            let gap = || Some((number, gaps.as_ref()?.voter_lacking(number)?.peer));
             lacking = lacking.or_else(gap);
         });
         let unknown = match checked {
@@ -128,7 +128,7 @@ impl SupportedCommands {
     /// The commands that some voter does not know. If there are none, returns `None` without
     /// locking.
     fn gaps(&self) -> Option<Arc<Gaps>> {
-        let narrow = self.narrow.load(Ordering::Acquire);
-        narrow.then(|| lock(&self.gaps).clone())
+        let has_gaps = self.has_gaps.load(Ordering::Acquire);
+        has_gaps.then(|| lock(&self.gaps).clone())
     }
 }

@@ -66,7 +66,7 @@ impl AppliedIndex {
     }
 
     /// Waits until everything up to `index` is applied.
-    pub(crate) fn reach(&self, index: u64) -> WaitFor<'_> {
+    pub(crate) fn wait_for(&self, index: u64) -> WaitFor<'_> {
         WaitFor {
             progress: self,
             index,
@@ -130,11 +130,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_is_woken_when_its_index_is_reached() {
+    async fn waiter_wakes_at_its_own_index() {
         let progress = AppliedIndex::default();
         assert_eq!(progress.get(), None);
-        let mut first = Box::pin(progress.reach(0));
-        let mut third = Box::pin(progress.reach(2));
+        let mut first = Box::pin(progress.wait_for(0));
+        let mut third = Box::pin(progress.wait_for(2));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(third.as_mut().now_or_never().is_none());
         progress.advance(1);
@@ -149,22 +149,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_leaves_nothing_behind() {
+    async fn dropped_waiter_is_removed() {
         let progress = AppliedIndex::default();
         for index in [3, 3, 4] {
-            assert!(progress.reach(index).now_or_never().is_none());
+            assert!(progress.wait_for(index).now_or_never().is_none());
         }
         assert!(lock(&progress.waiting).wakers.is_empty());
         join_all([0, 0].map(|index| {
             progress.advance(index);
-            progress.reach(index)
+            progress.wait_for(index)
         }))
         .await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[expect(clippy::disallowed_methods, reason = "threads race on purpose")]
-    async fn nobody_is_missed_by_a_race() {
+    async fn concurrent_advance_loses_no_wakeup() {
         let progress = std::sync::Arc::new(AppliedIndex::default());
         let advancing = progress.clone();
         let task = tokio::spawn(async move {
@@ -174,7 +174,7 @@ mod tests {
             }
         });
         for index in 0..10_000 {
-            progress.reach(index).await;
+            progress.wait_for(index).await;
         }
         task.await.unwrap();
     }

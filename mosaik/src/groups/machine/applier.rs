@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::{
     Ctx, FatalError,
     application::Released,
-    ctx::LAST_MOMENT,
+    ctx::MAX_TIME,
     entry::{Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine},
-    import::{Standing, Step, Taken},
+    import::{ImportContext, ImportReply, Step},
     state::{Digest, MAX_INDEX, State, Superseded},
     used_commands::UsedCommands,
 };
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
-const LARGE: usize = 4096;
+const MAX_COPIED_REPLY: usize = 4096;
 
 /// Applies log entries in order to a [`Machine`] and to the replicated metadata.
 ///
@@ -63,11 +63,9 @@ pub(crate) struct Applier {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyError {
     /// The entry cannot be applied, and the replica must stop.
-    Halt(FatalError),
+    Fatal(FatalError),
     /// A command panicked. The applier remembers the panic for the replay.
-    Panicked {
-        index: u64,
-    },
+    Panicked { index: u64 },
 }
 
 /// A captured state that can be encoded later.
@@ -83,8 +81,8 @@ pub(crate) struct StateImage {
 }
 
 impl From<FatalError> for ApplyError {
-    fn from(halt: FatalError) -> Self {
-        Self::Halt(halt)
+    fn from(fatal: FatalError) -> Self {
+        Self::Fatal(fatal)
     }
 }
 
@@ -115,7 +113,7 @@ impl Applier {
     /// Applies the next entry and returns one reply per item.
     ///
     /// # Errors
-    /// After [`ApplyError::Panicked`] the applier must be rewound. After [`ApplyError::Halt`] it is
+    /// After [`ApplyError::Panicked`] the applier must be rewound. After [`ApplyError::Fatal`] it is
     /// unusable.
     pub(crate) fn apply(&mut self, record: &Record) -> Result<Vec<ItemReply>, ApplyError> {
         let (last, got) = (self.state.last, record.id);
@@ -125,7 +123,7 @@ impl Applier {
         }
         // Cleared once the whole entry is applied.
         self.broken = true;
-        let mut answers = Answers {
+        let mut answers = EntryReplies {
             replies: Vec::new(),
             digest: self.state.digests.begin(record.id.index),
         };
@@ -150,7 +148,7 @@ impl Applier {
         id: LogId,
         format: u8,
         payload: &[u8],
-        answers: &mut Answers,
+        answers: &mut EntryReplies,
     ) -> Result<(), ApplyError> {
         let index = id.index;
         if format != ENTRY_FORMAT {
@@ -163,7 +161,7 @@ impl Applier {
         {
             return Err(FatalError::Diverged { at: check.at }.into());
         }
-        self.state.now = self.state.now.max(entry.now.min(LAST_MOMENT));
+        self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
             tracing::debug!(?session, "a session expired");
         }
@@ -174,12 +172,12 @@ impl Applier {
             let request = item.request();
             let corrected = request.and_then(|request| self.state.sessions.corrected(*request));
             let reply = self.apply_item(id, place, item)?;
-            let compared = Compared {
+            let compared = DigestOverrides {
                 mark: self.machine.mark(),
                 released: self.machine.released(),
             };
             let kept = answers.add(reply, compared, &mut self.scratch, index)?;
-            if let Some(Kept {
+            if let Some(CachedReply {
                 request,
                 answer,
                 corrected,
@@ -202,7 +200,7 @@ impl Applier {
         place: u32,
         item: Item<&[u8]>,
     ) -> Result<(ItemReply, Option<Request>), ApplyError> {
-        let apart = matches!(item, Item::Calls { .. });
+        let independent = matches!(item, Item::Calls { .. });
         let state = &mut self.state;
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
@@ -229,7 +227,7 @@ impl Applier {
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
                     let batch = (count, commands);
-                    let reply = self.apply_batch(id, place, request, batch, apart)?;
+                    let reply = self.apply_batch(id, place, request, batch, independent)?;
                     return Ok((reply, Some(request)));
                 }
             },
@@ -277,18 +275,18 @@ impl Applier {
         place: u32,
         request: Request,
         (count, commands): (u32, &[u8]),
-        apart: bool,
+        independent: bool,
     ) -> Result<ItemReply, ApplyError> {
         let index = id.index;
         let unknown = |error: CheckError| {
             let reason = error.to_string();
-            ApplyError::Halt(FatalError::Unknown { index, reason })
+            ApplyError::Fatal(FatalError::Unknown { index, reason })
         };
         let used = &mut self.state.used;
         let panicked = self.panicked.get(&(index, place));
         // For independent calls, the commands before the panic are still applied.
         let most = panicked.map_or(count, |(command, _)| *command);
-        if let Some((command, message)) = panicked.filter(|_| !apart) {
+        if let Some((command, message)) = panicked.filter(|_| !independent) {
             // The batch has no effect, but it is in the log, so its commands count as used.
             let checked = self.machine.check(count, commands, &mut |n| used.add(n));
             checked.map_err(unknown)?;
@@ -316,11 +314,18 @@ impl Applier {
         let numbers = &mut |number| used.add(number);
         let machine = &mut self.machine;
         let ends = Vec::new();
-        let mut apart = apart.then_some(IndependentCalls { most, ends });
-        match machine.apply(&ctx, count, commands, outputs, numbers, apart.as_mut()) {
+        let mut independent = independent.then_some(IndependentCalls { most, ends });
+        match machine.apply(
+            &ctx,
+            count,
+            commands,
+            outputs,
+            numbers,
+            independent.as_mut(),
+        ) {
             Ok(()) => {
                 let bytes = taken(outputs);
-                let Some(IndependentCalls { ends, .. }) = apart else {
+                let Some(IndependentCalls { ends, .. }) = independent else {
                     self.state.commands |= count > 0;
                     return Ok(ItemReply::Applied(bytes));
                 };
@@ -343,9 +348,9 @@ impl Applier {
 
     /// Applies an import step. An imported state counts as written by commands, so it is not
     /// discarded in favour of another charter.
-    fn import(&mut self, index: u64, step: Step) -> Taken {
+    fn import(&mut self, index: u64, step: Step) -> ImportReply {
         let state = &mut self.state;
-        let standing = Standing {
+        let standing = ImportContext {
             commands: state.commands,
             superseded: state.superseded.is_some(),
             uptime: state.sessions.uptime(),
@@ -363,7 +368,7 @@ impl Applier {
         if is_new {
             self.machine.imported(*self.charter_id.as_bytes(), index);
         }
-        state.commands |= taken == Taken::Imported;
+        state.commands |= taken == ImportReply::Imported;
         taken
     }
 
@@ -522,7 +527,7 @@ impl Applier {
         if self.hidden && self.state.last >= self.hidden_until {
             self.hidden = false;
             self.hidden_until = None;
-            self.machine.mend();
+            self.machine.mark_readable();
         }
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
             self.machine.publish(last.index);
@@ -544,7 +549,7 @@ impl Applier {
 /// Takes the content of `scratch`. Small content is copied into an exact-size allocation. Large
 /// content is moved, because a copy would cost too much.
 fn taken(scratch: &mut Vec<u8>) -> Blob {
-    if scratch.len() > LARGE {
+    if scratch.len() > MAX_COPIED_REPLY {
         return std::mem::take(scratch).into();
     }
     let taken = scratch.as_slice().into();
@@ -553,7 +558,7 @@ fn taken(scratch: &mut Vec<u8>) -> Blob {
 }
 
 /// Values that, if present, go into the digest instead of a batch's outputs.
-struct Compared {
+struct DigestOverrides {
     mark: Option<u64>,
     released: Option<Released>,
 }
@@ -569,7 +574,7 @@ impl Released {
 }
 
 /// A reply that is cached in case its request is repeated.
-struct Kept {
+struct CachedReply {
     request: Request,
     /// The reply in the released version's encoding.
     answer: Blob,
@@ -579,20 +584,20 @@ struct Kept {
 
 /// The replies to the items of one entry.
 #[derive(Debug)]
-struct Answers {
+struct EntryReplies {
     replies: Vec<ItemReply>,
     digest: Digest,
 }
 
-impl Answers {
+impl EntryReplies {
     /// Adds a reply. Returns its encoded form if the reply must be cached.
     fn add(
         &mut self,
         (reply, request): (ItemReply, Option<Request>),
-        compared: Compared,
+        compared: DigestOverrides,
         scratch: &mut Vec<u8>,
         index: u64,
-    ) -> Result<Option<Kept>, FatalError> {
+    ) -> Result<Option<CachedReply>, FatalError> {
         let mut encode = |reply: &ItemReply| {
             let encoded = reply.encode_onto(scratch);
             encoded.map_err(|error| FatalError::malformed(index, &error))?;
@@ -616,7 +621,7 @@ impl Answers {
             Some(released) => (released, Some(encoded)),
             None => (encoded, None),
         };
-        Ok(request.map(|request| Kept {
+        Ok(request.map(|request| CachedReply {
             request,
             answer,
             corrected,

@@ -11,7 +11,7 @@ use crate::{groups::proto::founding::charter::CharterId, id::PeerId};
 
 /// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
 /// represent later times.
-pub(super) const LAST_MOMENT: u64 = 253_402_300_799_999;
+pub(super) const MAX_TIME: u64 = 253_402_300_799_999;
 
 /// Domain separation for the seeds of random number generators.
 const RNG_CONTEXT: &str = "mosaik/group/rng/1";
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_those_of_the_command() {
+    fn rng_is_deterministic_per_command() {
         let first = ctx(5, 0, 0);
         let numbers = drawn(&first);
         assert_eq!(numbers, drawn(&ctx(5, 0, 0)));
@@ -170,10 +170,10 @@ mod tests {
     const FIRST_NUMBER: u64 = 14_894_708_209_096_667_644;
 
     #[test]
-    fn the_last_moment_can_be_told() {
+    fn maximum_time_is_representable() {
         let mut last = ctx(0, 0, 0);
-        last.now = LAST_MOMENT;
+        last.now = MAX_TIME;
         let since = last.now().duration_since(UNIX_EPOCH).unwrap();
-        assert_eq!(u128::from(LAST_MOMENT), since.as_millis());
+        assert_eq!(u128::from(MAX_TIME), since.as_millis());
     }
 }

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use super::import::{Step, Taken};
+use super::import::{ImportReply, Step};
 use crate::{
     groups::proto::{
         blob::Blob,
@@ -24,7 +24,7 @@ pub(crate) const MAX_ITEMS: usize = 4096;
 pub(crate) const MAX_COMMANDS: u32 = 65_536;
 /// Once the outputs of an [`Item::Calls`] reach this size (256 KiB), its remaining commands are not
 /// applied. An output must therefore have the same encoded length on all replicas.
-pub(crate) const MAX_APART: usize = 256 * 1024;
+pub(crate) const MAX_CALLS_OUTPUT: usize = 256 * 1024;
 
 /// A log entry in the format [`ENTRY_FORMAT`]. `B` is the buffer type of the encoded commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,13 +53,9 @@ pub(crate) struct Check {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Item<B = Bytes> {
     /// A client of `peer` opens a session.
-    Open {
-        peer: PeerId,
-    },
+    Open { peer: PeerId },
     /// The client of a session is gone.
-    Close {
-        session: SessionId,
-    },
+    Close { session: SessionId },
     /// A batch of commands that is applied contiguously, atomically and once.
     Commands {
         request: Request,
@@ -70,13 +66,9 @@ pub(crate) enum Item<B = Bytes> {
     },
     /// Records the winner of a conflict between two charters. If this charter lost, it ends even if
     /// it holds commands. Only the first release proposes this item.
-    Verdict {
-        winner: Box<Charter>,
-    },
+    Verdict { winner: Box<Charter> },
     /// Cancels a batch, unless the batch has already been applied.
-    Withdraw {
-        request: Request,
-    },
+    Withdraw { request: Request },
     /// One step of a state import.
     Import(Box<Step>),
     /// Independent commands of one session that share an item to reduce overhead. They are applied
@@ -127,7 +119,7 @@ pub(crate) enum ItemReply {
     Verdict,
     /// The batch was not applied, and never will be.
     Withdrawn,
-    Import(Taken),
+    Import(ImportReply),
 }
 
 /// The outputs of the applied commands of an [`Item::Calls`].
@@ -293,7 +285,7 @@ mod tests {
 
     /// Existing logs and members of earlier versions depend on these tags.
     #[test]
-    fn kinds_of_items_keep_their_numbers() {
+    fn item_tags_are_stable() {
         let session = SessionId(1);
         let request = Request {
             session,
@@ -322,7 +314,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic_it(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes: Vec<u8>) {
             drop(Entry::decode(&bytes));
             drop(ItemReply::decode(&bytes));
             if let Ok(outputs) = Outputs::decode(&bytes) {

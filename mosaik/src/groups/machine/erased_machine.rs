@@ -9,7 +9,7 @@ use std::{
 use super::{
     Application, Ctx,
     application::{AskError, Released, Reply, Unencodable, Unknown},
-    entry::{MAX_APART, MAX_COMMANDS},
+    entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Maximum number of commands to preallocate when decoding a batch.
-const RESERVED: usize = 1024;
+const MAX_PREALLOCATED: usize = 1024;
 /// Panic messages are truncated to this size: 1 KiB.
 pub(super) const MAX_MESSAGE: usize = 1024;
 
@@ -35,7 +35,7 @@ pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
 #[derive(Debug)]
 pub(crate) struct IndependentCalls {
     /// Maximum number of commands to apply. Applying also stops once the outputs reach
-    /// [`MAX_APART`].
+    /// [`MAX_CALLS_OUTPUT`].
     pub(crate) most: u32,
     /// The end offset of each applied command's output.
     pub(crate) ends: Vec<usize>,
@@ -49,7 +49,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Applies `count` commands in order and appends their outputs to `out`. If any command is
     /// unknown, none is applied.
     ///
-    /// `numbers` is called for each named command. If `apart` is given, the commands are
+    /// `numbers` is called for each named command. If `independent` is given, the commands are
     /// independent calls.
     fn apply(
         &mut self,
@@ -58,7 +58,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
         commands: &[u8],
         out: &mut Vec<u8>,
         numbers: Numbers<'_>,
-        apart: Option<&mut IndependentCalls>,
+        independent: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError>;
 
     /// Checks that the bytes hold `count` commands that this version knows. `numbers` is called for
@@ -84,11 +84,11 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// `charter_id`.
     fn imported(&mut self, charter_id: [u8; 16], index: u64);
 
-    /// Resets to the default state, which is hidden from readers until `mend` is called.
+    /// Resets to the default state, which is hidden from readers until `mark_readable` is called.
     fn reset(&mut self) -> Result<(), RestoreError>;
 
     /// Makes the state readable again.
-    fn mend(&mut self);
+    fn mark_readable(&mut self);
 
     /// The value that replicas compare instead of command outputs, if any.
     fn mark(&self) -> Option<u64>;
@@ -135,19 +135,13 @@ pub(crate) enum CheckError {
     Unknown(#[from] Unknown),
     /// The sender is faulty.
     #[error("{extra} bytes follow the commands of a batch")]
-    Trailing {
-        extra: usize,
-    },
+    Trailing { extra: usize },
     /// Split the commands into several batches.
     #[error("{count} commands are more than the {MAX_COMMANDS} of a batch")]
-    TooMany {
-        count: u32,
-    },
+    TooMany { count: u32 },
     /// The command type's `Deserialize` implementation has a bug.
     #[error("decoding a command panicked: {message}")]
-    Panicked {
-        message: String,
-    },
+    Panicked { message: String },
 }
 
 /// Why a query has no answer.
@@ -161,9 +155,7 @@ pub(crate) enum QueryError {
     Restoring,
     /// The query has a bug. The state is unaffected.
     #[error("the query panicked: {message}")]
-    Panicked {
-        message: String,
-    },
+    Panicked { message: String },
     /// Use types that postcard supports.
     #[error("no answer: {0}")]
     Answer(#[source] Unencodable),
@@ -177,31 +169,29 @@ pub(crate) enum RestoreError {
     Unknown(#[from] DecodeError),
     /// The state's restore function or `Default` implementation has a bug.
     #[error("restoring the state panicked: {message}")]
-    Panicked {
-        message: String,
-    },
+    Panicked { message: String },
 }
 
 /// Adapts an [`Application`] to [`Machine`]. Clones share the state.
 pub(crate) struct ErasedMachine<M> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<SharedState<M>>,
     rules: Arc<Rules>,
     released: Option<Released>,
 }
 
 /// Typed read access to the local state. Clones share the state.
 pub(crate) struct Local<M> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<SharedState<M>>,
 }
 
 /// Gives a query read access to the local state.
-pub struct Here<'a, M>(&'a Shared<M>);
+pub struct Here<'a, M>(&'a SharedState<M>);
 
-struct Shared<M> {
-    slot: RwLock<Slot<M>>,
+struct SharedState<M> {
+    slot: RwLock<StateSlot<M>>,
 }
 
-struct Slot<M> {
+struct StateSlot<M> {
     state: M,
     torn: bool,
     /// The checkpoint image. The mutex is needed only because the image may not be `Sync`. The type
@@ -218,7 +208,7 @@ impl<M: Application> ErasedMachine<M> {
     /// Creates the default state, with the given encoding rules.
     pub(crate) fn with(rules: Arc<Rules>) -> Self {
         Self {
-            shared: Shared::holding(M::default()),
+            shared: SharedState::holding(M::default()),
             rules,
             released: None,
         }
@@ -234,7 +224,7 @@ impl<M: Application> ErasedMachine<M> {
 impl Local<()> {
     pub(crate) fn nothing() -> Self {
         Self {
-            shared: Shared::holding(()),
+            shared: SharedState::holding(()),
         }
     }
 }
@@ -282,9 +272,9 @@ impl<M> Here<'_, M> {
     }
 }
 
-impl<M> Shared<M> {
+impl<M> SharedState<M> {
     fn holding(state: M) -> Arc<Self> {
-        let slot = Slot {
+        let slot = StateSlot {
             state,
             torn: false,
             kept: Mutex::new(None),
@@ -295,11 +285,11 @@ impl<M> Shared<M> {
     }
 
     /// Ignores poisoning. Panics under the lock are caught, so a partial change never poisons it.
-    fn read(&self) -> RwLockReadGuard<'_, Slot<M>> {
+    fn read(&self) -> RwLockReadGuard<'_, StateSlot<M>> {
         self.slot.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Slot<M>> {
+    fn write(&self) -> RwLockWriteGuard<'_, StateSlot<M>> {
         self.slot.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -326,7 +316,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         commands: &[u8],
         out: &mut Vec<u8>,
         numbers: Numbers<'_>,
-        mut apart: Option<&mut IndependentCalls>,
+        mut independent: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError> {
         let commands = decode::<M>(count, commands, numbers)?;
         let mut slot = self.shared.write();
@@ -334,16 +324,16 @@ impl<M: Application> Machine for ErasedMachine<M> {
         let mut reply = Reply::of_commands(self.rules.clone(), std::mem::take(out));
         let applied = guarded(|| {
             for next in commands {
-                if let Some(apart) = &apart {
+                if let Some(independent) = &independent {
                     reply.begin();
-                    if command == apart.most || reply.released_len() >= MAX_APART {
+                    if command == independent.most || reply.released_len() >= MAX_CALLS_OUTPUT {
                         break;
                     }
                 }
                 slot.state.run(&ctx.at(command), next, &mut reply)?;
                 command += 1;
-                if let Some(apart) = &mut apart {
-                    reply.end(&mut apart.ends);
+                if let Some(independent) = &mut independent {
+                    reply.end(&mut independent.ends);
                 }
             }
             Ok(())
@@ -394,7 +384,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
             let mut sink = Sink {
                 write,
                 error: None,
-                copy: rules.reads_back_those_of(number).then(Vec::new),
+                copy: rules.reads_back_type(number).then(Vec::new),
             };
             let encoded = guarded(|| {
                 wire::write_to(snapshot, &rules, &mut sink)?;
@@ -434,7 +424,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         Ok(())
     }
 
-    fn mend(&mut self) {
+    fn mark_readable(&mut self) {
         self.shared.write().torn = false;
     }
 
@@ -557,7 +547,7 @@ fn decode<M: Application>(
                     first = Some(command);
                     // Estimate the number of remaining commands from the size of the first.
                     let alike = left.len() / (rest.len() - left.len()).max(1);
-                    others.reserve((count as usize - 1).min(alike).min(RESERVED));
+                    others.reserve((count as usize - 1).min(alike).min(MAX_PREALLOCATED));
                 }
                 Some(_) => others.push(command),
             }

@@ -9,31 +9,20 @@ use crate::groups::proto::log_id::LogId;
 pub(crate) enum FatalError {
     /// The leader runs a newer version: update this member.
     #[error("entry {index} has format {found}, this version knows {ENTRY_FORMAT}")]
-    Format {
-        index: u64,
-        found: u8,
-    },
+    Format { index: u64, found: u8 },
     /// The leader is faulty or runs another version: see which versions the members run.
     #[error("entry {index} cannot be decoded: {reason}")]
-    Malformed {
-        index: u64,
-        reason: String,
-    },
+    Malformed { index: u64, reason: String },
     /// The leader runs a version with commands that this version lacks. Update this member.
     #[error(
         "entry {index} holds a command that this version does not know; update this member: {reason}"
     )]
-    Unknown {
-        index: u64,
-        reason: String,
-    },
+    Unknown { index: u64, reason: String },
     /// A command is not deterministic. For example, it depends on a clock, randomness, `HashMap`
     /// order or the program version. Fix the command, delete this member's data for the group, and
     /// let the member rejoin.
     #[error("this member's state gave other answers than the leader's up to entry {at}")]
-    Diverged {
-        at: u64,
-    },
+    Diverged { at: u64 },
     /// An entry arrived out of order. This is a bug and should be reported.
     #[error("entry {got} cannot be applied behind {last:?}")]
     Order {
@@ -43,24 +32,16 @@ pub(crate) enum FatalError {
     },
     /// This is a bug and should be reported. The member recovers its state on restart.
     #[error("a command that panicked cannot be undone: the log has no entry {index}")]
-    Missing {
-        index: u64,
-    },
+    Missing { index: u64 },
     /// The snapshot is from a newer version or is unreadable. Update this member or check the disk.
     #[error("the state cannot be restored: {reason}")]
-    Restore {
-        reason: String,
-    },
+    Restore { reason: String },
     /// The disk has failed, or the state's type cannot be encoded.
     #[error("a snapshot cannot be made: {reason}")]
-    Snapshot {
-        reason: String,
-    },
+    Snapshot { reason: String },
     /// The disk has failed.
     #[error("the log cannot be read: {reason}")]
-    Log {
-        reason: String,
-    },
+    Log { reason: String },
 }
 
 impl FatalError {

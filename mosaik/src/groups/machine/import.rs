@@ -36,13 +36,9 @@ pub(crate) enum Step {
         bytes: Bytes,
     },
     /// Replaces the current state with the imported state.
-    Finish {
-        id: ImportId,
-    },
+    Finish { id: ImportId },
     /// Discards the chunks received so far.
-    Abandon {
-        id: ImportId,
-    },
+    Abandon { id: ImportId },
 }
 
 impl Step {
@@ -57,7 +53,7 @@ impl Step {
 
 /// The result of an import step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Taken {
+pub(crate) enum ImportReply {
     /// The number of bytes received. The importer continues from this offset.
     Upto(u64),
     /// The import completed, now or earlier.
@@ -99,7 +95,7 @@ pub(super) struct Imports {
 
 /// Facts about the replica at the time a step is applied.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Standing {
+pub(super) struct ImportContext {
     /// Whether a command was ever applied.
     pub(super) commands: bool,
     /// Whether the charter has ended.
@@ -120,22 +116,22 @@ impl Imports {
     pub(super) fn take(
         &mut self,
         step: Step,
-        standing: Standing,
+        standing: ImportContext,
         restore: impl FnOnce(&[u8]) -> bool,
-    ) -> Taken {
+    ) -> ImportReply {
         let (Step::Begin { id, .. }
         | Step::Chunk { id, .. }
         | Step::Finish { id }
         | Step::Abandon { id }) = step;
         if self.done == Some(id) {
-            return Taken::Imported;
+            return ImportReply::Imported;
         }
         if standing.superseded {
-            return Taken::Superseded;
+            return ImportReply::Superseded;
         }
         let known = self.incoming.as_deref_mut().filter(|known| known.id == id);
         match (step, known) {
-            (Step::Begin { .. }, Some(known)) => Taken::Upto(known.received),
+            (Step::Begin { .. }, Some(known)) => ImportReply::Upto(known.received),
             (
                 Step::Begin {
                     length,
@@ -146,10 +142,10 @@ impl Imports {
                 None,
             ) => {
                 if standing.commands && !replace {
-                    return Taken::HasCommands;
+                    return ImportReply::HasCommands;
                 }
                 if length > MAX_IMPORT {
-                    return Taken::TooLarge;
+                    return ImportReply::TooLarge;
                 }
                 self.incoming = Some(Box::new(Incoming {
                     id,
@@ -160,44 +156,48 @@ impl Imports {
                     received: 0,
                     touched: standing.uptime,
                 }));
-                Taken::Upto(0)
+                ImportReply::Upto(0)
             }
             (Step::Chunk { at, bytes, .. }, Some(known)) => {
                 let taken = known.add(at, bytes, standing.uptime);
-                if taken == Taken::Damaged {
+                if taken == ImportReply::Damaged {
                     self.incoming = None;
                 }
                 taken
             }
             (Step::Finish { .. }, Some(known)) if known.received < known.length => {
-                Taken::Upto(known.received)
+                ImportReply::Upto(known.received)
             }
             (Step::Finish { .. }, Some(_)) => self.finish(standing, restore),
             (Step::Abandon { .. }, Some(_)) => {
                 self.incoming = None;
-                Taken::Unknown
+                ImportReply::Unknown
             }
-            (_, None) => Taken::Unknown,
+            (_, None) => ImportReply::Unknown,
         }
     }
 
-    fn finish(&mut self, standing: Standing, restore: impl FnOnce(&[u8]) -> bool) -> Taken {
+    fn finish(
+        &mut self,
+        standing: ImportContext,
+        restore: impl FnOnce(&[u8]) -> bool,
+    ) -> ImportReply {
         let Some(incoming) = self.incoming.take() else {
-            return Taken::Unknown;
+            return ImportReply::Unknown;
         };
         if standing.commands && !incoming.replace {
-            return Taken::HasCommands;
+            return ImportReply::HasCommands;
         }
         let bytes = incoming.chunks.concat();
         if *blake3::hash(&bytes).as_bytes() != incoming.digest {
-            return Taken::Damaged;
+            return ImportReply::Damaged;
         }
         drop(incoming.chunks);
         if !restore(&bytes) {
-            return Taken::Unreadable;
+            return ImportReply::Unreadable;
         }
         self.done = Some(incoming.id);
-        Taken::Imported
+        ImportReply::Imported
     }
 
     /// Checks the invariants that later steps rely on.
@@ -213,18 +213,18 @@ impl Imports {
 
 impl Incoming {
     /// Appends the next chunk. A chunk at any other offset is ignored.
-    fn add(&mut self, at: u64, bytes: Bytes, uptime: u64) -> Taken {
+    fn add(&mut self, at: u64, bytes: Bytes, uptime: u64) -> ImportReply {
         self.touched = uptime;
         if at != self.received || bytes.is_empty() {
-            return Taken::Upto(self.received);
+            return ImportReply::Upto(self.received);
         }
         let received = at.saturating_add(bytes.len() as u64);
         if received > self.length {
-            return Taken::Damaged;
+            return ImportReply::Damaged;
         }
         self.received = received;
         self.chunks.push(bytes);
-        Taken::Upto(received)
+        ImportReply::Upto(received)
     }
 }
 
@@ -232,12 +232,12 @@ impl Incoming {
 mod tests {
     use super::*;
 
-    const FRESH: Standing = Standing {
+    const FRESH: ImportContext = ImportContext {
         commands: false,
         superseded: false,
         uptime: 0,
     };
-    const USED: Standing = Standing {
+    const USED: ImportContext = ImportContext {
         commands: true,
         ..FRESH
     };
@@ -266,7 +266,10 @@ mod tests {
 
     /// Applies the steps and checks each result. Returns the restored states.
     #[track_caller]
-    fn check(imports: &mut Imports, steps: Vec<(Step, Standing, Taken)>) -> Vec<Vec<u8>> {
+    fn check(
+        imports: &mut Imports,
+        steps: Vec<(Step, ImportContext, ImportReply)>,
+    ) -> Vec<Vec<u8>> {
         let mut restored = Vec::new();
         for (step, standing, expected) in steps {
             let said = format!("{step:?}");
@@ -281,85 +284,85 @@ mod tests {
     }
 
     #[test]
-    fn steps_that_are_sent_again_do_nothing() {
+    fn repeated_steps_are_idempotent() {
         let steps = vec![
-            (begin(1, false), FRESH, Taken::Upto(0)),
-            (begin(1, false), FRESH, Taken::Upto(0)),
-            (finish(1), FRESH, Taken::Upto(0)),
-            (chunk(1, 0, &STATE[..4]), FRESH, Taken::Upto(4)),
-            (chunk(1, 0, &STATE[..4]), FRESH, Taken::Upto(4)),
-            (chunk(1, 8, &STATE[8..]), FRESH, Taken::Upto(4)),
-            (chunk(1, 4, &STATE[4..]), FRESH, Taken::Upto(10)),
-            (begin(1, false), FRESH, Taken::Upto(10)),
-            (finish(1), FRESH, Taken::Imported),
+            (begin(1, false), FRESH, ImportReply::Upto(0)),
+            (begin(1, false), FRESH, ImportReply::Upto(0)),
+            (finish(1), FRESH, ImportReply::Upto(0)),
+            (chunk(1, 0, &STATE[..4]), FRESH, ImportReply::Upto(4)),
+            (chunk(1, 0, &STATE[..4]), FRESH, ImportReply::Upto(4)),
+            (chunk(1, 8, &STATE[8..]), FRESH, ImportReply::Upto(4)),
+            (chunk(1, 4, &STATE[4..]), FRESH, ImportReply::Upto(10)),
+            (begin(1, false), FRESH, ImportReply::Upto(10)),
+            (finish(1), FRESH, ImportReply::Imported),
             // A completed import is still recognized after later commands.
-            (finish(1), USED, Taken::Imported),
-            (begin(1, false), USED, Taken::Imported),
-            (chunk(1, 0, &STATE[..4]), USED, Taken::Imported),
+            (finish(1), USED, ImportReply::Imported),
+            (begin(1, false), USED, ImportReply::Imported),
+            (chunk(1, 0, &STATE[..4]), USED, ImportReply::Imported),
         ];
         assert_eq!(check(&mut Imports::default(), steps), [STATE]);
     }
 
     #[test]
-    fn a_state_that_commands_made_is_only_replaced_where_that_is_said() {
+    fn overwriting_used_state_requires_replace() {
         let steps = vec![
-            (begin(1, false), USED, Taken::HasCommands),
-            (chunk(1, 0, STATE), USED, Taken::Unknown),
+            (begin(1, false), USED, ImportReply::HasCommands),
+            (chunk(1, 0, STATE), USED, ImportReply::Unknown),
             // A command is applied during the import.
-            (begin(2, false), FRESH, Taken::Upto(0)),
-            (chunk(2, 0, STATE), FRESH, Taken::Upto(10)),
-            (finish(2), USED, Taken::HasCommands),
-            (finish(2), USED, Taken::Unknown),
+            (begin(2, false), FRESH, ImportReply::Upto(0)),
+            (chunk(2, 0, STATE), FRESH, ImportReply::Upto(10)),
+            (finish(2), USED, ImportReply::HasCommands),
+            (finish(2), USED, ImportReply::Unknown),
         ];
         assert!(check(&mut Imports::default(), steps).is_empty());
         let steps = vec![
-            (begin(3, true), USED, Taken::Upto(0)),
-            (chunk(3, 0, STATE), USED, Taken::Upto(10)),
-            (finish(3), USED, Taken::Imported),
+            (begin(3, true), USED, ImportReply::Upto(0)),
+            (chunk(3, 0, STATE), USED, ImportReply::Upto(10)),
+            (finish(3), USED, ImportReply::Imported),
         ];
         assert_eq!(check(&mut Imports::default(), steps), [STATE]);
     }
 
     #[test]
-    fn what_is_not_what_was_announced_is_refused() {
-        let begun = || (begin(1, false), FRESH, Taken::Upto(0));
+    fn invalid_import_is_refused() {
+        let begun = || (begin(1, false), FRESH, ImportReply::Upto(0));
         let large = Step::Begin {
             id: [1; 16],
             length: MAX_IMPORT + 1,
             digest: [0; 32],
             replace: false,
         };
-        let superseded = Standing {
+        let superseded = ImportContext {
             superseded: true,
             ..FRESH
         };
         for steps in [
-            vec![(large, FRESH, Taken::TooLarge)],
+            vec![(large, FRESH, ImportReply::TooLarge)],
             vec![
                 begun(),
-                (chunk(1, 0, b"other bytes"), FRESH, Taken::Damaged),
-                (finish(1), FRESH, Taken::Unknown),
+                (chunk(1, 0, b"other bytes"), FRESH, ImportReply::Damaged),
+                (finish(1), FRESH, ImportReply::Unknown),
             ],
             vec![
                 begun(),
-                (chunk(1, 0, b"same count"), FRESH, Taken::Upto(10)),
-                (finish(1), FRESH, Taken::Damaged),
+                (chunk(1, 0, b"same count"), FRESH, ImportReply::Upto(10)),
+                (finish(1), FRESH, ImportReply::Damaged),
             ],
             vec![
                 begun(),
-                (chunk(1, 0, STATE), FRESH, Taken::Upto(10)),
-                (finish(1), superseded, Taken::Superseded),
+                (chunk(1, 0, STATE), FRESH, ImportReply::Upto(10)),
+                (finish(1), superseded, ImportReply::Superseded),
             ],
             // The import is replaced or abandoned.
             vec![
                 begun(),
-                (begin(2, false), FRESH, Taken::Upto(0)),
-                (chunk(1, 0, STATE), FRESH, Taken::Unknown),
+                (begin(2, false), FRESH, ImportReply::Upto(0)),
+                (chunk(1, 0, STATE), FRESH, ImportReply::Unknown),
             ],
             vec![
                 begun(),
-                (Step::Abandon { id: [1; 16] }, FRESH, Taken::Unknown),
-                (finish(1), FRESH, Taken::Unknown),
+                (Step::Abandon { id: [1; 16] }, FRESH, ImportReply::Unknown),
+                (finish(1), FRESH, ImportReply::Unknown),
             ],
         ] {
             assert!(check(&mut Imports::default(), steps).is_empty());
@@ -368,18 +371,18 @@ mod tests {
         imports.take(begin(1, false), FRESH, |_| true);
         imports.take(chunk(1, 0, STATE), FRESH, |_| true);
         let taken = imports.take(finish(1), FRESH, |_| false);
-        assert_eq!(taken, Taken::Unreadable);
+        assert_eq!(taken, ImportReply::Unreadable);
         assert_eq!(imports, Imports::default());
     }
 
     #[test]
-    fn what_does_not_go_on_is_forgotten() {
+    fn stalled_import_expires() {
         let mut imports = Imports::default();
-        let at = |uptime| Standing { uptime, ..FRESH };
+        let at = |uptime| ImportContext { uptime, ..FRESH };
         imports.take(begin(1, false), at(5), |_| true);
         imports.elapse(5 + EXPIRY);
         let taken = imports.take(chunk(1, 0, STATE), at(5 + EXPIRY), |_| true);
-        assert_eq!(taken, Taken::Upto(10));
+        assert_eq!(taken, ImportReply::Upto(10));
         imports.elapse(5 + 2 * EXPIRY);
         assert_ne!(imports, Imports::default());
         imports.elapse(6 + 2 * EXPIRY);

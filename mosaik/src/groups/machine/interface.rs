@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_those_of_the_hash() {
+    fn method_numbers_match_fnv_vectors() {
         // Test vectors published by the authors of FNV.
         assert_eq!(number(""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(number("a"), 0xaf63_dc4c_8601_ec8c);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fingerprint_is_that_of_the_layout() {
+    fn fingerprint_depends_only_on_layout() {
         let print = |interface: Interface| interface.fingerprint().unwrap();
         let plain = print(built(|_| {}));
         assert_eq!(plain, print(built(|i| i.command::<(u64,), u64>("add"))));
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_method_is_compared_by_its_types() {
+    fn methods_are_compared_by_types() {
         let announced = |build: Build| built(build).announced().unwrap();
         let add = |i: &mut Interface| i.command::<(u64,), u64>("add");
         let ours = announced(add);
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_so_many_methods_and_no_more() {
+    fn method_count_is_bounded() {
         let names = (0..=MAX_METHODS).map(|n| &*format!("m{n}").leak());
         let mut interface = Interface::of::<u64>(TRACED);
         for (at, name) in names.enumerate() {
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_compared_says_what_it_is() {
+    fn interface_error_names_its_cause() {
         let mut interface = Interface::of::<u64>(TRACED);
         interface.command::<(), ()>("reset");
         interface.command::<(), ()>("reset");

@@ -40,13 +40,13 @@ pub(crate) struct LocalResults {
 
 #[derive(Debug, Default)]
 struct Inner {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<ResultWaiters>,
     /// The number of waiters. Lets `take` return early when there are none.
     count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct ResultWaiters {
     /// A later waiter for the same key replaces the earlier waiter. A unique number distinguishes
     /// them.
     replies: BTreeMap<Key, (u64, oneshot::Sender<Reply>)>,
@@ -58,7 +58,7 @@ impl LocalResults {
     /// matched.
     pub(crate) fn expect(&self, charter_id: CharterId, request: &Request) -> ResultFuture {
         let key = (charter_id, request.session, request.sequence);
-        let (reply, told) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         let mut waiting = lock(&self.inner.waiting);
         let number = waiting.next;
         waiting.next += 1;
@@ -68,7 +68,7 @@ impl LocalResults {
             inner: self.inner.clone(),
             key,
             number,
-            told: Some(told),
+            result: Some(result),
         }
     }
 
@@ -102,7 +102,7 @@ impl LocalResults {
 }
 
 impl Inner {
-    fn count(&self, waiting: &Waiting) {
+    fn count(&self, waiting: &ResultWaiters) {
         self.count.store(waiting.replies.len(), Ordering::Release);
     }
 }
@@ -115,7 +115,7 @@ pub(crate) struct LocalResult {
 }
 
 impl LocalResult {
-    pub(crate) fn tell(self) {
+    pub(crate) fn deliver(self) {
         // The waiter may have been dropped.
         drop(self.reply.send(self.got));
     }
@@ -128,19 +128,19 @@ pub(crate) struct ResultFuture {
     key: Key,
     number: u64,
     /// `None` once the channel has completed.
-    told: Option<oneshot::Receiver<Reply>>,
+    result: Option<oneshot::Receiver<Reply>>,
 }
 
 impl Future for ResultFuture {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Reply> {
-        let Some(told) = &mut self.told else {
+        let Some(result) = &mut self.result else {
             return Poll::Pending;
         };
-        let told = ready!(told.poll_unpin(cx));
-        self.told = None;
-        told.map_or(Poll::Pending, Poll::Ready)
+        let result = ready!(result.poll_unpin(cx));
+        self.result = None;
+        result.map_or(Poll::Pending, Poll::Ready)
     }
 }
 
@@ -198,9 +198,9 @@ mod tests {
     fn apply(outcomes: &LocalResults, charter_id: CharterId, sequences: &[u64]) -> usize {
         let place = |place: usize| ItemReply::Opened(SessionId(place as u64));
         let replies = (0..=sequences.len()).map(place).collect();
-        let told = outcomes.take(charter_id, (AT, &payload(sequences)), replies);
-        let count = told.len();
-        told.into_iter().for_each(LocalResult::tell);
+        let result = outcomes.take(charter_id, (AT, &payload(sequences)), replies);
+        let count = result.len();
+        result.into_iter().for_each(LocalResult::deliver);
         count
     }
 
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn each_gets_what_its_own_item_got() {
+    fn waiter_receives_its_own_reply() {
         let outcomes = LocalResults::default();
         assert_eq!(apply(&outcomes, CHARTER_ID, &[1, 2]), 0);
         let mut expected: Vec<_> = [1, 2, 3]
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_of_another_charter_are_others() {
+    fn result_of_other_charter_is_ignored() {
         let outcomes = LocalResults::default();
         let expected = outcomes.expect(CHARTER_ID, &request(1));
         assert_eq!(apply(&outcomes, CharterId::from_bytes([2; 16]), &[1]), 0);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_up_leaves_nothing_behind_and_takes_nothing_from_who_waits_again() {
+    fn dropped_waiter_is_removed_and_keeps_newer_waiter() {
         let outcomes = LocalResults::default();
         let mut first = outcomes.expect(CHARTER_ID, &request(1));
         let second = outcomes.expect(CHARTER_ID, &request(1));

@@ -37,7 +37,7 @@ pub use application::{AskError, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, StateImage};
 pub use ctx::Ctx;
 pub(crate) use entry::{
-    Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_APART, MAX_COMMANDS, Outputs,
+    Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
 #[doc(hidden)]
 pub use erased_machine::Here;
@@ -45,7 +45,7 @@ pub(crate) use erased_machine::{
     CheckError, ErasedMachine, Local, Machine, QueryError, RestoreError,
 };
 pub(crate) use fatal_error::FatalError;
-pub(crate) use import::{ImportId, MAX_IMPORT, Step, Taken};
+pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
 #[doc(hidden)]
 pub use interface::{Interface, number};
 pub(crate) use program::Program;

@@ -11,7 +11,7 @@ use super::{
     interface::{Interface, InterfaceError},
 };
 use crate::{
-    declare::{Known, once},
+    declare::{TypeCache, once},
     groups::{api::error::Refusal, proto::versions::Announced},
     wire::Rules,
 };
@@ -35,7 +35,7 @@ impl Program {
     /// # Errors
     /// Fails if the application's interface is invalid.
     pub(crate) fn of<M: Application>() -> Result<(Self, [u8; 32]), InterfaceError> {
-        static TRACED: LazyLock<Known<Interface>> = LazyLock::new(Known::default);
+        static TRACED: LazyLock<TypeCache<Interface>> = LazyLock::new(TypeCache::default);
         let interface = once(&TRACED, TypeId::of::<M>(), M::interface);
         Self::new(M::NAMED, &interface)
     }

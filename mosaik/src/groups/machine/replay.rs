@@ -60,7 +60,7 @@ pub(crate) async fn apply(
     loop {
         match applier.apply(record) {
             Ok(replies) => return Ok(replies),
-            Err(ApplyError::Halt(halt)) => return Err(halt),
+            Err(ApplyError::Fatal(fatal)) => return Err(fatal),
             Err(ApplyError::Panicked { index }) => rewind(applier, index, store, log).await?,
         }
     }
@@ -81,7 +81,7 @@ async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalErr
     let content = content.map_err(|error| FatalError::restore(&error))?;
     let restore = applier.restoring();
     let state = rt::blocking(move || restore(&content)).await?;
-    if !state.is_that_of(snapshot.header()) {
+    if !state.matches_header(snapshot.header()) {
         return Err(FatalError::restore(
             &"the snapshot does not match its header",
         ));
@@ -157,7 +157,7 @@ async fn replay(
         for record in &records {
             match applier.apply(record) {
                 Ok(_) => consume_budget().await,
-                Err(ApplyError::Halt(halt)) => return Err(halt),
+                Err(ApplyError::Fatal(fatal)) => return Err(fatal),
                 Err(ApplyError::Panicked { index }) => return Ok(Some(index)),
             }
         }

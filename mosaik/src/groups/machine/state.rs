@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ctx::LAST_MOMENT, entry::Check, erased_machine::Restore, import::Imports,
+    ctx::MAX_TIME, entry::Check, erased_machine::Restore, import::Imports,
     used_commands::UsedCommands,
 };
 use crate::groups::{
@@ -92,7 +92,7 @@ impl State {
         Ok(state)
     }
 
-    pub(super) fn is_that_of(&self, header: &Header) -> bool {
+    pub(super) fn matches_header(&self, header: &Header) -> bool {
         self.last == Some(header.last)
             && self.membership == header.membership
             && self.membership_at == header.membership_at
@@ -101,7 +101,7 @@ impl State {
     /// Checks the invariants that applying later entries relies on.
     fn is_sound(&self) -> bool {
         self.last.is_none_or(|last| last.index < MAX_INDEX)
-            && self.now <= LAST_MOMENT
+            && self.now <= MAX_TIME
             && self.sessions.is_sound()
             && self.digests.remembered.len() <= DIGESTS
             && self.used.is_sound()

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn state_with_swapped_fields_differs_in_words() {
+    fn swapped_fields_are_described() {
         let (here, there) = (
             types::<Vec<swapped::Order>>(|_| ()),
             types::<Vec<Order>>(|_| ()),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn appended_variants_are_no_difference() {
+    fn appended_variants_are_compatible() {
         #[derive(Serialize, Deserialize)]
         enum Command {
             Put(Order),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_differ_only_if_both_have_them() {
+    fn only_shared_commands_are_compared() {
         let old = types::<u8>(|i| i.command::<(Order,), u8>("put"));
         let new = types::<u8>(|i| i.command::<(swapped::Order,), u8>("put"));
         let more = types::<u8>(|i| {

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_remembered_once_and_not_without_end() {
+    fn used_commands_are_unique_and_bounded() {
         let mut used = UsedCommands::default();
         assert!(used.is_empty());
         assert_eq!(used.missing_in(&[]), None);

@@ -25,7 +25,7 @@ pub(crate) enum CharterRequest {
 
 /// A queued request and the channel for its result.
 #[derive(Debug)]
-pub(crate) struct Ordered {
+pub(crate) struct QueuedRequest {
     pub(crate) order: CharterRequest,
     /// The target charter. The member may run a different charter by the time it handles the
     /// request.
@@ -36,7 +36,7 @@ pub(crate) struct Ordered {
 /// The requests that wait for the driver.
 #[derive(Debug, Default)]
 pub(crate) struct CharterRequests {
-    waiting: Mutex<VecDeque<Ordered>>,
+    waiting: Mutex<VecDeque<QueuedRequest>>,
     news: Notify,
 }
 
@@ -54,7 +54,7 @@ impl CharterRequests {
             if waiting.len() >= MAX_WAITING {
                 return Err(CharterError::TimedOut);
             }
-            waiting.push_back(Ordered {
+            waiting.push_back(QueuedRequest {
                 order,
                 charter,
                 operator,
@@ -70,7 +70,7 @@ impl CharterRequests {
     }
 
     /// Takes the next request whose caller is still waiting.
-    pub(crate) fn next(&self) -> Option<Ordered> {
+    pub(crate) fn next(&self) -> Option<QueuedRequest> {
         let mut waiting = lock(&self.waiting);
         waiting.retain(|ordered| !ordered.operator.is_closed());
         waiting.pop_front()

@@ -38,9 +38,9 @@ pub(crate) const MAX_GREETING: usize = 16 * 1024;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a query waits for a leader or for a restore to finish. The client then retries,
 /// possibly on another member.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval while the state is being restored.
-const RESTORING: Duration = Duration::from_millis(2);
+const RESTORE_POLL: Duration = Duration::from_millis(2);
 
 /// Limits the number of concurrent clients.
 #[derive(Clone, Debug)]
@@ -83,10 +83,10 @@ impl Gateway {
     }
 
     /// Subscribes to changes of the leader and the membership.
-    pub(crate) fn standings(&self) -> Standings {
+    pub(crate) fn standings(&self) -> StatusUpdates {
         let status = self.local_member.shared().status().subscribe();
         let last = standing(&status.borrow());
-        Standings { status, last }
+        StatusUpdates { status, last }
     }
 
     /// Runs `served` until it completes or the replica is stopped or replaced.
@@ -103,19 +103,19 @@ impl Gateway {
     }
 
     fn hand_over(&self, item: Item, reply_to: ReplyTo) -> Work {
-        match self.way_of(&item) {
+        match self.route_for(&item) {
             // The leader validates the item.
-            Ok(LeaderRoute::Here(replica)) => replica.submit_for(item, reply_to),
-            Ok(route) => Some(async move { reply_to.tell(route.submit(item).await) }.boxed()),
+            Ok(LeaderRoute::Local(replica)) => replica.submit_for(item, reply_to),
+            Ok(route) => Some(async move { reply_to.respond(route.submit(item).await) }.boxed()),
             Err(failed) => {
-                reply_to.tell(Err(failed));
+                reply_to.respond(Err(failed));
                 None
             }
         }
     }
 
     /// Checks that this client may submit `item`, and returns the route to the leader.
-    fn way_of(&self, item: &Item) -> Result<LeaderRoute, SubmitError> {
+    fn route_for(&self, item: &Item) -> Result<LeaderRoute, SubmitError> {
         let is_sound = match item {
             Item::Open { peer } => *peer == self.client,
             // An import requires an authenticated admin request.
@@ -145,7 +145,7 @@ impl Gateway {
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
-        let read = rt::timeout(PATIENCE, ClientSession::read(shared)).await;
+        let read = rt::timeout(QUERY_TIMEOUT, ClientSession::read(shared)).await;
         read.map_err(|_| later())?.map_err(|_| later())?;
         // A superseded state is still readable locally, but lacks commands that another charter
         // acknowledged.
@@ -153,7 +153,7 @@ impl Gateway {
             return Err(later());
         }
         let version = shared.progress().get().unwrap_or(0);
-        let answer = rt::timeout(PATIENCE, self.settled(query)).await;
+        let answer = rt::timeout(QUERY_TIMEOUT, self.settled(query)).await;
         let answer = answer.map_err(|_| later())?;
         Ok(answer.map(|bytes| Answer {
             version,
@@ -167,7 +167,7 @@ impl Gateway {
             return match self.replica.query(query) {
                 Ok(answer) => Ok(answer),
                 Err(QueryError::Restoring) => {
-                    rt::sleep(RESTORING).await;
+                    rt::sleep(RESTORE_POLL).await;
                     continue;
                 }
                 Err(QueryError::Unknown(why)) => Err(Unanswered::Unknown {
@@ -194,18 +194,18 @@ impl RequestHandler for Gateway {
         ticket: Responder<Result<Answer, Unanswered>>,
     ) -> Work {
         let gateway = self.clone();
-        Some(async move { ticket.tell(gateway.query(&query).await) }.boxed())
+        Some(async move { ticket.respond(gateway.query(&query).await) }.boxed())
     }
 }
 
 /// A stream of group status updates for a client.
 #[derive(Debug)]
-pub(crate) struct Standings {
+pub(crate) struct StatusUpdates {
     status: watch::Receiver<GroupStatus>,
     last: GroupStatusUpdate,
 }
 
-impl Standings {
+impl StatusUpdates {
     pub(crate) fn last(&self) -> &GroupStatusUpdate {
         &self.last
     }

@@ -57,13 +57,13 @@ enum Frame {
         /// The sender's applied index.
         applied: Option<u64>,
         /// Set if the sender lacks a quorum.
-        lacks: Option<Lacks>,
+        lacks: Option<MissingQuorum>,
     },
 }
 
 /// Describes a missing quorum from one member's point of view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lacks {
+pub(crate) struct MissingQuorum {
     /// The number of connected voters.
     pub(crate) have: usize,
     /// The number of voters in a quorum.
@@ -72,7 +72,7 @@ pub(crate) struct Lacks {
     pub(crate) missing: Vec<PeerId>,
 }
 
-impl Lacks {
+impl MissingQuorum {
     fn of(status: &GroupStatus) -> Option<Self> {
         match status.unavailable.clone()? {
             Unavailable::NoQuorum {
@@ -89,9 +89,9 @@ impl Lacks {
     }
 }
 
-impl From<Lacks> for Unavailable {
-    fn from(lacks: Lacks) -> Self {
-        let Lacks {
+impl From<MissingQuorum> for Unavailable {
+    fn from(lacks: MissingQuorum) -> Self {
+        let MissingQuorum {
             have,
             need,
             missing,
@@ -106,14 +106,14 @@ impl From<Lacks> for Unavailable {
 
 /// A follower's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Followed {
+pub(crate) struct FollowStatus {
     /// The member being followed.
     pub(crate) source: Option<MemberId>,
     pub(crate) leader: Option<MemberId>,
     /// The source's applied index.
     pub(crate) applied: Option<u64>,
     /// Set if the source lacks a quorum.
-    pub(crate) lacks: Option<Lacks>,
+    pub(crate) lacks: Option<MissingQuorum>,
 }
 
 /// Sends the committed entries after `applied` to a follower, until the stream breaks.
@@ -132,7 +132,7 @@ pub(crate) async fn serve(
     let mut group = shared.status().subscribe();
     let mut next = applied.map_or(0, |applied| applied.index + 1);
     loop {
-        let lacks = Lacks::of(&group.borrow_and_update());
+        let lacks = MissingQuorum::of(&group.borrow_and_update());
         let state = {
             let status = status.borrow_and_update();
             if status.stopped.is_some() {
@@ -152,9 +152,9 @@ pub(crate) async fn serve(
             }
             let more = tokio::select! {
                 biased;
-                () = replica.progress().reach(next) => true,
+                () = replica.progress().wait_for(next) => true,
                 changed = leader_changed(&mut status, &state) => changed,
-                Ok(_) = group.wait_for(|group| Lacks::of(group) != lacks) => false,
+                Ok(_) = group.wait_for(|group| MissingQuorum::of(group) != lacks) => false,
                 () = rt::sleep(TICK) => false,
             };
             if !more {
@@ -168,9 +168,9 @@ pub(crate) async fn serve(
 /// `false`.
 async fn leader_changed(
     status: &mut watch::Receiver<crate::groups::raft::Status>,
-    told: &Frame,
+    reported: &Frame,
 ) -> bool {
-    let Frame::State { leader, .. } = told else {
+    let Frame::State { leader, .. } = reported else {
         return false;
     };
     let changed =
@@ -225,7 +225,7 @@ pub(crate) async fn run(
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     mut machine: RaftMachine,
-    told: watch::Sender<Followed>,
+    reported: watch::Sender<FollowStatus>,
 ) {
     let mut tried = None;
     let mut compaction = Compaction::new(Limits::default());
@@ -246,33 +246,35 @@ pub(crate) async fn run(
                 machine: &mut machine,
                 compaction: &mut compaction,
             };
-            match follow(&local_member, follower, source, &told).await {
+            match follow(&local_member, follower, source, &reported).await {
                 Ok(()) => {}
-                Err(Broken::Link(error)) => debug!(%error, source = %source, "stopped following"),
+                Err(FollowError::Link(error)) => {
+                    debug!(%error, source = %source, "stopped following")
+                }
                 // The machine status holds the reason.
-                Err(Broken::Halted) => return,
-                Err(Broken::Io(error)) => debug!(%error, "cannot store the followed log"),
+                Err(FollowError::Halted) => return,
+                Err(FollowError::Io(error)) => debug!(%error, "cannot store the followed log"),
             }
-            told.send_replace(Followed::default());
+            reported.send_replace(FollowStatus::default());
         }
         rt::sleep(rt::jitter(RETRY)).await;
     }
 }
 
 #[derive(Debug)]
-enum Broken {
+enum FollowError {
     Link(LinkError),
     Halted,
     Io(io::Error),
 }
 
-impl From<io::Error> for Broken {
+impl From<io::Error> for FollowError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
 }
 
-impl From<LinkError> for Broken {
+impl From<LinkError> for FollowError {
     fn from(error: LinkError) -> Self {
         Self::Link(error)
     }
@@ -288,8 +290,8 @@ async fn follow(
     local_member: &LocalMember,
     mut follower: Follower<'_>,
     source: MemberId,
-    told: &watch::Sender<Followed>,
-) -> Result<(), Broken> {
+    reported: &watch::Sender<FollowStatus>,
+) -> Result<(), FollowError> {
     let header = GroupHeader {
         group: local_member.group(),
         charter_id: follower.replica.charter_id(),
@@ -318,17 +320,17 @@ async fn follow(
                 if since.is_some_and(|since| rt::now().duration_since(since) > SILENCE) {
                     return Err(LinkError::Stream(CloseCode::TimedOut).into());
                 }
-                let followed = Followed {
+                let followed = FollowStatus {
                     source: Some(source),
                     leader,
                     applied,
                     lacks,
                 };
-                told.send_if_modified(|before| {
+                reported.send_if_modified(|before| {
                     std::mem::replace(before, followed.clone()) != followed
                 });
             }
-            Frame::Entries(records) => follower.take_in(records).await?,
+            Frame::Entries(records) => follower.apply_records(records).await?,
             Frame::Snapshot(header) => follower.snapshot(&mut link, header).await?,
             Frame::Chunk(_) => return Err(LinkError::Stream(CloseCode::Malformed).into()),
         }
@@ -342,7 +344,7 @@ async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
 }
 
 impl Follower<'_> {
-    async fn take_in(&mut self, records: Vec<Record>) -> Result<(), Broken> {
+    async fn apply_records(&mut self, records: Vec<Record>) -> Result<(), FollowError> {
         let next = LogId::behind(self.machine.last());
         let indices = records.iter().map(|record| record.id.index);
         let Some(last) = records.last().map(|record| record.id) else {
@@ -363,7 +365,7 @@ impl Follower<'_> {
         let noted = log.save_committed(last).await;
         noted.map_err(io::Error::other)?;
         let followed = self.machine.follow(&records).await;
-        followed.map_err(|_| Broken::Halted)?;
+        followed.map_err(|_| FollowError::Halted)?;
         let store = self.replica.store();
         Ok(compact(log, store, self.machine, self.compaction).await?)
     }
@@ -372,7 +374,7 @@ impl Follower<'_> {
         &mut self,
         link: &mut Link<(), Frame>,
         header: SnapshotHeader,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), FollowError> {
         let replica = self.replica;
         let sound =
             header.group == replica.log().group() && header.charter_id == replica.charter_id();
@@ -477,7 +479,7 @@ pub(crate) mod tests {
 
     /// A few large entries trigger compaction, just as many small entries do.
     #[tokio::test]
-    async fn a_follower_bounds_its_log_by_bytes() {
+    async fn follower_log_is_bounded_by_bytes() {
         let mib = 1024 * 1024;
         let length = |bytes| Length {
             entries: 50_000,

@@ -74,7 +74,7 @@ pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
     settled: ResolvedOptions,
     writer: bool,
-    core: Mutex<Core>,
+    core: Mutex<MemberState>,
     news: Notify,
     /// The running replica, which serves incoming streams.
     serving: watch::Sender<Option<Arc<Replica>>>,
@@ -83,7 +83,7 @@ pub(crate) struct LocalMember {
 }
 
 #[derive(Debug)]
-struct Core {
+struct MemberState {
     me: MemberId,
     /// `None` for observers, which never found a charter.
     founding: Option<Founding>,
@@ -101,7 +101,7 @@ struct Core {
     left: BTreeSet<MemberId>,
     refusals: BTreeMap<PeerId, Refusal>,
     /// Pending and admitted peers, if the group requires tickets.
-    applicants: BTreeMap<PeerId, JoinRequest>,
+    join_requests: BTreeMap<PeerId, JoinRequest>,
     /// The state of the local disk at startup.
     found: Option<DiskState>,
     /// Whether a peer has detected that the local disk was rolled back.
@@ -158,7 +158,7 @@ pub(crate) enum Notice {
     /// The given member is reachable again.
     PeerConnected(MemberId),
     /// The set of peers or their status has changed.
-    Bonds,
+    PeersChanged,
     /// This member is an observer and has learned of an established charter.
     Announced(Charter),
     /// The leader reports that this member was removed.
@@ -193,7 +193,7 @@ impl LocalMember {
         record: Option<Record>,
         found: Option<DiskState>,
     ) -> Arc<Self> {
-        let core = Core {
+        let core = MemberState {
             me,
             founding: None,
             outputs: VecDeque::new(),
@@ -205,7 +205,7 @@ impl LocalMember {
             latest: BTreeMap::new(),
             left: BTreeSet::new(),
             refusals: BTreeMap::new(),
-            applicants: BTreeMap::new(),
+            join_requests: BTreeMap::new(),
             found,
             rolled_back: false,
             promises: DurabilityRecord::default(),
@@ -257,15 +257,15 @@ impl LocalMember {
             core.founding = Some(founding);
             core.outputs.extend(out);
         }
-        let bonded: Vec<MemberId> = core
+        let connected: Vec<MemberId> = core
             .peer_table
             .values()
             .map(|peer_session| peer_session.member)
             .collect();
-        for member in bonded {
-            core.bonded(member, self.writer, self.settled.durable);
+        for member in connected {
+            core.connected(member, self.writer, self.settled.durable);
         }
-        core.tell_of_charters(&self.settled, kept);
+        core.replay_announcement(&self.settled, kept);
         drop(core);
         self.news.notify_one();
     }
@@ -343,8 +343,8 @@ impl LocalMember {
     }
 
     /// Passes an input to the founding protocol and wakes the driver.
-    pub(crate) fn tell(&self, input: Input) {
-        self.core().tell(input);
+    pub(crate) fn send(&self, input: Input) {
+        self.core().send(input);
         self.news.notify_one();
     }
 
@@ -354,7 +354,7 @@ impl LocalMember {
         let mut core = self.core();
         let founding = core.founding.as_ref();
         if founding.is_some_and(|founding| founding.awaits_entry(charter_id)) {
-            core.tell(Input::Appended(charter_id));
+            core.send(Input::Appended(charter_id));
             drop(core);
             self.news.notify_one();
         }
@@ -422,8 +422,8 @@ impl LocalMember {
         };
         for peer_session in peer_table {
             match core.claim {
-                Some(_) => core.bonded(peer_session.member, self.writer, self.settled.durable),
-                None => peer_session.line.tell(withdrawn.clone()),
+                Some(_) => core.connected(peer_session.member, self.writer, self.settled.durable),
+                None => peer_session.line.send(withdrawn.clone()),
             }
         }
         drop(core);
@@ -471,7 +471,7 @@ impl LocalMember {
 
     /// Returns when a member disconnected, any proof that it is dead, and whether it left
     /// permanently.
-    pub(crate) fn fate(&self, member: &MemberId) -> (Option<Instant>, Option<Death>, bool) {
+    pub(crate) fn departure(&self, member: &MemberId) -> (Option<Instant>, Option<Death>, bool) {
         let core = self.core();
         let lost = core.lost.get(member).copied();
         let latest = core.latest.get(&member.peer);
@@ -632,7 +632,7 @@ impl LocalMember {
     ) -> Result<Arc<Replica>, CloseCode> {
         let may_answer = {
             let mut core = self.core();
-            core.tell(Input::RaftCalled { from, charter_id });
+            core.send(Input::RaftCalled { from, charter_id });
             let founding = core.founding.as_ref();
             let may_answer = founding.is_some_and(|founding| founding.may_answer_raft(charter_id));
             if may_answer {
@@ -658,12 +658,12 @@ impl LocalMember {
         }
     }
 
-    fn core(&self) -> MutexGuard<'_, Core> {
+    fn core(&self) -> MutexGuard<'_, MemberState> {
         lock(&self.core)
     }
 }
 
-impl Core {
+impl MemberState {
     /// Returns the sender of a message, if incarnation `from` has a session on this connection and
     /// `to` is the local incarnation.
     fn sender(&self, line: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
@@ -673,7 +673,7 @@ impl Core {
             .then_some(peer_session.member)
     }
 
-    fn tell(&mut self, input: Input) {
+    fn send(&mut self, input: Input) {
         if let Some(founding) = &mut self.founding {
             let mut out = Vec::new();
             founding.handle(input, &mut out);
@@ -683,12 +683,12 @@ impl Core {
 
     /// Adds a connected member to the founding protocol if both members are writers with the same
     /// durability. Any other member only receives the announcement of the established charter.
-    fn bonded(&mut self, member: MemberId, writer: bool, durable: bool) {
+    fn connected(&mut self, member: MemberId, writer: bool, durable: bool) {
         let Some(peer_session) = self.peer_table.get(&member.peer) else {
             return;
         };
         if peer_session.writer && writer && peer_session.durable == durable {
-            self.tell(Input::PeerConnected(member));
+            self.send(Input::PeerConnected(member));
         } else {
             self.announce(peer_session);
         }
@@ -696,7 +696,7 @@ impl Core {
 
     fn announce(&self, peer_session: &PeerSession) {
         if let Some(claim) = &self.claim {
-            peer_session.line.tell(Control::Founding {
+            peer_session.line.send(Control::Founding {
                 group: claim.charter.group,
                 from: self.me.boot,
                 to: peer_session.member.boot,
@@ -706,21 +706,25 @@ impl Core {
     }
 
     fn lose(&mut self, member: MemberId) {
-        self.tell(Input::PeerDisconnected(member));
+        self.send(Input::PeerDisconnected(member));
         if self.lost.len() < MAX_REMEMBERED {
             self.lost.insert(member, rt::now());
         }
-        self.notices.push_back(Notice::Bonds);
+        self.notices.push_back(Notice::PeersChanged);
     }
 
     fn died(&mut self, member: MemberId, death: Death) {
-        self.tell(Input::Gone(member));
+        self.send(Input::Gone(member));
         if self.deaths.len() < MAX_REMEMBERED {
             self.deaths.insert(member, death);
         }
     }
 
-    fn bury(&mut self, member: MemberId, last_membership: Option<LastMembership>) {
+    fn record_last_membership(
+        &mut self,
+        member: MemberId,
+        last_membership: Option<LastMembership>,
+    ) {
         if let Some(last_membership) = last_membership {
             if self.last_memberships.len() >= MAX_REMEMBERED {
                 self.last_memberships.pop_first();
@@ -730,12 +734,12 @@ impl Core {
     }
 
     /// Excludes a member whose disk was rolled back.
-    fn shut_out(&mut self, member: MemberId, line: PeerConnection) {
+    fn exclude_rolled_back(&mut self, member: MemberId, line: PeerConnection) {
         if self.peer_table.remove(&member.peer).is_some() {
             self.lose(member);
         }
         self.went_back.insert(member.peer, (member, line));
-        self.notices.push_back(Notice::Bonds);
+        self.notices.push_back(Notice::PeersChanged);
     }
 
     fn remember_refusal(&mut self, peer: PeerId, why: Refusal) {

@@ -45,7 +45,7 @@ pub(crate) struct Replica {
     raft: Option<Raft>,
 }
 
-pub(crate) struct Parts {
+pub(crate) struct ReplicaParts {
     pub(crate) charter_id: CharterId,
     pub(crate) me: MemberId,
     pub(crate) log: GroupLog,
@@ -67,7 +67,7 @@ struct Raft {
 
 impl Replica {
     /// Creates a replica. Without `node`, the replica only follows another member's log.
-    pub(crate) fn new(parts: Parts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
+    pub(crate) fn new(parts: ReplicaParts, node: Option<Node>, tasks: &Tasks) -> Arc<Self> {
         let gate = Arc::new(SupportedCommands::new(parts.me.peer, parts.checker.clone()));
         let raft = node.map(|node| {
             let reading = node.clone();
@@ -89,7 +89,7 @@ impl Replica {
                 clock,
             }
         });
-        let Parts {
+        let ReplicaParts {
             charter_id,
             me,
             log,
@@ -165,7 +165,7 @@ impl Replica {
         match admitted {
             Ok((raft, item)) => raft.proposer.hand_over(item, reply_to),
             Err(failed) => {
-                reply_to.tell(Err(failed));
+                reply_to.respond(Err(failed));
                 None
             }
         }
@@ -244,7 +244,7 @@ impl RequestHandler for Replica {
 
     fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
         let replica = self.clone();
-        Some(async move { ticket.tell(replica.read_index().await) }.boxed())
+        Some(async move { ticket.respond(replica.read_index().await) }.boxed())
     }
 }
 

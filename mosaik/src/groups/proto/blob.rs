@@ -116,12 +116,12 @@ mod tests {
     use crate::wire;
 
     #[test]
-    fn it_is_no_larger_than_what_it_stands_for() {
+    fn blob_has_same_size_as_bytes() {
         assert_eq!(size_of::<Blob>(), size_of::<Bytes>());
     }
 
     #[test]
-    fn it_is_the_bytes_it_was_made_of_and_encoded_as_they_are() {
+    fn blob_round_trips_and_encodes_like_bytes() {
         for len in 0..=2 * INLINE {
             let bytes: Vec<u8> = (0..=255).take(len).collect();
             let (copied, moved) = (Blob::from(&bytes[..]), Blob::from(bytes.clone()));

@@ -33,19 +33,22 @@ pub(crate) struct Reading {
 impl Reading {
     /// Bounds the remote clock's time at the arrival of its response. The clock was read at some
     /// point during the round trip (F. Cristian, Probabilistic clock synchronization, 1989).
-    pub(crate) fn new(told: u64, round_trip: Duration) -> Self {
-        let most = told.saturating_add(millis(round_trip));
-        Self { least: told, most }
+    pub(crate) fn new(remote_time: u64, round_trip: Duration) -> Self {
+        let most = remote_time.saturating_add(millis(round_trip));
+        Self {
+            least: remote_time,
+            most,
+        }
     }
 
     /// Returns the offset from the local clock, which shows `mine` when this reading is `age` old.
     pub(crate) fn ahead_of(&self, mine: u64, age: Duration) -> Offset {
         let age = millis(age);
-        let doubt = signed(age) / DRIFT + ROUNDED;
+        let uncertainty = signed(age) / DRIFT + ROUNDED;
         let ahead = |then: u64| signed(then.saturating_add(age)).saturating_sub(signed(mine));
         Offset {
-            least: ahead(self.least).saturating_sub(doubt),
-            most: ahead(self.most).saturating_add(doubt),
+            least: ahead(self.least).saturating_sub(uncertainty),
+            most: ahead(self.most).saturating_add(uncertainty),
         }
     }
 }

@@ -55,7 +55,7 @@ impl Default for Limits {
 pub(crate) struct Compaction {
     limits: Limits,
     /// One past the last applied index when a snapshot was last requested.
-    asked: u64,
+    requested: u64,
     /// Index of the first entry that the last purge request kept.
     kept: u64,
 }
@@ -64,7 +64,7 @@ impl Compaction {
     pub(crate) fn new(limits: Limits) -> Self {
         Self {
             limits,
-            asked: 0,
+            requested: 0,
             kept: 0,
         }
     }
@@ -72,12 +72,12 @@ impl Compaction {
     /// Returns whether to take a snapshot now. `covered` is one past the last snapshot's last
     /// index, and `applied` is one past the last applied index.
     pub(crate) fn snapshot(&mut self, log: &LogSizeIndex, covered: u64, applied: u64) -> bool {
-        let from = covered.max(self.asked);
+        let from = covered.max(self.requested);
         let every = self.limits.every;
         let is_due = applied > from
             && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes);
         if is_due {
-            self.asked = applied;
+            self.requested = applied;
         }
         is_due
     }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_due_by_entries_or_by_bytes() {
+    fn snapshot_is_due_by_entries_or_bytes() {
         let check = |log: &LogSizeIndex, covered, applied, expected| {
             let due = compaction().snapshot(log, covered, applied);
             assert_eq!(due, expected, "{covered} to {applied}");
@@ -146,16 +146,16 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_does_not_come_is_asked_for_once_in_a_while() {
+    fn failed_snapshot_is_retried_once_per_interval() {
         let mut compaction = compaction();
         let log = log(50, 100);
-        let asked = (0..=50).filter(|applied| compaction.snapshot(&log, 0, *applied));
-        assert_eq!(asked.collect::<Vec<_>>(), [10, 20, 30, 40, 50]);
+        let requested = (0..=50).filter(|applied| compaction.snapshot(&log, 0, *applied));
+        assert_eq!(requested.collect::<Vec<_>>(), [10, 20, 30, 40, 50]);
         assert!(!compaction.snapshot(&log, 0, 50));
     }
 
     #[test]
-    fn what_is_kept_is_bounded_by_entries_and_by_bytes() {
+    fn kept_log_is_bounded_by_entries_and_bytes() {
         let check = |log: &LogSizeIndex, covered, expected| {
             let upto = compaction().purge(log, covered);
             assert_eq!(upto, expected, "{covered}");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_removed_is_not_asked_for_again() {
+    fn purge_request_is_not_repeated() {
         let mut compaction = compaction();
         let log = log(50, 100);
         assert_eq!(compaction.purge(&log, 20), Some(16));

@@ -27,14 +27,14 @@ pub(crate) enum Source {
 
 /// A lower bound on group time at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct TimeSample {
     /// Milliseconds since 1970.
     pub(crate) time: u64,
     /// The instant, on this member's monotonic clock.
     pub(crate) at: Duration,
 }
 
-impl Known {
+impl TimeSample {
     /// Extrapolates the lower bound to `now`.
     fn least_at(self, now: Duration) -> u64 {
         let passed = now.saturating_sub(self.at);
@@ -47,11 +47,11 @@ impl Known {
 pub(crate) struct GroupTime {
     source: Source,
     /// The last clock reading that was compared with other members' clocks.
-    clock: Option<Known>,
+    clock: Option<TimeSample>,
     /// Sum of the ignored clock steps, in milliseconds.
     skipped: i64,
     /// The sample behind the latest timestamp issued.
-    told: Option<Known>,
+    issued: Option<TimeSample>,
 }
 
 impl GroupTime {
@@ -64,7 +64,7 @@ impl GroupTime {
 
     /// Records a clock reading, already corrected against other members' clocks. Call this often:
     /// between calls, drift from the monotonic clock must stay below [`LIMIT`].
-    pub(crate) fn observe(&mut self, clock: Known) {
+    pub(crate) fn observe(&mut self, clock: TimeSample) {
         if let Some(before) = self.clock.replace(clock) {
             let passed = millis(clock.at.saturating_sub(before.at));
             let step = difference(clock.time, before.time.saturating_add(passed));
@@ -76,17 +76,17 @@ impl GroupTime {
 
     /// Returns the timestamp for a new entry. `clock` is the current reading, and `applied` is the
     /// timestamp of an applied entry.
-    pub(crate) fn tell(&mut self, clock: Known, applied: Option<Known>) -> u64 {
+    pub(crate) fn next_timestamp(&mut self, clock: TimeSample, applied: Option<TimeSample>) -> u64 {
         let time = clock.time.saturating_sub_signed(self.skipped);
-        let earlier = self.told.into_iter().chain(applied);
-        let latest = earlier.max_by_key(|known| known.least_at(clock.at));
+        let earlier = self.issued.into_iter().chain(applied);
+        let latest = earlier.max_by_key(|sample| sample.least_at(clock.at));
         match latest {
             Some(latest) if latest.least_at(clock.at) >= time => {
-                self.told = Some(latest);
+                self.issued = Some(latest);
                 latest.least_at(clock.at)
             }
             _ => {
-                self.told = Some(Known { time, ..clock });
+                self.issued = Some(TimeSample { time, ..clock });
                 time
             }
         }
@@ -111,8 +111,8 @@ mod tests {
     /// Wall-clock time when the monotonic clocks read zero.
     const BEGAN: u64 = 100 * HOUR;
 
-    fn known(time: u64, secs: u64) -> Known {
-        Known {
+    fn sample(time: u64, secs: u64) -> TimeSample {
+        TimeSample {
             time,
             at: Duration::from_secs(secs),
         }
@@ -120,58 +120,67 @@ mod tests {
 
     /// Returns the issued timestamps, relative to `BEGAN`. Each input is the elapsed seconds and
     /// the clock's offset in milliseconds.
-    fn told(source: Source, shown: &[(u64, i64)]) -> Vec<u64> {
+    fn issued(source: Source, shown: &[(u64, i64)]) -> Vec<u64> {
         let mut group = GroupTime::new(source);
-        let mut tell = |(secs, ahead): &(u64, i64)| {
+        let mut next_timestamp = |(secs, ahead): &(u64, i64)| {
             let right = BEGAN + secs * 1000;
-            let clock = known(right.saturating_add_signed(*ahead), *secs);
+            let clock = sample(right.saturating_add_signed(*ahead), *secs);
             group.observe(clock);
-            group.tell(clock, None) - BEGAN
+            group.next_timestamp(clock, None) - BEGAN
         };
-        shown.iter().map(&mut tell).collect()
+        shown.iter().map(&mut next_timestamp).collect()
     }
 
     #[test]
-    fn clock_set_back_slows_the_time_and_does_not_stop_it() {
+    fn clock_set_back_slows_time_without_stopping() {
         let shown = [(0, 0), (10, 0), (20, -5_000), (60, -5_000), (70, -5_000)];
         for source in [Source::Wall, Source::Steady] {
-            assert_eq!(told(source, &shown), [0, 10_000, 19_000, 55_000, 65_000]);
+            assert_eq!(issued(source, &shown), [0, 10_000, 19_000, 55_000, 65_000]);
         }
         let back = -3_600_000;
         let shown = [(10, 0), (20, back), (110, back)];
-        assert_eq!(told(Source::Wall, &shown), [10_000, 19_000, 100_000]);
+        assert_eq!(issued(Source::Wall, &shown), [10_000, 19_000, 100_000]);
     }
 
     #[test]
-    fn steady_time_ignores_clocks_that_are_set() {
+    fn steady_time_ignores_clock_steps() {
         for step in [-3_600_000, 3_600_000, 11_000] {
             let shown = [(0, 0), (10, step), (20, step), (30, 0), (40, 4_000)];
             let steady = [0, 10_000, 20_000, 30_000, 44_000];
-            assert_eq!(told(Source::Steady, &shown), steady, "{step}");
+            assert_eq!(issued(Source::Steady, &shown), steady, "{step}");
         }
         let forward = [(0, 0), (10, 3_600_000)];
-        assert_eq!(told(Source::Wall, &forward), [0, 3_610_000]);
+        assert_eq!(issued(Source::Wall, &forward), [0, 3_610_000]);
     }
 
     #[test]
-    fn new_leader_goes_on_from_what_it_has_applied() {
+    fn new_leader_continues_from_applied_time() {
         let mut group = GroupTime::new(Source::Steady);
-        let behind = known(BEGAN - HOUR, 50);
-        assert_eq!(group.tell(behind, Some(known(BEGAN, 40))), BEGAN + 9_000);
+        let behind = sample(BEGAN - HOUR, 50);
+        assert_eq!(
+            group.next_timestamp(behind, Some(sample(BEGAN, 40))),
+            BEGAN + 9_000
+        );
         // The same timestamp applied later gives a weaker bound.
-        let next = known(BEGAN - HOUR, 60);
-        assert_eq!(group.tell(next, Some(known(BEGAN, 58))), BEGAN + 18_000);
-        let ahead = known(BEGAN + HOUR, 60);
-        assert_eq!(group.tell(ahead, Some(known(BEGAN, 58))), BEGAN + HOUR);
+        let next = sample(BEGAN - HOUR, 60);
+        assert_eq!(
+            group.next_timestamp(next, Some(sample(BEGAN, 58))),
+            BEGAN + 18_000
+        );
+        let ahead = sample(BEGAN + HOUR, 60);
+        assert_eq!(
+            group.next_timestamp(ahead, Some(sample(BEGAN, 58))),
+            BEGAN + HOUR
+        );
     }
 
     #[test]
-    fn any_times_are_told_without_a_panic() {
+    fn extreme_times_do_not_panic() {
         let mut group = GroupTime::new(Source::Steady);
         for time in [0, u64::MAX, 0, 1, u64::MAX] {
-            let clock = known(time, 0);
+            let clock = sample(time, 0);
             group.observe(clock);
-            group.tell(clock, Some(known(u64::MAX, u64::MAX / 2)));
+            group.next_timestamp(clock, Some(sample(u64::MAX, u64::MAX / 2)));
         }
     }
 }

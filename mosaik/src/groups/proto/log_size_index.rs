@@ -14,7 +14,7 @@ pub(crate) struct LogSizeIndex {
     /// Index of the first entry, or `next` if the log is empty.
     first: u64,
     /// Sorted by index. If the log is not empty, there is a mark at or before the first entry.
-    marks: VecDeque<Mark>,
+    marks: VecDeque<SizeMark>,
     /// One past the index of the last entry.
     next: u64,
     /// Total size of all entries, including the entries before the first mark.
@@ -23,7 +23,7 @@ pub(crate) struct LogSizeIndex {
 
 /// The cumulative size of all entries before `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Mark {
+struct SizeMark {
     index: u64,
     before: u64,
 }
@@ -58,8 +58,11 @@ impl LogSizeIndex {
     /// Returns the start of the longest range that ends before `end` and takes at most `bytes`.
     pub(crate) fn tail(&self, end: u64, bytes: u64) -> u64 {
         let enough = self.before(end).saturating_sub(bytes);
-        let place = self.marks.partition_point(|mark| mark.before < enough);
-        let start = self.marks.get(place).map_or(self.next, |mark| mark.index);
+        let position = self.marks.partition_point(|mark| mark.before < enough);
+        let start = self
+            .marks
+            .get(position)
+            .map_or(self.next, |mark| mark.index);
         start.max(self.first).min(end)
     }
 
@@ -68,12 +71,12 @@ impl LogSizeIndex {
         if self.first == self.next {
             self.first = index;
         }
-        let is_far = |mark: &Mark| {
+        let is_far = |mark: &SizeMark| {
             index - mark.index >= STEP_ENTRIES || self.bytes - mark.before >= STEP_BYTES
         };
         if self.marks.back().is_none_or(is_far) {
             let before = self.bytes;
-            self.marks.push_back(Mark { index, before });
+            self.marks.push_back(SizeMark { index, before });
         }
         self.bytes += u64::try_from(bytes).unwrap_or(u64::MAX);
         self.next = index + 1;
@@ -94,7 +97,7 @@ impl LogSizeIndex {
             // Add a mark so that new entries are not averaged with truncated ones. Each truncation
             // then adds at most one step of error.
             let before = self.bytes;
-            self.marks.push_back(Mark {
+            self.marks.push_back(SizeMark {
                 index: next,
                 before,
             });
@@ -115,11 +118,11 @@ impl LogSizeIndex {
 
     /// Estimates the cumulative size of all entries before `index`.
     fn before(&self, index: u64) -> u64 {
-        let behind = self.marks.partition_point(|mark| mark.index <= index);
-        let Some(mark) = behind.checked_sub(1).and_then(|at| self.marks.get(at)) else {
+        let following = self.marks.partition_point(|mark| mark.index <= index);
+        let Some(mark) = following.checked_sub(1).and_then(|at| self.marks.get(at)) else {
             return self.marks.front().map_or(self.bytes, |mark| mark.before);
         };
-        let (end, upto) = match self.marks.get(behind) {
+        let (end, upto) = match self.marks.get(following) {
             Some(mark) => (mark.index, mark.before),
             None => (self.next, self.bytes),
         };
@@ -183,7 +186,7 @@ mod tests {
         /// After any operations, the estimate equals the true size except for interpolation between
         /// marks.
         #[test]
-        fn what_is_counted_is_there(
+        fn estimate_stays_close_to_true_size(
             steps in prop::collection::vec((0u8..6, 0u64..40, 0usize..100_000), 0..100)
         ) {
             // The first mark may lie before the first entry.

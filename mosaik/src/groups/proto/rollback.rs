@@ -195,92 +195,92 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_holds_what_was_acknowledged_is_sound() {
-        let mut promises = DurabilityRecord::default();
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
-        assert_eq!(promises.found(member(1, 1), found(2, 2, 20)), Ok(()));
-        assert_eq!(promises.found(member(1, 1), found(3, 3, 25)), Ok(()));
+    fn disk_with_acknowledged_state_passes() {
+        let mut record = DurabilityRecord::default();
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+        assert_eq!(record.found(member(1, 1), found(2, 2, 20)), Ok(()));
+        assert_eq!(record.found(member(1, 1), found(3, 3, 25)), Ok(()));
     }
 
     #[test]
-    fn fewer_entries_or_an_earlier_term_are_noticed_again_and_again() {
+    fn fewer_entries_or_lower_term_is_rollback() {
         for (term, entries) in [(2, 19), (1, 20), (0, 0)] {
-            let mut promises = DurabilityRecord::default();
-            assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-            promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
-            let went_back = Err(Rollback {
+            let mut record = DurabilityRecord::default();
+            assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
+            record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+            let rolled_back = Err(Rollback {
                 acknowledged: extent(2, 20),
                 found: extent(term, entries),
             });
             for _ in 0..2 {
-                let result = promises.found(member(1, 1), found(2, term, entries));
-                assert_eq!(result, went_back);
+                let result = record.found(member(1, 1), found(2, term, entries));
+                assert_eq!(result, rolled_back);
             }
             // With the right disk back in place, the member passes.
-            assert_eq!(promises.found(member(1, 1), found(3, 2, 20)), Ok(()));
+            assert_eq!(record.found(member(1, 1), found(3, 2, 20)), Ok(()));
         }
     }
 
     #[test]
-    fn what_the_same_process_found_at_its_start_is_no_going_back() {
-        let mut promises = DurabilityRecord::default();
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
+    fn repeated_report_of_same_process_is_ignored() {
+        let mut record = DurabilityRecord::default();
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
     }
 
     #[test]
-    fn entries_that_were_not_committed_may_be_gone() {
-        let mut promises = DurabilityRecord::default();
+    fn losing_uncommitted_entries_is_no_rollback() {
+        let mut record = DurabilityRecord::default();
         let mut longer = found(1, 1, 10);
         longer.committed = 5;
-        assert_eq!(promises.found(member(1, 1), longer), Ok(()));
-        assert_eq!(promises.found(member(1, 1), found(2, 1, 5)), Ok(()));
-        assert!(promises.found(member(1, 1), found(3, 1, 4)).is_err());
+        assert_eq!(record.found(member(1, 1), longer), Ok(()));
+        assert_eq!(record.found(member(1, 1), found(2, 1, 5)), Ok(()));
+        assert!(record.found(member(1, 1), found(3, 1, 4)).is_err());
     }
 
     #[test]
-    fn another_boot_and_another_charter_owe_nothing() {
-        let mut promises = DurabilityRecord::default();
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+    fn new_incarnation_or_charter_resets_record() {
+        let mut record = DurabilityRecord::default();
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
         let mut descendant = found(2, 1, 1);
         descendant.charter_id = Some(OTHER);
-        assert_eq!(promises.found(member(1, 1), descendant), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
-        assert_eq!(promises.found(member(1, 2), found(3, 1, 1)), Ok(()));
-        assert!(!promises.known.contains_key(&member(1, 1)));
+        assert_eq!(record.found(member(1, 1), descendant), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+        assert_eq!(record.found(member(1, 2), found(3, 1, 1)), Ok(()));
+        assert!(!record.known.contains_key(&member(1, 1)));
     }
 
     #[test]
-    fn a_log_that_is_gone_is_noticed_once_entries_of_it_were_committed() {
+    fn missing_log_is_rollback_only_after_commit() {
         let nothing = |process| found(process, 1, 1).forgotten();
-        let mut promises = DurabilityRecord::default();
-        assert_eq!(promises.found(member(1, 1), nothing(1)), Ok(()));
+        let mut record = DurabilityRecord::default();
+        assert_eq!(record.found(member(1, 1), nothing(1)), Ok(()));
         // The member abandoned a charter before it was established.
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 0));
-        assert_eq!(promises.found(member(1, 1), nothing(2)), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
-        assert_eq!(promises.found(member(1, 1), nothing(2)), Ok(()));
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
-        assert!(promises.found(member(1, 1), nothing(3)).is_err());
-        promises.forgive();
-        assert_eq!(promises.found(member(1, 1), nothing(3)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(1, 0));
+        assert_eq!(record.found(member(1, 1), nothing(2)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
+        assert_eq!(record.found(member(1, 1), nothing(2)), Ok(()));
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(1, 1));
+        assert!(record.found(member(1, 1), nothing(3)).is_err());
+        record.forgive();
+        assert_eq!(record.found(member(1, 1), nothing(3)), Ok(()));
     }
 
     #[test]
-    fn a_process_is_known_even_to_those_who_have_forgotten_what_it_promised() {
-        let mut promises = DurabilityRecord::default();
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
-        promises.forgive();
-        promises.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
-        assert_eq!(promises.found(member(1, 1), found(1, 1, 10)), Ok(()));
+    fn cleared_record_keeps_process_id() {
+        let mut record = DurabilityRecord::default();
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
+        record.forgive();
+        record.acknowledged(member(1, 1), CHARTER_ID, extent(2, 20));
+        assert_eq!(record.found(member(1, 1), found(1, 1, 10)), Ok(()));
     }
 
     #[test]
-    fn the_number_of_members_is_bounded() {
-        let mut promises = DurabilityRecord::default();
+    fn member_count_is_bounded() {
+        let mut record = DurabilityRecord::default();
         for n in 0..=MAX_MEMBERS {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&n.to_le_bytes());
@@ -288,9 +288,9 @@ mod tests {
                 peer: PeerId::from_bytes(bytes),
                 boot: 0,
             };
-            assert_eq!(promises.found(member, found(1, 1, 1)), Ok(()));
-            promises.acknowledged(member, CHARTER_ID, extent(1, 1));
+            assert_eq!(record.found(member, found(1, 1, 1)), Ok(()));
+            record.acknowledged(member, CHARTER_ID, extent(1, 1));
         }
-        assert_eq!(promises.known.len(), MAX_MEMBERS);
+        assert_eq!(record.known.len(), MAX_MEMBERS);
     }
 }

@@ -94,7 +94,7 @@ impl Sessions {
     ///
     /// # Errors
     /// Fails if `MAX_SESSIONS` sessions are already open.
-    pub(crate) fn open(&mut self, place: u64, peer: PeerId) -> Result<SessionId, TooMany> {
+    pub(crate) fn open(&mut self, position: u64, peer: PeerId) -> Result<SessionId, TooMany> {
         if self.open.len() >= MAX_SESSIONS {
             return Err(TooMany);
         }
@@ -106,7 +106,7 @@ impl Sessions {
             bytes: 0,
             corrected: BTreeMap::new(),
         };
-        let id = SessionId(place);
+        let id = SessionId(position);
         self.open.insert(id, session);
         Ok(id)
     }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_comes_again_gets_its_first_answer() {
+    fn duplicate_command_gets_cached_response() {
         let mut sessions = Sessions::default();
         let id = sessions.open(5, PEER).unwrap();
         assert_eq!(id, SessionId(5));
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_never_applied() {
+    fn unknown_session_command_is_never_applied() {
         let mut sessions = Sessions::default();
         let unknown = request(SessionId(9), 0, 0);
         assert_eq!(sessions.begin(unknown), Verdict::Expired);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_windows_are_bounded() {
+    fn windows_and_session_count_are_bounded() {
         let mut sessions = Sessions::default();
         let id = sessions.open(1, PEER).unwrap();
         assert_eq!(sessions.begin(request(id, WINDOW - 1, 0)), Verdict::Apply);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_no_steps_lead_to_is_found() {
+    fn inconsistent_state_is_detected() {
         let mut sessions = Sessions::default();
         let id = sessions.open(1, PEER).unwrap();
         sessions.record(request(id, 0, 0), answer(0), None);

@@ -26,9 +26,9 @@ const NEAR: Duration = Duration::from_millis(40);
 const FARTHEST: Duration = Duration::from_secs(2);
 
 /// How long round trips must stay shorter before a member adopts a faster timing.
-const CALM: Duration = Duration::from_secs(2);
+const STABLE_FOR: Duration = Duration::from_secs(2);
 /// Extra delay for each further follower, so that followers do not restart Raft at the same time.
-const TURN: Duration = Duration::from_millis(500);
+const STAGGER: Duration = Duration::from_millis(500);
 
 /// The heartbeat and election timing of a group. The same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -133,7 +133,7 @@ impl Remeasure {
             *slowest = measured;
         }
         let (since, slowest) = (*since, *slowest);
-        if now.saturating_sub(since) < CALM + TURN * turn {
+        if now.saturating_sub(since) < STABLE_FOR + STAGGER * turn {
             return None;
         }
         self.faster = None;
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_far_counts_as_far_as_two_can_be_apart() {
+    fn timing_scales_with_two_slowest_round_trips() {
         let far = |distance: u64| Timing {
             heartbeat: ms(3 * distance),
             election_min: ms(9 * distance),
@@ -195,19 +195,19 @@ mod tests {
     }
 
     #[test]
-    fn faster_timing_is_used_once_it_has_sufficed_for_a_while() {
+    fn faster_timing_is_adopted_once_stable() {
         let near = Some(Timing::default());
         let far = |distance| Timing::measured([ms(distance)]);
         let (slow, middle) = (far(100), Some(far(45)));
         // Measurements are one second apart. Checks the first and the third follower.
-        let check = |looks: &[Option<Timing>], first: Option<Timing>, third: Option<Timing>| {
+        let check = |samples: &[Option<Timing>], first: Option<Timing>, third: Option<Timing>| {
             for (turn, expected) in [(0, first), (2, third)] {
                 let mut remeasure = Remeasure::default();
-                let look = |(at, measured): (u64, &Option<Timing>)| {
+                let sample = |(at, measured): (u64, &Option<Timing>)| {
                     remeasure.measured(ms(at * 1000), slow, *measured, turn)
                 };
-                let found = (0..).zip(looks).find_map(look);
-                assert_eq!(found, expected, "{looks:?}");
+                let found = (0..).zip(samples).find_map(sample);
+                assert_eq!(found, expected, "{samples:?}");
             }
         };
         check(&[near; 2], None, None);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_named() {
+    fn invalid_timing_error_names_option() {
         let timing = |heartbeat, election_min, election_max| Timing {
             heartbeat: ms(heartbeat),
             election_min: ms(election_min),

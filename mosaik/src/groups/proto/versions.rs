@@ -29,7 +29,7 @@ pub(crate) const MAX_METHODS: usize = 256;
 
 /// Maximum number of announcements kept while the membership is unknown. Afterwards, the
 /// announcements of all members are kept.
-const MAX_HEARD: usize = 1024;
+const MAX_ANNOUNCEMENTS: usize = 1024;
 
 /// A digest of the argument and return types of a command or query.
 pub(crate) type Signature = [u8; 16];
@@ -135,41 +135,46 @@ pub(crate) struct MemberVersions {
 impl MemberVersions {
     /// Records the announcements of connected members. Announcements from outside `members`, new or
     /// old, are dropped.
-    pub(crate) fn hear_members<'a>(
+    pub(crate) fn record_members<'a>(
         &mut self,
-        said: impl IntoIterator<Item = (MemberId, &'a Announced)>,
+        announcements: impl IntoIterator<Item = (MemberId, &'a Announced)>,
         members: &BTreeSet<MemberId>,
     ) {
         self.members.retain(|member, _| members.contains(member));
-        for (member, announced) in said {
+        for (member, announced) in announcements {
             if members.contains(&member) {
-                self.hear(member, announced);
+                self.record(member, announced);
             }
         }
     }
 
     /// Records up to [`MAX_ANNOUNCEMENTS`] announcements while the membership is unknown. At the
     /// limit, connected members replace disconnected ones.
-    pub(crate) fn hear_anybody<'a>(
+    pub(crate) fn record_any<'a>(
         &mut self,
-        said: impl IntoIterator<Item = (MemberId, &'a Announced)>,
+        announcements: impl IntoIterator<Item = (MemberId, &'a Announced)>,
     ) {
-        let said: BTreeMap<_, _> = said.into_iter().collect();
-        let new = said.keys().filter(|one| !self.members.contains_key(one));
-        let over = (self.members.len() + new.count()).saturating_sub(MAX_HEARD);
-        let gone = self.members.keys().filter(|one| !said.contains_key(one));
+        let announcements: BTreeMap<_, _> = announcements.into_iter().collect();
+        let new = announcements
+            .keys()
+            .filter(|one| !self.members.contains_key(one));
+        let over = (self.members.len() + new.count()).saturating_sub(MAX_ANNOUNCEMENTS);
+        let gone = self
+            .members
+            .keys()
+            .filter(|one| !announcements.contains_key(one));
         let gone: Vec<MemberId> = gone.take(over).copied().collect();
         for member in gone {
             self.members.remove(&member);
         }
-        for (member, announced) in said {
-            if self.members.len() < MAX_HEARD || self.members.contains_key(&member) {
-                self.hear(member, announced);
+        for (member, announced) in announcements {
+            if self.members.len() < MAX_ANNOUNCEMENTS || self.members.contains_key(&member) {
+                self.record(member, announced);
             }
         }
     }
 
-    fn hear(&mut self, member: MemberId, announced: &Announced) {
+    fn record(&mut self, member: MemberId, announced: &Announced) {
         let numbers = announced.commands.numbers().clone();
         self.members.insert(member, numbers);
     }
@@ -186,13 +191,13 @@ impl MemberVersions {
 
     /// Converts to the stored form, which must be small because it is written with each change of a
     /// log. Most members support the same commands, so they are grouped.
-    pub(crate) fn kept(&self) -> Kept {
+    pub(crate) fn kept(&self) -> StoredVersions {
         let mut kept: BTreeMap<&[u64], Vec<MemberId>> = BTreeMap::new();
         for (member, numbers) in &self.members {
             kept.entry(numbers).or_default().push(*member);
         }
         let kept = kept.into_iter();
-        Kept(
+        StoredVersions(
             kept.map(|(numbers, members)| (numbers.into(), members))
                 .collect(),
         )
@@ -202,20 +207,20 @@ impl MemberVersions {
 /// The form of `MemberVersions` that is stored with the log: members grouped by their command
 /// lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept(Vec<(Vec<u64>, Vec<MemberId>)>);
+pub(crate) struct StoredVersions(Vec<(Vec<u64>, Vec<MemberId>)>);
 
-impl From<Kept> for MemberVersions {
-    fn from(kept: Kept) -> Self {
-        let mut heard = Self::default();
+impl From<StoredVersions> for MemberVersions {
+    fn from(kept: StoredVersions) -> Self {
+        let mut versions = Self::default();
         for (mut numbers, members) in kept.0 {
             numbers.sort_unstable();
             let numbers: Arc<[u64]> = numbers.into();
             let members = members.into_iter();
-            heard
+            versions
                 .members
                 .extend(members.map(|member| (member, numbers.clone())));
         }
-        heard
+        versions
     }
 }
 
@@ -231,12 +236,12 @@ impl Gaps {
     pub(crate) fn find<'a>(
         own: &[u64],
         voters: impl IntoIterator<Item = &'a MemberId>,
-        heard: &MemberVersions,
+        versions: &MemberVersions,
         used: impl Fn(u64) -> bool,
     ) -> Self {
         let mut lacking = BTreeMap::new();
         for voter in voters {
-            let known = heard.members.get(voter);
+            let known = versions.members.get(voter);
             if known.is_some_and(|known| known[..] == *own) {
                 continue;
             }
@@ -259,7 +264,7 @@ impl Gaps {
     }
 
     /// Returns a voter that does not support `command`.
-    pub(crate) fn who_lacks(&self, command: u64) -> Option<MemberId> {
+    pub(crate) fn voter_lacking(&self, command: u64) -> Option<MemberId> {
         self.lacking.get(&command).copied()
     }
 
@@ -297,27 +302,30 @@ mod tests {
         }
     }
 
-    fn heard(of: &[(u8, &[u64])]) -> MemberVersions {
-        let mut heard = MemberVersions::default();
+    fn versions(of: &[(u8, &[u64])]) -> MemberVersions {
+        let mut versions = MemberVersions::default();
         for (n, commands) in of {
-            heard.hear(member(*n), &knows(commands));
+            versions.record(member(*n), &knows(commands));
         }
-        heard
+        versions
     }
 
     #[test]
-    fn only_what_every_voter_knows_may_be_proposed() {
+    fn command_needs_support_of_every_voter() {
         let check = |own: &[u64], voters: &[u8], of: &[(u8, &[u64])], expected: &[(u64, u8)]| {
             let voters: BTreeSet<MemberId> = voters.iter().copied().map(member).collect();
             // Earlier use is irrelevant for voters with an announcement.
             let used = |number| number == 9;
-            let gaps = Gaps::find(own, &voters, &heard(of), used);
+            let gaps = Gaps::find(own, &voters, &versions(of), used);
             let expected: Vec<_> = expected.iter().map(|(c, n)| (*c, member(*n))).collect();
             assert_eq!(gaps.iter().collect::<Vec<_>>(), expected);
             assert_eq!(gaps.is_empty(), expected.is_empty());
             for command in own {
                 let lacks = expected.iter().find(|(c, _)| c == command);
-                assert_eq!(gaps.who_lacks(*command), lacks.map(|(_, member)| *member));
+                assert_eq!(
+                    gaps.voter_lacking(*command),
+                    lacks.map(|(_, member)| *member)
+                );
             }
         };
         // No other voters, or no commands.
@@ -337,49 +345,51 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_last_counts_and_survives() {
-        let mut kept = heard(&[(1, &[1, 2]), (2, &[1]), (3, &[1, 2])]);
-        kept.hear(member(2), &knows(&[1, 2, 3]));
+    fn latest_announcement_wins_and_persists() {
+        let mut kept = versions(&[(1, &[1, 2]), (2, &[1]), (3, &[1, 2])]);
+        kept.record(member(2), &knows(&[1, 2, 3]));
         let bytes = wire::encode(&kept.kept()).unwrap();
-        let read: Kept = wire::decode(&bytes).unwrap();
+        let read: StoredVersions = wire::decode(&bytes).unwrap();
         assert_eq!(MemberVersions::from(read), kept);
         // Connected members announce again. Disconnected members keep their last announcement.
         let news = knows(&[4]);
         let members = BTreeSet::from([member(2), member(3), member(4)]);
         let here = [(member(3), &news), (member(4), &news), (member(5), &news)];
-        kept.hear_members(here, &members);
+        kept.record_members(here, &members);
         assert!(kept.members().eq(&members));
         assert_eq!(kept.commands(&member(2)).unwrap()[..], [1, 2, 3]);
         assert_eq!(kept.commands(&member(3)).unwrap()[..], [4]);
     }
 
     #[test]
-    fn of_a_crowd_those_who_are_here_are_heard_and_all_members() {
+    fn announcement_limit_prefers_connected_members() {
         let (old, new) = (knows(&[1]), knows(&[1, 2]));
         let numbered = |n: usize| MemberId {
             peer: PeerId::from_bytes([7; 32]),
             boot: n as u64,
         };
         let crowd = |from: usize, to: usize, knows| (from..to).map(move |n| (numbered(n), knows));
-        let says = |heard: &MemberVersions, n: usize| {
-            heard.commands(&numbered(n)).map(|known| known.len())
+        let says = |versions: &MemberVersions, n: usize| {
+            versions.commands(&numbered(n)).map(|known| known.len())
         };
-        let mut heard = MemberVersions::default();
-        heard.hear_anybody(crowd(0, MAX_HEARD + 100, &old));
-        assert_eq!(heard.members.len(), MAX_HEARD);
-        assert_eq!(says(&heard, MAX_HEARD), None);
+        let mut versions = MemberVersions::default();
+        versions.record_any(crowd(0, MAX_ANNOUNCEMENTS + 100, &old));
+        assert_eq!(versions.members.len(), MAX_ANNOUNCEMENTS);
+        assert_eq!(says(&versions, MAX_ANNOUNCEMENTS), None);
         // Recorded members are updated, and new ones are added once there is room.
-        heard.hear_anybody(crowd(50, MAX_HEARD + 100, &new));
-        assert_eq!(heard.members.len(), MAX_HEARD);
-        assert_eq!(says(&heard, 0), None);
-        assert_eq!(says(&heard, 50), Some(2));
-        assert_eq!(says(&heard, MAX_HEARD + 49), Some(2));
+        versions.record_any(crowd(50, MAX_ANNOUNCEMENTS + 100, &new));
+        assert_eq!(versions.members.len(), MAX_ANNOUNCEMENTS);
+        assert_eq!(says(&versions, 0), None);
+        assert_eq!(says(&versions, 50), Some(2));
+        assert_eq!(says(&versions, MAX_ANNOUNCEMENTS + 49), Some(2));
         // Members of the membership are always recorded, however late they arrive.
-        let all = crowd(0, MAX_HEARD + 100, &old);
-        let last: BTreeSet<_> = (MAX_HEARD + 90..MAX_HEARD + 100).map(numbered).collect();
-        heard.hear_members(all, &last);
-        assert!(heard.members().eq(&last));
-        assert_eq!(says(&heard, MAX_HEARD + 99), Some(1));
+        let all = crowd(0, MAX_ANNOUNCEMENTS + 100, &old);
+        let last: BTreeSet<_> = (MAX_ANNOUNCEMENTS + 90..MAX_ANNOUNCEMENTS + 100)
+            .map(numbered)
+            .collect();
+        versions.record_members(all, &last);
+        assert!(versions.members().eq(&last));
+        assert_eq!(says(&versions, MAX_ANNOUNCEMENTS + 99), Some(1));
     }
 
     #[test]
@@ -427,7 +437,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_methods_come_back_and_no_bytes_panic(
+        fn methods_round_trip_and_decoding_never_panics(
             of in proptest::collection::btree_map(any::<u64>(), any::<[u8; 16]>(), 0..=MAX_METHODS),
             bytes: Vec<u8>,
         ) {
@@ -435,7 +445,7 @@ mod tests {
             let encoded = wire::encode(&methods).unwrap();
             prop_assert_eq!(wire::decode(&encoded), Ok(methods));
             drop(wire::decode::<Announced>(&bytes));
-            drop(wire::decode::<Kept>(&bytes));
+            drop(wire::decode::<StoredVersions>(&bytes));
         }
     }
 }

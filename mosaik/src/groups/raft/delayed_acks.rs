@@ -33,10 +33,10 @@ impl DelayedAcks {
     /// changed.
     pub(super) fn done(
         &mut self,
-        tells: bool,
+        always_urgent: bool,
         matched: Option<RaftLogId>,
     ) -> Result<(), EncodeError> {
-        self.urgent |= tells || matched.is_none() || matched != self.matched;
+        self.urgent |= always_urgent || matched.is_none() || matched != self.matched;
         self.matched = matched;
         self.add(Answer::Done)
     }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     /// Takes the queued answers and returns their number.
-    fn told(delayed_acks: &mut DelayedAcks) -> usize {
+    fn flush(delayed_acks: &mut DelayedAcks) -> usize {
         let count = delayed_acks.count();
         assert_eq!(delayed_acks.take().is_empty(), count == 0);
         assert_eq!((delayed_acks.count(), delayed_acks.is_urgent()), (0, false));
@@ -88,45 +88,45 @@ mod tests {
     }
 
     #[test]
-    fn what_tells_nothing_new_waits_for_what_does() {
+    fn redundant_ack_waits_for_urgent_ack() {
         let mut delayed_acks = DelayedAcks::default();
         // The leader did not know yet that the logs agree.
         delayed_acks.done(false, at(7)).unwrap();
         assert!(delayed_acks.is_urgent());
-        assert_eq!(told(&mut delayed_acks), 1);
+        assert_eq!(flush(&mut delayed_acks), 1);
 
         delayed_acks.done(false, at(7)).unwrap();
         delayed_acks.done(false, at(7)).unwrap();
         assert!(!delayed_acks.is_urgent());
         delayed_acks.done(true, at(8)).unwrap();
         assert!(delayed_acks.is_urgent());
-        assert_eq!(told(&mut delayed_acks), 3);
+        assert_eq!(flush(&mut delayed_acks), 3);
     }
 
     #[test]
-    fn an_error_waits_for_nothing() {
+    fn error_is_never_delayed() {
         let mut delayed_acks = DelayedAcks::default();
         delayed_acks.done(true, at(7)).unwrap();
-        assert_eq!(told(&mut delayed_acks), 1);
+        assert_eq!(flush(&mut delayed_acks), 1);
         delayed_acks.done(false, at(7)).unwrap();
         assert!(!delayed_acks.is_urgent());
         delayed_acks.other(Answer::Conflict).unwrap();
         assert!(delayed_acks.is_urgent());
-        assert_eq!(told(&mut delayed_acks), 2);
+        assert_eq!(flush(&mut delayed_acks), 2);
     }
 
     #[test]
-    fn nothing_agrees_with_an_empty_log() {
+    fn ack_for_empty_log_is_never_delayed() {
         let mut delayed_acks = DelayedAcks::default();
         for _ in 0..2 {
             delayed_acks.done(false, None).unwrap();
             assert!(delayed_acks.is_urgent());
-            assert_eq!(told(&mut delayed_acks), 1);
+            assert_eq!(flush(&mut delayed_acks), 1);
         }
     }
 
     #[test]
-    fn so_many_wait_and_no_more() {
+    fn delayed_acks_are_bounded() {
         let mut delayed_acks = DelayedAcks::default();
         delayed_acks.done(true, at(7)).unwrap();
         delayed_acks.take();
@@ -134,6 +134,6 @@ mod tests {
             delayed_acks.done(false, at(7)).unwrap();
             assert_eq!(delayed_acks.is_urgent(), n == MAX_HELD_BACK);
         }
-        assert_eq!(told(&mut delayed_acks), MAX_HELD_BACK);
+        assert_eq!(flush(&mut delayed_acks), MAX_HELD_BACK);
     }
 }

@@ -123,7 +123,7 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn positions(&self) -> WatchReceiverOf<Types, RaftDataMetrics<Types>>;
 
     /// See [`Raft::server_metrics`].
-    fn standing(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>>;
+    fn role_metrics(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>>;
 
     /// Stops openraft and waits for the shutdown to complete.
     fn stop(&self) -> BoxFuture<'_, ()>;
@@ -246,7 +246,7 @@ where
         self.data_metrics()
     }
 
-    fn standing(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>> {
+    fn role_metrics(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>> {
         self.server_metrics()
     }
 

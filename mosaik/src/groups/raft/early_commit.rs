@@ -27,14 +27,14 @@ const MAX_VOTERS: usize = 3;
 pub(super) struct EarlyCommit {
     /// This member's role and membership. Unset if the log may store an entry only after the entry
     /// was sent.
-    standing: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
+    role_metrics: OnceLock<WatchReceiverOf<Types, RaftServerMetrics<Types>>>,
 }
 
 impl EarlyCommit {
     /// Enables early commit. Requires an in-memory log, which stores every entry before it is sent.
-    pub(super) fn begin(&self, standing: WatchReceiverOf<Types, RaftServerMetrics<Types>>) {
+    pub(super) fn begin(&self, role_metrics: WatchReceiverOf<Types, RaftServerMetrics<Types>>) {
         // A member is started once.
-        let begun = self.standing.set(standing);
+        let begun = self.role_metrics.set(role_metrics);
         debug_assert!(begun.is_ok());
     }
 
@@ -43,9 +43,12 @@ impl EarlyCommit {
     /// Returns false once a change to more than `MAX_VOTERS` voters is complete. The two-step
     /// change has committed all entries from the time with fewer voters.
     pub(super) fn may_know_first(&self) -> bool {
-        self.standing.get().is_some_and(|standing| {
-            let standing = standing.borrow_watched();
-            let voters = standing.membership_config.membership().get_joint_config();
+        self.role_metrics.get().is_some_and(|role_metrics| {
+            let role_metrics = role_metrics.borrow_watched();
+            let voters = role_metrics
+                .membership_config
+                .membership()
+                .get_joint_config();
             !matches!(voters.as_slice(), [voters] if voters.len() > MAX_VOTERS)
         })
     }
@@ -58,13 +61,13 @@ impl EarlyCommit {
     /// steps, through a joint membership, which never allows early commit. A majority of the old
     /// voters is therefore never mistaken for a majority of the new voters.
     pub(super) fn are_majority(&self, follower: MemberId, term: u64) -> bool {
-        self.standing.get().is_some_and(|standing| {
-            let standing = standing.borrow_watched();
-            standing.state == ServerState::Leader
-                && standing.vote.leader_id.term == term
+        self.role_metrics.get().is_some_and(|role_metrics| {
+            let role_metrics = role_metrics.borrow_watched();
+            role_metrics.state == ServerState::Leader
+                && role_metrics.vote.leader_id.term == term
                 && is_pair(
-                    standing.membership_config.membership(),
-                    standing.id,
+                    role_metrics.membership_config.membership(),
+                    role_metrics.id,
                     follower,
                 )
         })
@@ -113,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_vote_and_who_changes_voters_has_no_pair() {
+    fn non_voters_and_joint_configs_have_no_pair() {
         assert!(!pair(&[&[1, 2, 3]], 4));
         assert!(!pair(&[&[2, 3]], 2));
         assert!(!pair(&[&[1]], 1) && !pair(&[&[1]], 2));

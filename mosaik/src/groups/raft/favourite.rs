@@ -44,13 +44,13 @@ struct Favoured {
 impl Favourite {
     /// Makes this member the favourite. Returns false if another candidate was granted a pre-vote
     /// within `window`.
-    pub(super) fn stand(&self, me: Candidate, now: Instant, window: Duration) -> bool {
+    pub(super) fn campaign(&self, me: Candidate, now: Instant, window: Duration) -> bool {
         self.change(me, true, now, window, |held| held.is_me)
     }
 
     /// Makes `other` the favourite. Returns false if, within `window`, a third member was granted a
     /// pre-vote or this member campaigned as the better candidate.
-    pub(super) fn encourage(&self, other: Candidate, now: Instant, window: Duration) -> bool {
+    pub(super) fn grant(&self, other: Candidate, now: Instant, window: Duration) -> bool {
         self.change(other, false, now, window, |held| match held.is_me {
             true => held.candidate < other,
             false => held.candidate.member == other.member,
@@ -100,34 +100,34 @@ mod tests {
     const WINDOW: Duration = Duration::from_millis(20);
 
     #[test]
-    fn one_candidate_is_encouraged_at_a_time() {
+    fn one_candidate_is_granted_at_a_time() {
         let (began, favourite) = (rt::now(), Favourite::default());
         let at = |millis| began + Duration::from_millis(millis);
-        let asks = |millis, candidate| favourite.encourage(candidate, at(millis), WINDOW);
-        let stands = |millis, me| favourite.stand(me, at(millis), WINDOW);
+        let asks = |millis, candidate| favourite.grant(candidate, at(millis), WINDOW);
+        let campaigns = |millis, me| favourite.campaign(me, at(millis), WINDOW);
         let (first, second, me) = (candidate(2, 5, 1), candidate(3, 6, 2), candidate(2, 5, 3));
         assert!(asks(0, first));
-        assert!(!asks(1, second) && !stands(1, me));
+        assert!(!asks(1, second) && !campaigns(1, me));
         // The same member asks again, in a later term.
         assert!(asks(10, candidate(3, 5, 1)));
-        assert!(!asks(29, second) && !stands(29, me));
+        assert!(!asks(29, second) && !campaigns(29, me));
         assert!(asks(30, second));
-        assert!(stands(50, me) && stands(51, me));
+        assert!(campaigns(50, me) && campaigns(51, me));
     }
 
     #[test]
-    fn better_one_of_two_that_ask_each_other_is_encouraged() {
+    fn mutual_pre_votes_favour_better_candidate() {
         // The better candidate wins by id, by log and by term, respectively.
         for (worse, better) in [
             (candidate(2, 5, 1), candidate(2, 5, 2)),
             (candidate(2, 5, 2), candidate(2, 6, 1)),
             (candidate(2, 6, 2), candidate(3, 5, 1)),
         ] {
-            for (me, other, encouraged) in [(worse, better, true), (better, worse, false)] {
+            for (me, other, granted) in [(worse, better, true), (better, worse, false)] {
                 let (now, favourite) = (rt::now(), Favourite::default());
-                assert!(favourite.stand(me, now, WINDOW));
-                assert_eq!(favourite.encourage(other, now, WINDOW), encouraged);
-                assert_eq!(favourite.stand(me, now, WINDOW), !encouraged);
+                assert!(favourite.campaign(me, now, WINDOW));
+                assert_eq!(favourite.grant(other, now, WINDOW), granted);
+                assert_eq!(favourite.campaign(me, now, WINDOW), !granted);
             }
         }
     }

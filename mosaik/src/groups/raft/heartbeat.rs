@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// Number of consecutive failed elections at which the back-off starts.
-const PATIENCE: u32 = 3;
+const FAILURES_BEFORE_BACKOFF: u32 = 3;
 /// A candidate stays the favourite for the lease divided by this value: 40 ms of 250 ms. That is
 /// about the longest round trip that a group's timing allows.
 const FAVOURED: u32 = 6;
@@ -48,32 +48,32 @@ pub(super) struct Heartbeat {
     awake: watch::Sender<bool>,
     /// Whether the member has stayed awake since its leadership was last confirmed. Only then can
     /// its lease be valid.
-    sure: AtomicBool,
+    lease_intact: AtomicBool,
     /// Whether the member is a leader that has gone silent because no majority answers.
     silent: watch::Sender<bool>,
     /// Counts requests that create no log entry.
     asked: AtomicU64,
     /// Notified when the member campaigns or requests a pre-vote.
-    stood: Notify,
+    campaigned: Notify,
     favourite: Favourite,
     /// Notified when an unreachable member becomes reachable.
     reachable: Notify,
     /// A shorter heartbeat interval in milliseconds, or 0 to use the configured interval.
     interval: AtomicU64,
-    led: Mutex<Led>,
+    led: Mutex<LeaderContact>,
     /// Whether any message has arrived from a leader.
-    has_led: watch::Sender<bool>,
+    has_leader_contact: watch::Sender<bool>,
     /// When each other member last answered.
-    pub(super) heard: LastContact,
+    pub(super) last_contact: LastContact,
     /// For each follower, the send time of the latest request that it answered without a higher
     /// vote.
-    pub(super) obeyed: LastContact<SentAt>,
-    pub(super) pairs: EarlyCommit,
+    pub(super) acked_heartbeats: LastContact<SentAt>,
+    pub(super) early_commit: EarlyCommit,
 }
 
 /// Tracks the arrival times of messages from a leader.
 #[derive(Debug, Default)]
-struct Led {
+struct LeaderContact {
     last: Option<Instant>,
     /// The longest gap between messages since this value was last read.
     longest_pause: Duration,
@@ -83,18 +83,18 @@ impl Default for Heartbeat {
     fn default() -> Self {
         Self {
             awake: watch::Sender::new(true),
-            sure: AtomicBool::new(true),
+            lease_intact: AtomicBool::new(true),
             silent: watch::Sender::new(false),
             asked: AtomicU64::new(0),
-            stood: Notify::new(),
+            campaigned: Notify::new(),
             favourite: Favourite::default(),
             reachable: Notify::new(),
             interval: AtomicU64::new(0),
             led: Mutex::default(),
-            has_led: watch::Sender::new(false),
-            heard: LastContact::default(),
-            obeyed: LastContact::default(),
-            pairs: EarlyCommit::default(),
+            has_leader_contact: watch::Sender::new(false),
+            last_contact: LastContact::default(),
+            acked_heartbeats: LastContact::default(),
+            early_commit: EarlyCommit::default(),
         }
     }
 }
@@ -111,7 +111,7 @@ impl Heartbeat {
 
     /// Quiesces the member. A leader must be confirmed again afterwards.
     pub(super) fn rest(&self) {
-        self.sure.store(false, Ordering::Release);
+        self.lease_intact.store(false, Ordering::Release);
         self.set_awake(false);
     }
 
@@ -121,14 +121,14 @@ impl Heartbeat {
 
     /// Whether a leader's lease can still be valid: the leader has not quiesced since a majority
     /// confirmed it.
-    pub(super) fn is_sure(&self) -> bool {
-        self.sure.load(Ordering::Acquire)
+    pub(super) fn lease_may_hold(&self) -> bool {
+        self.lease_intact.load(Ordering::Acquire)
     }
 
     /// Records that a majority has confirmed this member's leadership.
     pub(super) fn confirmed(&self) {
         if self.is_awake() {
-            self.sure.store(true, Ordering::Release);
+            self.lease_intact.store(true, Ordering::Release);
         }
     }
 
@@ -138,7 +138,7 @@ impl Heartbeat {
     }
 
     /// Waits until the leader is not silent.
-    pub(super) async fn may_speak(&self) {
+    pub(super) async fn wait_until_not_silent(&self) {
         let mut silent = self.silent.subscribe();
         // Cannot fail, because `self` owns the sender.
         drop(silent.wait_for(|silent| !*silent).await);
@@ -169,19 +169,19 @@ impl Heartbeat {
     }
 
     /// Notifies the back-off task that the member campaigns or requests a pre-vote.
-    pub(super) fn stands(&self) {
-        self.stood.notify_one();
+    pub(super) fn campaigns(&self) {
+        self.campaigned.notify_one();
     }
 
     /// Returns false if the member has just granted a pre-vote to another candidate.
-    pub(super) fn may_stand(&self, me: Candidate, lease: Duration) -> bool {
-        self.favourite.stand(me, rt::now(), lease / FAVOURED)
+    pub(super) fn may_campaign(&self, me: Candidate, lease: Duration) -> bool {
+        self.favourite.campaign(me, rt::now(), lease / FAVOURED)
     }
 
     /// Decides whether `other` may be granted a pre-vote now.
-    pub(super) fn encourages(&self, other: Candidate, lease: Duration) -> bool {
+    pub(super) fn grants_pre_vote(&self, other: Candidate, lease: Duration) -> bool {
         let window = lease / FAVOURED;
-        self.favourite.encourage(other, rt::now(), window)
+        self.favourite.grant(other, rt::now(), window)
     }
 
     /// Records the arrival of a message from a leader.
@@ -191,7 +191,7 @@ impl Heartbeat {
         match led.last.replace(now) {
             Some(last) => led.longest_pause = led.longest_pause.max(now.duration_since(last)),
             None => {
-                self.has_led.send_replace(true);
+                self.has_leader_contact.send_replace(true);
             }
         }
     }
@@ -218,8 +218,8 @@ impl Heartbeat {
     }
 
     /// Watches whether any message has arrived from a leader since the member started.
-    pub(super) fn has_led(&self) -> watch::Receiver<bool> {
-        self.has_led.subscribe()
+    pub(super) fn has_leader_contact(&self) -> watch::Receiver<bool> {
+        self.has_leader_contact.subscribe()
     }
 
     fn set_awake(&self, awake: bool) {
@@ -232,13 +232,13 @@ impl Heartbeat {
 }
 
 /// Sends heartbeats while the member leads and is awake, and checks that a majority answers.
-pub(super) async fn beat(
+pub(super) async fn run_heartbeats(
     server: Arc<Server>,
     timing: Timing,
     mut status: watch::Receiver<Status>,
-    pulse: Arc<Heartbeat>,
+    heartbeat: Arc<Heartbeat>,
 ) {
-    let mut awake = pulse.awake();
+    let mut awake = heartbeat.awake();
     loop {
         let leads = |status: &Status| status.role == Role::Leader;
         if status.wait_for(leads).await.is_err() {
@@ -254,48 +254,53 @@ pub(super) async fn beat(
             let (age, alone) = {
                 let status = status.borrow();
                 let membership = status.membership.as_ref();
-                let alone = membership.is_some_and(Membership::one_votes);
+                let alone = membership.is_some_and(Membership::has_single_voter);
                 let age = membership.map(|among| {
-                    pulse.obeyed.forget_others(among);
-                    pulse.heard.forget_others(among);
-                    pulse.heard.age(among, server.me, began, now)
+                    heartbeat.acked_heartbeats.forget_others(among);
+                    heartbeat.last_contact.forget_others(among);
+                    heartbeat.last_contact.age(among, server.me, began, now)
                 });
                 (age.unwrap_or_default(), alone)
             };
             let silent = !alone && keeps_silent(age, timing.election_max);
-            pulse.set_silent(silent);
-            if !silent && !show(&server, &timing, &pulse, alone).await {
+            heartbeat.set_silent(silent);
+            if !silent && !send_heartbeat(&server, &timing, &heartbeat, alone).await {
                 return;
             }
-            let next = now + pulse.interval(&timing);
-            let goes_on = tokio::select! {
+            let next = now + heartbeat.interval(&timing);
+            let continues = tokio::select! {
                 biased;
                 lost = status.wait_for(|status| !status.leads_in(term)) => lost.is_ok().then_some(false),
                 rests = awake.wait_for(|awake| !*awake) => rests.is_ok().then_some(false),
                 () = rt::sleep_until(next) => Some(true),
             };
-            match goes_on {
+            match continues {
                 Some(true) => {}
                 Some(false) => break,
                 None => return,
             }
         }
-        pulse.set_silent(false);
+        heartbeat.set_silent(false);
     }
 }
 
 /// Sends one round of heartbeats. Returns false once openraft has stopped.
-async fn show(server: &Server, timing: &Timing, pulse: &Heartbeat, alone: bool) -> bool {
+async fn send_heartbeat(
+    server: &Server,
+    timing: &Timing,
+    heartbeat: &Heartbeat,
+    alone: bool,
+) -> bool {
     if alone {
         // A single voter is its own majority, but learners still need heartbeats.
-        pulse.confirmed();
+        heartbeat.confirmed();
         return server.core.heartbeat().await.is_ok();
     }
     let confirm = LinearizerOption::new(Some(Duration::ZERO), true);
     let confirm = confirm.with_wait_timeout(timing.heartbeat);
     match server.core.read(confirm).await {
         Ok(_) => {
-            pulse.confirmed();
+            heartbeat.confirmed();
             true
         }
         // The status reports whether a majority answers.
@@ -316,17 +321,17 @@ fn keeps_silent(age: Duration, lease: Duration) -> bool {
 }
 
 /// Suspends campaigning for increasing periods while elections keep failing.
-pub(super) async fn pace(
+pub(super) async fn run_election_backoff(
     server: Arc<Server>,
     timing: Timing,
     mut status: watch::Receiver<Status>,
-    pulse: Arc<Heartbeat>,
+    heartbeat: Arc<Heartbeat>,
 ) {
     let window = timing.election_max.saturating_mul(2);
     let (mut failed, mut last) = (0_u32, rt::now());
     loop {
         let term = status.borrow().term;
-        pulse.stood.notified().await;
+        heartbeat.campaigned.notified().await;
         let now = rt::now();
         if now.duration_since(last) > MAX_PAUSE + window {
             failed = 0;
@@ -340,13 +345,13 @@ pub(super) async fn pace(
             Some(false) => failed += 1,
             None => return,
         }
-        let Some(more) = failed.checked_sub(PATIENCE) else {
+        let Some(more) = failed.checked_sub(FAILURES_BEFORE_BACKOFF) else {
             continue;
         };
         let longest = window.saturating_mul(1 << more.min(16)).min(MAX_PAUSE);
         server.core.elect(false);
         let pause = rt::jitter(longest.div_f64(1.5));
-        let reachable = rt::timeout(pause, pulse.reachable.notified()).await;
+        let reachable = rt::timeout(pause, heartbeat.reachable.notified()).await;
         server.core.elect(true);
         if reachable.is_ok() {
             failed = 0;
@@ -374,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_nobody_answers_is_silent_half_of_the_time() {
+    fn isolated_leader_is_silent_half_the_time() {
         let lease = Duration::from_millis(250);
         let silent = |millis| keeps_silent(Duration::from_millis(millis), lease);
         assert!(!silent(0));

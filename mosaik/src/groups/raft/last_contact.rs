@@ -64,19 +64,19 @@ impl LastContact {
         now: Instant,
     ) -> Duration {
         let last = lock(&self.last);
-        let heard = membership.configs().map(|voters| {
+        let contacts = membership.configs().map(|voters| {
             let at = |voter: &MemberId| match *voter == me {
                 true => now,
                 false => last.get(voter).map_or(began, |at| began.max(*at)),
             };
-            let mut heard: Vec<_> = voters.iter().map(at).collect();
-            heard.sort_unstable();
+            let mut contacts: Vec<_> = voters.iter().map(at).collect();
+            contacts.sort_unstable();
             // Take the oldest contact within the most recent majority: the third oldest of five, or
             // the second oldest of four.
-            let nth = heard.len().saturating_sub(heard.len() / 2 + 1);
-            heard.get(nth).copied().unwrap_or(began)
+            let nth = contacts.len().saturating_sub(contacts.len() / 2 + 1);
+            contacts.get(nth).copied().unwrap_or(began)
         });
-        now.duration_since(heard.min().unwrap_or(began))
+        now.duration_since(contacts.min().unwrap_or(began))
     }
 }
 
@@ -93,7 +93,7 @@ impl LastContact<SentAt> {
         let last = lock(&self.last);
         noted.extend(
             last.iter()
-                .filter(|(_, said)| said.term == since.term && said.at >= since.at)
+                .filter(|(_, sent_at)| sent_at.term == since.term && sent_at.at >= since.at)
                 .map(|(from, _)| *from),
         );
         quorum(membership, &noted).reached()
@@ -117,7 +117,7 @@ mod tests {
     }
 
     /// Member 1 has led since 1,000 ms, and the current time is 2,000 ms.
-    fn check(voters: &[u8], leaving: Option<&[u8]>, heard: &[(u8, u64)], age: u64) {
+    fn check(voters: &[u8], leaving: Option<&[u8]>, contacts: &[(u8, u64)], age: u64) {
         let start = rt::now();
         let at = |millis| start + Duration::from_millis(millis);
         let membership = Membership {
@@ -127,30 +127,34 @@ mod tests {
             voters: set(voters),
             learners: BTreeSet::new(),
         };
-        let (told, obeyed) = (LastContact::default(), LastContact::default());
-        let said = |term, millis| SentAt {
+        let (last_contact, acked_heartbeats) = (LastContact::default(), LastContact::default());
+        let sent_at = |term, millis| SentAt {
             term,
             at: at(millis),
         };
-        for (from, millis) in heard {
-            told.note(member(*from), at(*millis));
-            obeyed.note(member(*from), said(2, *millis));
+        for (from, millis) in contacts {
+            last_contact.note(member(*from), at(*millis));
+            acked_heartbeats.note(member(*from), sent_at(2, *millis));
         }
-        let found = told.age(&membership, member(1), at(1000), at(2000));
-        assert_eq!(found, Duration::from_millis(age), "{voters:?} {heard:?}");
+        let found = last_contact.age(&membership, member(1), at(1000), at(2000));
+        assert_eq!(found, Duration::from_millis(age), "{voters:?} {contacts:?}");
         // `is_majority_since` agrees with `age` to the millisecond.
         if (1..1000).contains(&age) {
-            let is_since =
-                |term, millis| obeyed.is_majority_since(&membership, member(1), said(term, millis));
-            assert!(is_since(2, 2000 - age), "{voters:?} {heard:?}");
-            assert!(!is_since(2, 2001 - age), "{voters:?} {heard:?}");
+            let is_since = |term, millis| {
+                acked_heartbeats.is_majority_since(&membership, member(1), sent_at(term, millis))
+            };
+            assert!(is_since(2, 2000 - age), "{voters:?} {contacts:?}");
+            assert!(!is_since(2, 2001 - age), "{voters:?} {contacts:?}");
             // Acknowledgements from another term do not count.
-            assert!(!is_since(1, 1) && !is_since(3, 1), "{voters:?} {heard:?}");
+            assert!(
+                !is_since(1, 1) && !is_since(3, 1),
+                "{voters:?} {contacts:?}"
+            );
         }
     }
 
     #[test]
-    fn a_majority_counts_and_no_more() {
+    fn age_follows_most_recent_majority() {
         check(&[1], None, &[], 0);
         check(&[1, 2], None, &[], 1000);
         check(&[1, 2], None, &[(2, 1900)], 100);
@@ -171,14 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn both_sets_count_while_there_are_two() {
-        let joint = |heard, age| check(&[1, 2, 3], Some(&[1, 4, 5]), heard, age);
+    fn joint_membership_needs_both_majorities() {
+        let joint = |contacts, age| check(&[1, 2, 3], Some(&[1, 4, 5]), contacts, age);
         joint(&[(2, 1900), (3, 1950)], 1000);
         joint(&[(2, 1900), (4, 1800)], 200);
     }
 
     #[test]
-    fn what_came_before_it_led_or_from_others_counts_for_nothing() {
+    fn stale_and_non_voter_contacts_are_ignored() {
         check(&[1, 2, 3], None, &[(2, 900), (3, 10)], 1000);
         check(&[1, 2, 3], None, &[(4, 1900), (5, 1950)], 1000);
         // An older contact is recorded after a newer contact.

@@ -29,7 +29,7 @@ struct Slot {
 pub(super) struct Turn {
     superseded: CancellationToken,
     _guard: OwnedMutexGuard<()>,
-    _line: Arc<Slot>,
+    _slot: Arc<Slot>,
 }
 
 impl<K> Default for LatestWins<K> {
@@ -42,22 +42,22 @@ impl<K> Default for LatestWins<K> {
 impl<K: Ord> LatestWins<K> {
     /// Asks the current holder to end its turn, and waits for the turn. Returns `None` if a newer
     /// request arrives first.
-    pub(super) async fn take(&self, thing: K) -> Option<Turn> {
-        let line = {
+    pub(super) async fn take(&self, key: K) -> Option<Turn> {
+        let slot = {
             let mut all = lock(&self.all);
             // Remove unused slots.
-            all.retain(|_, line| Arc::strong_count(line) > 1);
-            all.entry(thing).or_default().clone()
+            all.retain(|_, slot| Arc::strong_count(slot) > 1);
+            all.entry(key).or_default().clone()
         };
         let superseded = CancellationToken::new();
-        std::mem::replace(&mut *lock(&line.last), superseded.clone()).cancel();
+        std::mem::replace(&mut *lock(&slot.last), superseded.clone()).cancel();
         tokio::select! {
             biased;
             () = superseded.cancelled() => None,
-            guard = line.turn.clone().lock_owned() => Some(Turn {
+            guard = slot.turn.clone().lock_owned() => Some(Turn {
                 superseded,
                 _guard: guard,
-                _line: line,
+                _slot: slot,
             }),
         }
     }
@@ -81,7 +81,7 @@ mod tests {
     const SOON: Duration = Duration::from_millis(1);
 
     #[tokio::test(start_paused = true)]
-    async fn the_last_that_comes_is_the_next() {
+    async fn latest_request_gets_next_turn() {
         let turns = LatestWins::default();
         let first = turns.take("a").await.unwrap();
         assert!(rt::timeout(SOON, first.superseded()).await.is_err());

@@ -28,11 +28,11 @@ const READ_BYTES: usize = 1024 * 1024;
 #[derive(Clone)]
 pub(crate) struct RaftLog {
     log: GroupLog,
-    led: Option<Arc<OnLed>>,
+    led: Option<Arc<OnLeaderAppend>>,
 }
 
 /// Called before a leader's entries are appended.
-type OnLed = dyn Fn() + Send + Sync;
+type OnLeaderAppend = dyn Fn() + Send + Sync;
 
 impl RaftLog {
     pub(crate) fn new(log: GroupLog) -> Self {
@@ -41,7 +41,7 @@ impl RaftLog {
 
     /// Registers a callback that runs before a leader's entries are appended. The founding entry
     /// has no leader, and does not trigger the callback.
-    pub(crate) fn when_led(mut self, led: impl Fn() + Send + Sync + 'static) -> Self {
+    pub(crate) fn on_leader_append(mut self, led: impl Fn() + Send + Sync + 'static) -> Self {
         self.led = Some(Arc::new(led));
         self
     }
@@ -82,8 +82,8 @@ impl RaftLog {
         self.log.is_volatile()
     }
 
-    pub(super) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
-        self.log.sizes(look)
+    pub(super) fn sizes<T>(&self, inspect: impl FnOnce(&LogSizeIndex) -> T) -> T {
+        self.log.sizes(inspect)
     }
 
     async fn write(&self, op: Op) -> io::Result<()> {

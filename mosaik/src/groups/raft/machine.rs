@@ -29,7 +29,7 @@ use crate::{
         snapshot::{
             format::{Header, Snapshot},
             image::Image,
-            store::{SnapshotStore, Unwritten},
+            store::{SnapshotStore, SnapshotWriteError},
         },
         storage::{GroupLog, LogId, Op, Record, is_full},
     },
@@ -41,7 +41,7 @@ use crate::{
 const READ_BYTES: usize = 1024 * 1024;
 /// Initial and maximum delay before a snapshot is retried on a full disk, with 50% jitter. Each
 /// attempt briefly uses up all remaining space.
-const ROOM: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
+const DISK_FULL_BACKOFF: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
 /// Maximum number of entries that are applied before they are made visible and answered.
@@ -58,7 +58,7 @@ pub(crate) struct RaftMachine {
     store: SnapshotStore,
     log: GroupLog,
     applied: Applied,
-    unshown: UnpublishedResults,
+    unpublished_results: UnpublishedResults,
     /// Whether an entry failed to apply. If so, the state may be inconsistent.
     halted: bool,
 }
@@ -87,11 +87,11 @@ impl fmt::Debug for UnpublishedResults {
 /// A shared handle for observing a replica's progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Applied {
-    shared: Arc<Shared>,
+    shared: Arc<AppliedInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct AppliedInner {
     index: Arc<applied_index::AppliedIndex>,
     check: Mutex<Option<Check>>,
     /// The group time that commands last saw, and the local time at which it was published.
@@ -173,7 +173,7 @@ impl RaftMachine {
     ) -> Result<(Self, Applied), FatalError> {
         index.reset();
         let applied = Applied {
-            shared: Arc::new(Shared {
+            shared: Arc::new(AppliedInner {
                 index,
                 check: Mutex::new(None),
                 time: Mutex::new(None),
@@ -185,7 +185,7 @@ impl RaftMachine {
             store,
             log,
             applied: applied.clone(),
-            unshown: UnpublishedResults::default(),
+            unpublished_results: UnpublishedResults::default(),
             halted: false,
         };
         Ok((machine, applied))
@@ -196,13 +196,13 @@ impl RaftMachine {
         let applied = replay::apply(&mut self.applier, &record, &self.store, &self.log).await;
         let items = applied.map_err(|halt| self.halt(halt))?;
         let answered: usize = items.iter().map(ItemReply::len).sum();
-        self.unshown.entries += 1;
-        self.unshown.bytes += record.payload.len() + answered;
+        self.unpublished_results.entries += 1;
+        self.unpublished_results.bytes += record.payload.len() + answered;
         let moves_on = self.moves_on();
         match responder {
             Some(responder) => {
                 let reply = Reply { items, moves_on };
-                self.unshown.answers.push((responder, reply));
+                self.unpublished_results.answers.push((responder, reply));
             }
             None => self.expect(&record, items),
         }
@@ -226,7 +226,7 @@ impl RaftMachine {
         let outcomes = self.applied.shared.index.outcomes();
         let entry = (record.id, &*record.payload);
         let outcomes = outcomes.take(self.store.charter_id(), entry, items);
-        self.unshown.outcomes.extend(outcomes);
+        self.unpublished_results.outcomes.extend(outcomes);
     }
 
     async fn apply_all<S>(&mut self, entries: &mut S) -> io::Result<()>
@@ -248,9 +248,9 @@ impl RaftMachine {
                 return Ok(());
             };
             self.apply_entry(entry?).await?;
-            let UnpublishedResults { entries, bytes, .. } = &self.unshown;
+            let UnpublishedResults { entries, bytes, .. } = &self.unpublished_results;
             if *entries >= SHOW_EVERY || *bytes >= SHOW_BYTES {
-                self.show();
+                self.make_visible();
             }
             unpublished += 1;
             consume_budget().await;
@@ -267,18 +267,18 @@ impl RaftMachine {
     }
 
     /// Makes the applied entries visible to readers, then sends the replies.
-    fn show(&mut self) {
-        let unshown = std::mem::take(&mut self.unshown);
+    fn make_visible(&mut self) {
+        let unpublished_results = std::mem::take(&mut self.unpublished_results);
         if self.halted {
             return;
         }
         self.applier.settle();
         self.applied.advance(&self.applier);
-        for (responder, reply) in unshown.answers {
+        for (responder, reply) in unpublished_results.answers {
             responder.send(reply);
         }
-        for outcome in unshown.outcomes {
-            outcome.tell();
+        for outcome in unpublished_results.outcomes {
+            outcome.deliver();
         }
     }
 
@@ -365,7 +365,7 @@ impl RaftMachine {
     }
 
     fn publish(&mut self) {
-        self.show();
+        self.make_visible();
         if let Some(current) = self.store.current() {
             self.applier.forget_until(current.header().last);
         }
@@ -470,8 +470,8 @@ enum SnapshotBuildError {
 }
 
 impl From<SnapshotBuildError> for io::Error {
-    fn from(unbuilt: SnapshotBuildError) -> Self {
-        match unbuilt {
+    fn from(build_error: SnapshotBuildError) -> Self {
+        match build_error {
             SnapshotBuildError::Full(error)
             | SnapshotBuildError::Unencodable(error)
             | SnapshotBuildError::Failed(error)
@@ -492,7 +492,7 @@ impl Builder {
         }
         let snapshot = match self.store.write(frozen).await {
             Ok(snapshot) => snapshot,
-            Err(Unwritten { frozen, error }) => {
+            Err(SnapshotWriteError { frozen, error }) => {
                 if error
                     .get_ref()
                     .is_some_and(|error| error.is::<Unencodable>())
@@ -517,7 +517,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     /// Waits while the disk is full, and forever if the state cannot be encoded. Waiting is safe,
     /// because the log keeps all entries until a snapshot covers them.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
-        let [mut pause, longest] = ROOM;
+        let [mut pause, longest] = DISK_FULL_BACKOFF;
         loop {
             match self.build().await {
                 Ok(snapshot) => {
@@ -571,7 +571,7 @@ impl Applied {
             {
                 match types::decode_membership(membership) {
                     Ok(decoded) => {
-                        let membership = types::roster(&decoded, at);
+                        let membership = types::committed_membership(&decoded, at);
                         progress.membership = Some(Arc::new(membership));
                     }
                     // Unexpected: the membership came from openraft, or was already decoded for it.

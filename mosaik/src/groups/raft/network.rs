@@ -32,7 +32,7 @@ use tokio::sync::Semaphore;
 use super::{
     favourite::Candidate,
     heartbeat::Heartbeat,
-    pipeline::{self, Line},
+    pipeline::{self, AppendStream},
     snapshot::{self, MAX_SNAPSHOTS},
     types::{self, RaftLogId, RaftVote, Types},
     wire::{self, CALL_FRAME, Call, CallAnswer, ProtocolViolation},
@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// Lower bound of the replication idle timeout.
-const MIN_PATIENCE: Duration = Duration::from_secs(1);
+const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum back-off before an unreachable member is retried.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
@@ -63,14 +63,14 @@ pub(crate) enum Purpose {
 }
 
 /// Connections to the other members of a group.
-pub(crate) trait Lines: fmt::Debug + Send + Sync + 'static {
+pub(crate) trait MemberConnections: fmt::Debug + Send + Sync + 'static {
     /// Opens a stream to exactly that member incarnation, and writes the stream header (group,
     /// charter id, from, to, purpose).
     fn open(
         &self,
         to: MemberId,
         purpose: Purpose,
-    ) -> BoxFuture<'static, Result<(SendHalf, RecvHalf), LineError>>;
+    ) -> BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>>;
 
     /// The smoothed round-trip time to the member, if known.
     fn rtt(&self, to: MemberId) -> Option<Duration>;
@@ -82,7 +82,7 @@ pub(crate) trait Lines: fmt::Debug + Send + Sync + 'static {
 /// Why a stream to a member could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum LineError {
+pub(crate) enum OpenStreamError {
     /// Needs no action: the member is retried for as long as it is in the group.
     #[error("there is no connection to this incarnation of the member")]
     Down,
@@ -93,39 +93,39 @@ pub(crate) enum LineError {
 
 /// Maximum number of pre-votes in flight per node. If more groups lose their leaders, they elect a
 /// few at a time. Electing all at once would make the elections time out.
-const MAX_QUESTIONS: usize = 64;
+const MAX_PRE_VOTES: usize = 64;
 
 /// Concurrency limits that all groups of a node share.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pub(super) snapshots: Arc<Semaphore>,
-    questions: Arc<Semaphore>,
+    pre_votes: Arc<Semaphore>,
 }
 
 impl Default for Slots {
     fn default() -> Self {
         Self {
             snapshots: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
-            questions: Arc::new(Semaphore::new(MAX_QUESTIONS)),
+            pre_votes: Arc::new(Semaphore::new(MAX_PRE_VOTES)),
         }
     }
 }
 
 /// State shared by all network clients of a member.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct NetworkContext {
     pub(super) me: MemberId,
     pub(super) timing: Timing,
-    pub(super) lines: Arc<dyn Lines>,
+    pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) slots: Slots,
-    pub(super) pulse: Arc<Heartbeat>,
+    pub(super) heartbeat: Arc<Heartbeat>,
 }
 
-impl Shared {
+impl NetworkContext {
     /// How long replication waits for a silent member before it fails.
-    pub(super) fn patience(&self, to: MemberId) -> Duration {
-        let rtt = self.lines.rtt(to).unwrap_or_default();
-        MIN_PATIENCE
+    pub(super) fn idle_timeout(&self, to: MemberId) -> Duration {
+        let rtt = self.connections.rtt(to).unwrap_or_default();
+        MIN_IDLE_TIMEOUT
             .max(rtt.saturating_mul(4))
             .max(self.timing.election_max)
     }
@@ -134,11 +134,11 @@ impl Shared {
 /// Creates the network clients of a member.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkContext>,
 }
 
 impl Network {
-    pub(super) fn new(shared: Shared) -> Self {
+    pub(super) fn new(shared: NetworkContext) -> Self {
         Self {
             shared: Arc::new(shared),
         }
@@ -149,7 +149,7 @@ impl Network {
             shared: self.shared.clone(),
             target,
             purpose,
-            line: None,
+            append_stream: None,
         }
     }
 }
@@ -174,24 +174,26 @@ impl RaftNetworkFactory<Types> for Network {
 /// purpose.
 #[derive(Debug)]
 pub(super) struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<NetworkContext>,
     target: MemberId,
     purpose: Purpose,
     /// The stream for entries or heartbeats, opened on demand and reused across requests.
-    line: Option<Line>,
+    append_stream: Option<AppendStream>,
 }
 
 impl Client {
     /// Returns the stream for entries or heartbeats. Opens a new stream if the previous stream is
     /// not reusable.
-    async fn line(&mut self) -> Result<&mut Line, CallError> {
-        self.line.take_if(|line| !line.is_reusable());
-        match &mut self.line {
-            Some(line) => Ok(line),
+    async fn append_stream(&mut self) -> Result<&mut AppendStream, CallError> {
+        self.append_stream
+            .take_if(|append_stream| !append_stream.is_reusable());
+        match &mut self.append_stream {
+            Some(append_stream) => Ok(append_stream),
             none => {
                 let halves = open(&self.shared, self.target, self.purpose).await?;
-                let line = Line::new(halves, self.target, self.shared.pulse.clone());
-                Ok(none.insert(line))
+                let append_stream =
+                    AppendStream::new(halves, self.target, self.shared.heartbeat.clone());
+                Ok(none.insert(append_stream))
             }
         }
     }
@@ -201,12 +203,12 @@ impl Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
     ) -> Result<StreamAppendResult<Types>, CallError> {
-        let answer = match self.line().await {
-            Ok(line) => line.ask(request).await,
+        let answer = match self.append_stream().await {
+            Ok(append_stream) => append_stream.ask(request).await,
             Err(error) => Err(error),
         };
         if answer.is_err() {
-            self.line = None;
+            self.append_stream = None;
         }
         answer
     }
@@ -250,20 +252,20 @@ impl Client {
                 }),
             _ => Err(ProtocolViolation::Answer),
         };
-        checked.map_err(|offence| {
-            CallError::Offence(offence).of(&self.shared, self.target, RPCTypes::Vote)
+        checked.map_err(|violation| {
+            CallError::Violation(violation).of(&self.shared, self.target, RPCTypes::Vote)
         })
     }
 }
 
 /// Opens a stream within the member's idle timeout.
 pub(super) async fn open(
-    shared: &Shared,
+    shared: &NetworkContext,
     to: MemberId,
     purpose: Purpose,
 ) -> Result<(SendHalf, RecvHalf), CallError> {
-    let limit = shared.patience(to);
-    let opened = rt::timeout(limit, shared.lines.open(to, purpose)).await;
+    let limit = shared.idle_timeout(to);
+    let opened = rt::timeout(limit, shared.connections.open(to, purpose)).await;
     Ok(opened.map_err(|_| CallError::Late(limit))??)
 }
 
@@ -306,7 +308,7 @@ impl RaftNetworkV2<Types> for Client {
                 // timeout. A late answer must not be attributed to a later heartbeat.
                 let beat = async move {
                     let request = input.next().await?;
-                    if self.shared.pulse.is_silent() {
+                    if self.shared.heartbeat.is_silent() {
                         return Some(Err(CallError::Silent));
                     }
                     Some(self.ask(request).await)
@@ -315,12 +317,12 @@ impl RaftNetworkV2<Types> for Client {
                 return Ok(beat.map(move |answer| answer.map_err(&named)).boxed());
             }
             // A silent leader sends nothing, but may still receive answers to earlier requests.
-            let pulse = shared.pulse.clone();
+            let heartbeat = shared.heartbeat.clone();
             let mut input = input
                 .then(move |request| {
-                    let pulse = pulse.clone();
+                    let heartbeat = heartbeat.clone();
                     async move {
-                        pulse.may_speak().await;
+                        heartbeat.wait_until_not_silent().await;
                         request
                     }
                 })
@@ -331,10 +333,11 @@ impl RaftNetworkV2<Types> for Client {
                 let Some(first) = input.next().await else {
                     return stream::empty().boxed();
                 };
-                match self.line().await {
-                    Ok(line) => {
+                match self.append_stream().await {
+                    Ok(append_stream) => {
                         let requests = stream::once(std::future::ready(first)).chain(input);
-                        pipeline::session(line, requests, shared.patience(target)).boxed()
+                        pipeline::session(append_stream, requests, shared.idle_timeout(target))
+                            .boxed()
                     }
                     Err(error) => stream::once(std::future::ready(Err(error))).boxed(),
                 }
@@ -368,20 +371,20 @@ impl RaftNetworkV2<Types> for Client {
             last,
             member: self.shared.me,
         };
-        let (pulse, lease) = (&self.shared.pulse, self.shared.timing.election_max);
+        let (heartbeat, lease) = (&self.shared.heartbeat, self.shared.timing.election_max);
         let outrun = || CallError::Outrun.of(&self.shared, self.target, RPCTypes::Vote);
-        pulse.stands();
-        if !pulse.may_stand(me, lease) {
+        heartbeat.campaigns();
+        if !heartbeat.may_campaign(me, lease) {
             return Err(outrun());
         }
-        let Ok(_slot) = self.shared.slots.questions.try_acquire() else {
+        let Ok(_slot) = self.shared.slots.pre_votes.try_acquire() else {
             let error = CallError::Busy;
             return Err(error.of(&self.shared, self.target, RPCTypes::Vote));
         };
         let call = Call::PreVote { vote, last };
         let answer = self.ask_vote(call, option).await?;
         // This member may have granted a pre-vote to a better candidate meanwhile.
-        if answer.vote_granted && !pulse.may_stand(me, lease) {
+        if answer.vote_granted && !heartbeat.may_campaign(me, lease) {
             return Err(outrun());
         }
         Ok(answer)
@@ -419,7 +422,7 @@ impl RaftNetworkV2<Types> for Client {
                 actual: actual.map(types::raft_log_id),
             })),
             CallAnswer::Vote { .. } => {
-                let error = CallError::Offence(ProtocolViolation::Answer);
+                let error = CallError::Violation(ProtocolViolation::Answer);
                 Err(error.of(&self.shared, self.target, action))
             }
         }
@@ -440,7 +443,7 @@ fn ours(id: Option<&RaftLogId>) -> Option<LogId> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CallError {
     #[error(transparent)]
-    Line(#[from] LineError),
+    Line(#[from] OpenStreamError),
     #[error(transparent)]
     Link(#[from] LinkError),
     #[error("this member has just granted a pre-vote to another candidate")]
@@ -452,7 +455,7 @@ pub(super) enum CallError {
     #[error("no answer for {0:?}")]
     Late(Duration),
     #[error(transparent)]
-    Offence(#[from] ProtocolViolation),
+    Violation(#[from] ProtocolViolation),
     #[error("an entry cannot be sent: {0}")]
     Encode(#[from] crate::wire::EncodeError),
 }
@@ -460,7 +463,12 @@ pub(super) enum CallError {
 impl CallError {
     /// Converts to openraft's error. Errors that an immediate retry would not fix become
     /// `Unreachable`, which makes openraft back off.
-    pub(super) fn of(self, shared: &Shared, target: MemberId, action: RPCTypes) -> RPCError<Types> {
+    pub(super) fn of(
+        self,
+        shared: &NetworkContext,
+        target: MemberId,
+        action: RPCTypes,
+    ) -> RPCError<Types> {
         match self {
             Self::Late(timeout) => RPCError::Timeout(Timeout {
                 action,

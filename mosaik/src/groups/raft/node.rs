@@ -29,7 +29,7 @@ use super::{
     last_contact::SentAt,
     latest_stream::LatestWins,
     log::RaftLog,
-    network::{Lines, Network, Shared, Slots},
+    network::{MemberConnections, Network, NetworkContext, Slots},
     serve::Server,
     status::{self, Role, Status},
     types::{self, Proposal, Reply, Types},
@@ -126,7 +126,7 @@ pub(crate) struct Node {
 struct Inner {
     server: Arc<Server>,
     status: watch::Receiver<Status>,
-    pulse: Arc<Heartbeat>,
+    heartbeat: Arc<Heartbeat>,
     pending: Arc<Semaphore>,
     timing: Timing,
     tasks: Tasks,
@@ -140,7 +140,7 @@ impl Node {
         log: RaftLog,
         machine: SM,
         store: SnapshotStore,
-        lines: Arc<dyn Lines>,
+        connections: Arc<dyn MemberConnections>,
         slots: Slots,
         tasks: &Tasks,
     ) -> Result<Self, StartError>
@@ -155,18 +155,18 @@ impl Node {
             timing,
             limits,
         } = config;
-        let pulse = Arc::new(Heartbeat::default());
-        let network = Network::new(Shared {
+        let heartbeat = Arc::new(Heartbeat::default());
+        let network = Network::new(NetworkContext {
             me,
             timing,
-            lines: lines.clone(),
+            connections: connections.clone(),
             slots,
-            pulse: pulse.clone(),
+            heartbeat: heartbeat.clone(),
         });
         let raft = Raft::new(me, raft_config, network, log.clone(), machine).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
-            pulse.pairs.begin(raft.server_metrics());
+            heartbeat.early_commit.begin(raft.server_metrics());
         }
         let server = Arc::new(Server {
             me,
@@ -176,23 +176,29 @@ impl Node {
             log,
             store,
             turns: LatestWins::default(),
-            pulse: pulse.clone(),
-            lines,
+            heartbeat: heartbeat.clone(),
+            connections,
             lease: timing.election_max,
         });
         let (published, status) = watch::channel(Status::default());
         let tasks = tasks.child();
         tasks.spawn(status::publish(server.clone(), published));
-        let beat = heartbeat::beat(server.clone(), timing, status.clone(), pulse.clone());
-        tasks.spawn(beat);
-        let pace = heartbeat::pace(server.clone(), timing, status.clone(), pulse.clone());
-        tasks.spawn(pace);
+        let run_heartbeats =
+            heartbeat::run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
+        tasks.spawn(run_heartbeats);
+        let run_election_backoff = heartbeat::run_election_backoff(
+            server.clone(),
+            timing,
+            status.clone(),
+            heartbeat.clone(),
+        );
+        tasks.spawn(run_election_backoff);
         let compaction = Compaction::new(limits);
         tasks.spawn(compact::compact(server.clone(), compaction, status.clone()));
         let inner = Inner {
             server,
             status,
-            pulse,
+            heartbeat,
             pending: Arc::new(Semaphore::new(MAX_PENDING as usize)),
             timing,
             tasks,
@@ -246,7 +252,7 @@ impl Node {
     /// Each call confirms leadership with a majority, so the caller should batch reads.
     pub(crate) async fn read_index(&self) -> Result<LogId, ReadError> {
         // Any entry that a follower has committed early is already in this log.
-        let is_last = self.inner.pulse.pairs.may_know_first();
+        let is_last = self.inner.heartbeat.early_commit.may_know_first();
         let held = is_last.then(|| self.server().log.last()).flatten();
         let upto = self.confirmed_index().await?;
         match held {
@@ -277,8 +283,8 @@ impl Node {
 
     /// Returns the leader's commit index, after a majority has confirmed its leadership.
     async fn confirmed_index(&self) -> Result<LogId, ReadError> {
-        self.inner.pulse.ask();
-        if self.inner.pulse.is_silent() {
+        self.inner.heartbeat.ask();
+        if self.inner.heartbeat.is_silent() {
             return Err(ReadError::NotConfirmed);
         }
         let (since, limit) = (rt::now(), self.confirmation_limit());
@@ -290,8 +296,8 @@ impl Node {
                     // leadership has changed since.
                     let upto = types::log_id(read.log_id());
                     let (term, at) = (upto.term, since);
-                    if self.is_obeyed_since(SentAt { term, at }) {
-                        self.inner.pulse.confirmed();
+                    if self.is_acked_since(SentAt { term, at }) {
+                        self.inner.heartbeat.confirmed();
                         return Ok(upto);
                     }
                     if rt::now().duration_since(since) >= limit {
@@ -313,7 +319,8 @@ impl Node {
     /// Waits until the commit index reaches the index of `upto`, and returns the last committed
     /// entry. Fails if this member stops leading in `term`.
     async fn committed_in(&self, term: u64, upto: LogId) -> Result<LogId, ReadError> {
-        let (mut positions, mut standing) = (self.core().positions(), self.core().standing());
+        let (mut positions, mut role_metrics) =
+            (self.core().positions(), self.core().role_metrics());
         loop {
             let committed = positions.borrow_and_update().local_committed;
             let committed = committed.as_ref().map(types::log_id);
@@ -323,8 +330,8 @@ impl Node {
                 return Ok(committed);
             }
             let leads = {
-                let standing = standing.borrow_and_update();
-                standing.state.is_leader() && standing.vote.leader_id.term == term
+                let role_metrics = role_metrics.borrow_and_update();
+                role_metrics.state.is_leader() && role_metrics.vote.leader_id.term == term
             };
             if !leads {
                 // The new leader's log may end before `upto`.
@@ -332,7 +339,7 @@ impl Node {
             }
             let changed = tokio::select! {
                 biased;
-                changed = standing.changed() => changed,
+                changed = role_metrics.changed() => changed,
                 changed = positions.changed() => changed,
             };
             changed.map_err(|_| ReadError::Stopped)?;
@@ -345,11 +352,11 @@ impl Node {
     /// openraft's own check is not enough, because it matches answers to requests by log id. It
     /// treats a commit notification as acknowledged together with the preceding entries. A
     /// long-delayed answer could then confirm a deposed leader.
-    fn is_obeyed_since(&self, since: SentAt) -> bool {
-        let (me, obeyed) = (self.inner.server.me, &self.inner.pulse.obeyed);
+    fn is_acked_since(&self, since: SentAt) -> bool {
+        let (me, acked_heartbeats) = (self.inner.server.me, &self.inner.heartbeat.acked_heartbeats);
         let status = self.inner.status.borrow();
         let membership = status.membership.as_ref();
-        membership.is_some_and(|among| obeyed.is_majority_since(among, me, since))
+        membership.is_some_and(|among| acked_heartbeats.is_majority_since(among, me, since))
     }
 
     /// Applies a membership change, if this member leads and the change is based on the current
@@ -427,13 +434,13 @@ impl Node {
     /// request.
     pub(crate) fn rest(&self) {
         self.core().tick(false);
-        self.inner.pulse.rest();
+        self.inner.heartbeat.rest();
     }
 
     /// Wakes the member, so that a leader resumes heartbeats. Timers stay paused until
     /// [`Node::run`], so that a follower does not campaign before a heartbeat can arrive.
     pub(crate) fn wake(&self) {
-        self.inner.pulse.wake();
+        self.inner.heartbeat.wake();
     }
 
     /// Resumes openraft's timers.
@@ -443,11 +450,11 @@ impl Node {
 
     /// Watches the member quiesce and wake.
     pub(crate) fn awake(&self) -> watch::Receiver<bool> {
-        self.inner.pulse.awake()
+        self.inner.heartbeat.awake()
     }
 
     pub(crate) fn is_awake(&self) -> bool {
-        self.inner.pulse.is_awake()
+        self.inner.heartbeat.is_awake()
     }
 
     /// The timing that the member was started with.
@@ -457,24 +464,24 @@ impl Node {
 
     /// Shortens the heartbeat interval below the configured value.
     pub(crate) fn beat_every(&self, interval: Duration) {
-        self.inner.pulse.beat_every(interval);
+        self.inner.heartbeat.beat_every(interval);
     }
 
     /// Returns the longest gap between leader messages since the last call, or `None` if no such
     /// message ever arrived.
     pub(crate) fn longest_pause(&self) -> Option<Duration> {
-        self.inner.pulse.longest_pause()
+        self.inner.heartbeat.longest_pause()
     }
 
     /// The number of requests so far that created no log entry.
     pub(crate) fn asked(&self) -> u64 {
-        self.inner.pulse.asked()
+        self.inner.heartbeat.asked()
     }
 
     /// If the leader has quiesced, confirms its leadership with a majority. This must precede any
     /// proposal.
     async fn confirm(&self) -> Result<(), ReadError> {
-        if self.inner.pulse.is_sure() {
+        if self.inner.heartbeat.lease_may_hold() {
             return Ok(());
         }
         self.confirmed_index().await.map(drop)
@@ -482,7 +489,7 @@ impl Node {
 
     /// Resets the back-off for a member that has become reachable again.
     pub(crate) async fn reachable(&self, member: MemberId) {
-        self.inner.pulse.reachable();
+        self.inner.heartbeat.reachable();
         if self.core().retry(member).await.is_err() {
             tracing::debug!(%member, "not retrying, because this member has stopped");
         }
@@ -603,9 +610,7 @@ pub(crate) enum ProposeError {
     Unknown,
     /// The proposal was not applied. Propose less data per entry.
     #[error("{len} bytes are more than an entry holds, {MAX_PAYLOAD}")]
-    TooLarge {
-        len: usize,
-    },
+    TooLarge { len: usize },
     /// The proposal was not applied. The status holds the reason for the stop.
     #[error("this member has stopped")]
     Stopped,

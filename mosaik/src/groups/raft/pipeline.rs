@@ -20,7 +20,7 @@ use super::{
     last_contact::SentAt,
     network::CallError,
     types::{self, Types},
-    wire::{self, ANSWER_FRAME, Answer, Append, Outgoing, ProtocolViolation, Sent},
+    wire::{self, ANSWER_FRAME, Answer, Append, Outgoing, ProtocolViolation, SentFrame},
 };
 use crate::{
     groups::storage::{LogId, Vote},
@@ -44,7 +44,7 @@ const MIN_RATE: usize = 1024 * 1024;
 
 /// A stream to a follower. It can be reused as long as the number of unanswered frames is known.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct AppendStream {
     tx: SendHalf,
     rx: Answers,
     /// The number of frames that `ask` has sent. `answered` counts their answers.
@@ -54,12 +54,12 @@ pub(super) struct Line {
     busy: bool,
 }
 
-impl Line {
+impl AppendStream {
     /// Wraps a new stream to `follower`.
     pub(super) fn new(
         halves: (SendHalf, RecvHalf),
         follower: MemberId,
-        pulse: Arc<Heartbeat>,
+        heartbeat: Arc<Heartbeat>,
     ) -> Self {
         let Link { tx, rx } = Link::<(), Answer>::new(halves, ANSWER_FRAME);
         Self {
@@ -67,7 +67,7 @@ impl Line {
             rx: Answers {
                 rx,
                 follower,
-                pulse,
+                heartbeat,
             },
             asked: 0,
             answered: 0,
@@ -88,7 +88,7 @@ impl Line {
         let mut append = encode(request)?;
         let mut out = Outgoing::default();
         let mut sent = VecDeque::new();
-        let said = said(&append);
+        let sent_at = sent_at(&append);
         self.busy = true;
         loop {
             let part = out.append(&mut append)?;
@@ -111,7 +111,7 @@ impl Line {
             self.answered += 1;
             if self.answered > before {
                 let part = sent.pop_front().ok_or(ProtocolViolation::Answer)?;
-                self.rx.note(&answer, said);
+                self.rx.note(&answer, sent_at);
                 if let Some(result) = outcome(answer, part)? {
                     // The follower ends the stream with an error.
                     self.busy = result.is_err();
@@ -137,26 +137,26 @@ impl Line {
 struct Answers {
     rx: LinkReceiver<Answer>,
     follower: MemberId,
-    pulse: Arc<Heartbeat>,
+    heartbeat: Arc<Heartbeat>,
 }
 
 impl Answers {
     async fn next(&mut self) -> Result<Answer, LinkError> {
         let answer = self.rx.recv().await?.ok_or(LinkError::Truncated)?;
-        self.pulse.heard.note(self.follower, rt::now());
+        self.heartbeat.last_contact.note(self.follower, rt::now());
         Ok(answer)
     }
 
     /// Records the acknowledgement of a request sent at or after `sent_at`, unless the answer is a
     /// higher vote.
-    fn note(&self, answer: &Answer, said: SentAt) {
+    fn note(&self, answer: &Answer, sent_at: SentAt) {
         if !matches!(answer, Answer::Higher(_)) {
-            self.pulse.obeyed.note(self.follower, said);
+            self.heartbeat.acked_heartbeats.note(self.follower, sent_at);
         }
     }
 }
 
-impl Drop for Line {
+impl Drop for AppendStream {
     /// Signals to the follower that the stream was closed on purpose.
     fn drop(&mut self) {
         self.tx.reset(CloseCode::Done);
@@ -168,31 +168,31 @@ impl Drop for Line {
 /// Ends after the first error, or once `input` has ended and all requests are answered. Only in the
 /// second case is the stream reusable.
 pub(super) fn session<'s, S>(
-    line: &'s mut Line,
+    append_stream: &'s mut AppendStream,
     input: S,
-    patience: Duration,
+    idle_timeout: Duration,
 ) -> BoxStream<'s, Result<StreamAppendResult<Types>, CallError>>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
 {
-    line.busy = true;
-    let Line { tx, rx, busy, .. } = line;
-    let flight = Arc::new(Flight::new(patience));
-    let known = Known {
+    append_stream.busy = true;
+    let AppendStream { tx, rx, busy, .. } = append_stream;
+    let window = Arc::new(SendWindow::new(idle_timeout));
+    let follower_commit = FollowerCommit {
         follower: rx.follower,
-        pulse: rx.pulse.clone(),
+        heartbeat: rx.heartbeat.clone(),
         upto: None,
     };
-    let in_flight = InFlight {
+    let in_flight = ResultReader {
         rx,
-        flight: flight.clone(),
+        window: window.clone(),
         next: None,
     };
     let mut answers = Box::pin(stream::unfold(in_flight, next_answer));
-    let mut writer = Some(Box::pin(write(tx, input, known, flight.clone())));
+    let mut writer = Some(Box::pin(write(tx, input, follower_commit, window.clone())));
     let mut overdue = Box::pin({
-        let flight = flight.clone();
-        async move { flight.overdue().await }
+        let window = window.clone();
+        async move { window.overdue().await }
     });
     let mut broken = None;
     let mut ended = false;
@@ -211,14 +211,14 @@ where
             broken = written.err();
         }
         // Report a write error last: the follower's earlier answers are more informative.
-        if writer.is_none() && flight.is_empty() {
+        if writer.is_none() && window.is_empty() {
             ended = true;
             *busy = broken.is_some();
             return Poll::Ready(broken.take().map(Err));
         }
         if overdue.as_mut().poll(cx).is_ready() {
             ended = true;
-            return Poll::Ready(Some(Err(CallError::Late(flight.patience))));
+            return Poll::Ready(Some(Err(CallError::Late(window.idle_timeout))));
         }
         Poll::Pending
     });
@@ -226,25 +226,25 @@ where
 }
 
 /// Matches answers to requests in flight. `next` holds a result that was read ahead.
-struct InFlight<'s> {
+struct ResultReader<'s> {
     rx: &'s mut Answers,
-    flight: Arc<Flight>,
-    next: Option<Outcome>,
+    window: Arc<SendWindow>,
+    next: Option<AppendResult>,
 }
 
-type Outcome = Result<StreamAppendResult<Types>, CallError>;
+type AppendResult = Result<StreamAppendResult<Types>, CallError>;
 
-impl InFlight<'_> {
+impl ResultReader<'_> {
     /// The next answer to a whole request.
-    async fn answer(&mut self) -> Outcome {
+    async fn answer(&mut self) -> AppendResult {
         loop {
             let answer = self.rx.next().await?;
             if answer == Answer::Working {
-                self.flight.moved();
+                self.window.moved();
                 continue;
             }
-            let (part, said) = self.flight.pop().ok_or(ProtocolViolation::Answer)?;
-            self.rx.note(&answer, said);
+            let (part, sent_at) = self.window.pop().ok_or(ProtocolViolation::Answer)?;
+            self.rx.note(&answer, sent_at);
             if let Some(result) = outcome(answer, part)? {
                 return Ok(result);
             }
@@ -254,7 +254,7 @@ impl InFlight<'_> {
 
 /// Returns the next answer to a whole request. If several successes are ready, returns only the
 /// last, which implies the earlier successes.
-async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>)> {
+async fn next_answer(mut answers: ResultReader<'_>) -> Option<(AppendResult, ResultReader<'_>)> {
     let mut last = match answers.next.take() {
         Some(next) => next,
         None => answers.answer().await,
@@ -273,13 +273,13 @@ async fn next_answer(mut answers: InFlight<'_>) -> Option<(Outcome, InFlight<'_>
 
 /// Tracks the entries that a follower [commits by itself](super::early_commit) once it has stored
 /// them.
-struct Known {
+struct FollowerCommit {
     follower: MemberId,
-    pulse: Arc<Heartbeat>,
+    heartbeat: Arc<Heartbeat>,
     upto: Option<LogId>,
 }
 
-impl Known {
+impl FollowerCommit {
     /// Encodes a request. Returns `None` for a commit notification that the follower does not need.
     fn append(
         &mut self,
@@ -291,7 +291,10 @@ impl Known {
             let is_known = self.upto.is_some() && append.committed <= self.upto;
             return Ok((!is_known).then_some(append));
         }
-        append.suffices = self.pulse.pairs.are_majority(self.follower, term);
+        append.suffices = self
+            .heartbeat
+            .early_commit
+            .are_majority(self.follower, term);
         self.upto = append.commits().or(self.upto);
         Ok(Some(append))
     }
@@ -302,8 +305,8 @@ impl Known {
 async fn write<S>(
     tx: &mut SendHalf,
     mut input: S,
-    mut known: Known,
-    flight: Arc<Flight>,
+    mut follower_commit: FollowerCommit,
+    window: Arc<SendWindow>,
 ) -> Result<(), CallError>
 where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
@@ -311,14 +314,16 @@ where
     let mut out = Outgoing::default();
     let mut more = true;
     while more {
-        flight.room().await;
+        window.room().await;
         let Some(request) = input.next().await else {
             break;
         };
-        flight.send(known.append(request)?, &mut out)?;
-        while out.len() < BATCH && flight.has_room() {
+        window.send(follower_commit.append(request)?, &mut out)?;
+        while out.len() < BATCH && window.has_room() {
             match ready(&mut input).await {
-                Poll::Ready(Some(request)) => flight.send(known.append(request)?, &mut out)?,
+                Poll::Ready(Some(request)) => {
+                    window.send(follower_commit.append(request)?, &mut out)?
+                }
                 Poll::Ready(None) => {
                     more = false;
                     break;
@@ -328,7 +333,7 @@ where
         }
         while let Some(mut step) = out.step() {
             tx.write_chunks(&mut step).await?;
-            flight.moved();
+            window.moved();
         }
     }
     Ok(())
@@ -341,32 +346,32 @@ async fn ready<S: Stream + Unpin>(input: &mut S) -> Poll<Option<S::Item>> {
 }
 
 /// The frames that were sent and are not yet answered.
-struct Flight {
-    parts: Mutex<Parts>,
-    patience: Duration,
+struct SendWindow {
+    parts: Mutex<WindowState>,
+    idle_timeout: Duration,
     room: Notify,
     sent: Notify,
 }
 
-struct Parts {
+struct WindowState {
     /// Each frame, with a lower bound on its send time.
-    queue: VecDeque<(Sent, SentAt)>,
+    queue: VecDeque<(SentFrame, SentAt)>,
     bytes: usize,
     /// The time of the last progress: an answer, a completed write, or a frame added to the empty
     /// queue.
     moved: Instant,
 }
 
-impl Flight {
-    fn new(patience: Duration) -> Self {
-        let parts = Parts {
+impl SendWindow {
+    fn new(idle_timeout: Duration) -> Self {
+        let parts = WindowState {
             queue: VecDeque::new(),
             bytes: 0,
             moved: rt::now(),
         };
         Self {
             parts: Mutex::new(parts),
-            patience,
+            idle_timeout,
             room: Notify::new(),
             sent: Notify::new(),
         }
@@ -377,15 +382,15 @@ impl Flight {
         let Some(mut append) = append else {
             return Ok(());
         };
-        let said = said(&append);
+        let sent_at = sent_at(&append);
         loop {
             let part = out.append(&mut append)?;
             let mut parts = lock(&self.parts);
             if parts.queue.is_empty() {
-                parts.moved = said.at;
+                parts.moved = sent_at.at;
             }
             parts.bytes += part.bytes;
-            parts.queue.push_back((part, said));
+            parts.queue.push_back((part, sent_at));
             self.sent.notify_one();
             if part.whole {
                 return Ok(());
@@ -393,13 +398,13 @@ impl Flight {
         }
     }
 
-    fn pop(&self) -> Option<(Sent, SentAt)> {
+    fn pop(&self) -> Option<(SentFrame, SentAt)> {
         let mut parts = lock(&self.parts);
-        let (part, said) = parts.queue.pop_front()?;
+        let (part, sent_at) = parts.queue.pop_front()?;
         parts.bytes -= part.bytes;
         parts.moved = rt::now();
         self.room.notify_one();
-        Some((part, said))
+        Some((part, sent_at))
     }
 
     fn moved(&self) {
@@ -441,12 +446,12 @@ impl Flight {
         let bytes = parts.bytes.min(STREAM_WINDOW as usize);
         let millis = bytes * 1000 / MIN_RATE;
         let transfer = Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
-        Some(parts.moved + self.patience + transfer)
+        Some(parts.moved + self.idle_timeout + transfer)
     }
 }
 
 /// Timestamps a request that is about to be sent.
-fn said(append: &Append) -> SentAt {
+fn sent_at(append: &Append) -> SentAt {
     SentAt {
         term: append.vote.term,
         at: rt::now(),
@@ -468,7 +473,7 @@ fn encode(request: AppendEntriesRequest<Types>) -> Result<Append, EncodeError> {
 /// the request's last or the answer is an error.
 fn outcome(
     answer: Answer,
-    part: Sent,
+    part: SentFrame,
 ) -> Result<Option<StreamAppendResult<Types>>, ProtocolViolation> {
     match answer {
         Answer::Done => Ok(part.whole.then(|| Ok(part.last.map(types::raft_log_id)))),

@@ -57,10 +57,10 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        let (tell, told) = oneshot::channel();
+        let (result_tx, joined) = oneshot::channel();
         let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
-        tasks.spawn(run(future, tell));
-        JoinHandle(told)
+        tasks.spawn(run(future, result_tx));
+        JoinHandle(joined)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -98,7 +98,9 @@ impl AsyncRuntime for Runtime {
     fn new(threads: usize) -> Self {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let builder = builder.worker_threads(threads).enable_all();
-        let tokio = builder.build().expect("failed to start the runtime's threads");
+        let tokio = builder
+            .build()
+            .expect("failed to start the runtime's threads");
         Self { tokio }
     }
 
@@ -119,16 +121,16 @@ impl AsyncRuntime for Runtime {
 }
 
 /// Runs a task and sends its result to the join handle.
-async fn run<F: Future>(future: F, tell: oneshot::Sender<Result<F::Output, JoinError>>) {
+async fn run<F: Future>(future: F, result_tx: oneshot::Sender<Result<F::Output, JoinError>>) {
     // Unwind safety: openraft abandons the Raft after a panic, so no broken state is observed.
     let outcome = AssertUnwindSafe(future).catch_unwind().await;
     match outcome {
         // Many tasks are detached.
-        Ok(output) => drop(tell.send(Ok(output))),
+        Ok(output) => drop(result_tx.send(Ok(output))),
         Err(panic) => {
             let text = text(&*panic);
             tracing::error!(panic = text, "a task of raft panicked");
-            if tell.send(Err(JoinError::Panicked(text))).is_err() {
+            if result_tx.send(Err(JoinError::Panicked(text))).is_err() {
                 resume_unwind(panic);
             }
         }
@@ -148,8 +150,8 @@ impl<T> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let told = self.0.poll_unpin(cx);
-        told.map(|outcome| outcome.unwrap_or(Err(JoinError::Cancelled)))
+        let joined = self.0.poll_unpin(cx);
+        joined.map(|outcome| outcome.unwrap_or(Err(JoinError::Cancelled)))
     }
 }
 

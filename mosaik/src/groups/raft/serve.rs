@@ -28,13 +28,14 @@ use super::{
     heartbeat::Heartbeat,
     latest_stream::LatestWins,
     log::RaftLog,
-    network::{Lines, Purpose},
+    network::{MemberConnections, Purpose},
     node::Node,
     pipeline::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
     snapshot,
     types::{self, EntryError, Types},
     wire::{
-        ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Held, Offer, ProtocolViolation,
+        ANSWER_FRAME, Answer, Append, CALL_FRAME, Call, CallAnswer, Offer, ProtocolViolation,
+        TermAndCommit,
     },
 };
 use crate::{
@@ -52,7 +53,7 @@ use crate::{
 /// How many times per lease a follower sends `Answer::Working` while it waits for its disk.
 const WORKING: u32 = 4;
 /// Maximum delay of an acknowledgement that carries no new information.
-const HELD_BACK: Duration = Duration::from_millis(5);
+const ACK_DELAY: Duration = Duration::from_millis(5);
 /// Timeout for serving a call, and for finishing a stream.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
@@ -93,18 +94,18 @@ pub(super) struct Server {
     /// Admits one entry stream and one heartbeat stream per sender, and one snapshot stream in
     /// total.
     pub(super) turns: LatestWins<(Purpose, MemberId)>,
-    pub(super) pulse: Arc<Heartbeat>,
-    pub(super) lines: Arc<dyn Lines>,
+    pub(super) heartbeat: Arc<Heartbeat>,
+    pub(super) connections: Arc<dyn MemberConnections>,
     /// The duration of a leader's lease.
     pub(super) lease: Duration,
 }
 
 impl Server {
     /// Returns this member's current term and commit index.
-    pub(super) fn held(&self) -> Held {
+    pub(super) fn held(&self) -> TermAndCommit {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
-        Held {
+        TermAndCommit {
             term: metrics.current_term,
             committed: metrics.local_committed.as_ref().map(types::log_id),
         }
@@ -120,17 +121,17 @@ impl Server {
     ///
     /// A pre-vote means that the candidate has lost contact with the leader, so this also wakes the
     /// member.
-    fn answer_resting(&self) -> Option<CallAnswer> {
-        if self.pulse.is_awake() {
+    fn answer_quiesced(&self) -> Option<CallAnswer> {
+        if self.heartbeat.is_awake() {
             return None;
         }
-        self.pulse.ask();
+        self.heartbeat.ask();
         let positions = self.core.positions();
         let last = positions.borrow_watched().last_log;
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
-        let heard = self.lines.heard(leader);
+        let heard = self.connections.heard(leader);
         let shows = heard.is_some_and(|at| rt::now().duration_since(at) < self.lease);
         (leader == self.me || shows).then(|| CallAnswer::Vote {
             vote: types::vote(&metrics.vote),
@@ -155,7 +156,8 @@ impl Server {
         vote: Vote,
         snapshot: SnapshotOf<Types, Snapshot>,
     ) -> Result<Vote, ServeError> {
-        self.make_way(vote, snapshot.snapshot.header().last).await?;
+        self.truncate_later_terms(vote, snapshot.snapshot.header().last)
+            .await?;
         let installed = self.core.install(types::raft_vote(vote), snapshot).await;
         Ok(types::vote(&installed.map_err(stopped)?.vote))
     }
@@ -165,7 +167,7 @@ impl Server {
     /// Such entries were never committed, and no leader that holds `last` can have them. If they
     /// remained, openraft would see the log go backwards and fail a debug assertion. They are
     /// removed as a leader would remove them: by a request with a conflicting previous log id.
-    async fn make_way(&self, vote: Vote, last: LogId) -> Result<(), ServeError> {
+    async fn truncate_later_terms(&self, vote: Vote, last: LogId) -> Result<(), ServeError> {
         let Some(first) = self.log.first_after_term(last).await? else {
             return Ok(());
         };
@@ -223,31 +225,31 @@ struct Entries<'s> {
     /// Fused, because openraft's stream panics if it is polled after its end.
     answers: Fuse<BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>>>,
     /// The requests that await their answers, and the sum of their sizes.
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingAppend>,
     bytes: usize,
     delayed_acks: DelayedAcks,
 }
 
 /// A request that awaits its answer.
-struct Waiting {
+struct PendingAppend {
     size: usize,
-    reply_to: Asker,
+    reply_to: Requester,
     /// The commit notification that this member submits to itself once the request is done (early
     /// commit).
     commits: Option<AppendEntriesRequest<Types>>,
 }
 
-impl Waiting {
+impl PendingAppend {
     fn is_mine(&self) -> bool {
-        self.reply_to == Asker::Me
+        self.reply_to == Requester::Me
     }
 }
 
 /// The origin of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asker {
+enum Requester {
     /// If `always_urgent` is set, the answer is never delayed.
-    Leader { tells: bool },
+    Leader { always_urgent: bool },
     /// This member.
     Me,
 }
@@ -280,7 +282,7 @@ impl<'s> Entries<'s> {
         let mut open = true;
         let pause = self.server.lease / WORKING;
         let mut working = pin!(rt::sleep(pause));
-        let mut holding = pin!(rt::sleep(HELD_BACK));
+        let mut holding = pin!(rt::sleep(ACK_DELAY));
         while open || !self.waiting.is_empty() {
             let room = self.waiting.len() < MAX_IN_FLIGHT && self.bytes < MAX_IN_FLIGHT_BYTES;
             tokio::select! {
@@ -291,7 +293,7 @@ impl<'s> Entries<'s> {
                     if self.delayed_acks.is_urgent() {
                         tx.write_all(&self.delayed_acks.take()).await?;
                     } else if first {
-                        holding.set(rt::sleep(HELD_BACK));
+                        holding.set(rt::sleep(ACK_DELAY));
                     }
                     if !more {
                         return Ok(());
@@ -326,12 +328,12 @@ impl<'s> Entries<'s> {
         let held = self.server.held();
         append.check(self.from, held)?;
         self.follows = append.vote.term >= held.term;
-        self.server.pulse.led();
-        let waiting = Waiting {
+        self.server.heartbeat.led();
+        let waiting = PendingAppend {
             size: frame.len(),
             // The leader waits for the answer to a heartbeat.
-            reply_to: Asker::Leader {
-                tells: self.purpose == Purpose::Heartbeat || !append.entries.is_empty(),
+            reply_to: Requester::Leader {
+                always_urgent: self.purpose == Purpose::Heartbeat || !append.entries.is_empty(),
             },
             commits: append.commits().map(|last| committed(append.vote, last)),
         };
@@ -341,7 +343,7 @@ impl<'s> Entries<'s> {
     fn feed(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        waiting: Waiting,
+        waiting: PendingAppend,
     ) -> Result<(), ServeError> {
         self.bytes += waiting.size;
         self.waiting.push_back(waiting);
@@ -362,12 +364,16 @@ impl<'s> Entries<'s> {
             let waiting = self.waiting.pop_front().ok_or(ServeError::Stopped)?;
             self.bytes -= waiting.size;
             let added = match (&answer, waiting.reply_to) {
-                (Ok(matched), Asker::Leader { tells }) => self.delayed_acks.done(tells, *matched),
-                (Ok(_), Asker::Me) => Ok(()),
+                (Ok(matched), Requester::Leader { always_urgent }) => {
+                    self.delayed_acks.done(always_urgent, *matched)
+                }
+                (Ok(_), Requester::Me) => Ok(()),
                 // openraft answers no requests after an error. The error therefore serves as the
                 // answer to the leader's next request, if there is one.
-                (Err(_), Asker::Me) if self.waiting.iter().all(Waiting::is_mine) => Ok(()),
-                (Err(error), _) => self.delayed_acks.other(say(error)),
+                (Err(_), Requester::Me) if self.waiting.iter().all(PendingAppend::is_mine) => {
+                    Ok(())
+                }
+                (Err(error), _) => self.delayed_acks.other(error_answer(error)),
             };
             added.map_err(LinkError::from)?;
             if answer.is_err() {
@@ -379,9 +385,9 @@ impl<'s> Entries<'s> {
             next = more.then(|| self.answers.next().now_or_never()).flatten();
         }
         if let Some(committed) = commits {
-            let waiting = Waiting {
+            let waiting = PendingAppend {
                 size: 0,
-                reply_to: Asker::Me,
+                reply_to: Requester::Me,
                 commits: None,
             };
             self.feed(committed, waiting)?;
@@ -416,7 +422,7 @@ pub(super) async fn end(
             let finished = rt::timeout(CALL_LIMIT, finished).await;
             return finished.map_err(|_| ServeError::Late)?.or_else(given_up);
         }
-        Err(ServeError::Offence(_) | ServeError::Myself) => CloseCode::Malformed,
+        Err(ServeError::Violation(_) | ServeError::Myself) => CloseCode::Malformed,
         Err(ServeError::Late) => CloseCode::TimedOut,
         Err(ServeError::Superseded | ServeError::Store(_)) => CloseCode::NoCapacity,
         Err(ServeError::Stopped) => CloseCode::ShuttingDown,
@@ -442,7 +448,7 @@ fn still_working() -> Result<Vec<u8>, LinkError> {
     Ok(encode_frame(&Answer::Working, ANSWER_FRAME)?)
 }
 
-fn say(error: &StreamAppendError<Types>) -> Answer {
+fn error_answer(error: &StreamAppendError<Types>) -> Answer {
     match error {
         StreamAppendError::Conflict(_) => Answer::Conflict,
         StreamAppendError::HigherVote(vote) => Answer::Higher(types::vote(vote)),
@@ -506,7 +512,7 @@ async fn answer_call(
             voted(server.core.vote(request).await)
         }
         Call::PreVote { vote, last } => {
-            if let Some(answer) = server.answer_resting() {
+            if let Some(answer) = server.answer_quiesced() {
                 return Ok(answer);
             }
             let candidate = Candidate {
@@ -518,7 +524,7 @@ async fn answer_call(
             let request = VoteRequest::new(types::raft_vote(vote), last);
             let mut answer = voted(server.core.pre_vote(request).await)?;
             if let CallAnswer::Vote { granted, .. } = &mut answer {
-                *granted = *granted && server.pulse.encourages(candidate, server.lease);
+                *granted = *granted && server.heartbeat.grants_pre_vote(candidate, server.lease);
             }
             Ok(answer)
         }
@@ -562,7 +568,7 @@ pub(crate) enum ServeError {
     Link(#[from] LinkError),
     /// The peer is faulty or runs another version. This deserves a warning.
     #[error("the peer is at fault: {0}")]
-    Offence(#[from] ProtocolViolation),
+    Violation(#[from] ProtocolViolation),
     /// The peer claims to be this member: it is faulty.
     #[error("the peer claims to be this member")]
     Myself,

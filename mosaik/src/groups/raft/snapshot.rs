@@ -16,7 +16,7 @@ use openraft::{
 };
 
 use super::{
-    network::{CallError, Purpose, Shared, open},
+    network::{CallError, NetworkContext, Purpose, open},
     serve::{self, Opened, ServeError, Server},
     types::{self, RaftVote, Types},
     wire::{self, CHUNK_FRAME, OFFER_FRAME, Offer, OfferAnswer, ProtocolViolation},
@@ -43,7 +43,7 @@ const MAX_INSTALL: Duration = Duration::from_secs(600);
 
 /// Sends a snapshot to a member, and returns the member's answer after the install.
 pub(super) async fn send(
-    shared: &Shared,
+    shared: &NetworkContext,
     to: MemberId,
     vote: RaftVote,
     snapshot: SnapshotOf<Types, Snapshot>,
@@ -69,7 +69,7 @@ pub(super) async fn send(
 }
 
 async fn transfer(
-    shared: &Shared,
+    shared: &NetworkContext,
     to: MemberId,
     vote: Vote,
     snapshot: &Snapshot,
@@ -84,7 +84,7 @@ async fn transfer(
         header: header.clone(),
     })
     .await?;
-    let first = match hear(&mut rx).await? {
+    let first = match recv_answer(&mut rx).await? {
         OfferAnswer::From(first) if first <= header.chunks => first,
         OfferAnswer::Done(vote) => return Ok(vote),
         OfferAnswer::From(_) | OfferAnswer::Working => return Err(ProtocolViolation::Answer.into()),
@@ -99,7 +99,7 @@ async fn transfer(
         }
     }
     loop {
-        match hear(&mut rx).await? {
+        match recv_answer(&mut rx).await? {
             OfferAnswer::Working => {}
             OfferAnswer::Done(vote) => return Ok(vote),
             OfferAnswer::From(_) => return Err(ProtocolViolation::Answer.into()),
@@ -117,9 +117,9 @@ async fn send_chunk(half: &mut SendHalf, chunk: Bytes) -> Result<(), CallError> 
     Ok(())
 }
 
-async fn hear(rx: &mut LinkReceiver<OfferAnswer>) -> Result<OfferAnswer, CallError> {
-    let heard = rt::timeout(PROGRESS, rx.recv()).await;
-    let answer = heard.map_err(|_| CallError::Late(PROGRESS))??;
+async fn recv_answer(rx: &mut LinkReceiver<OfferAnswer>) -> Result<OfferAnswer, CallError> {
+    let received = rt::timeout(PROGRESS, rx.recv()).await;
+    let answer = received.map_err(|_| CallError::Late(PROGRESS))??;
     let answer = answer.ok_or(LinkError::Truncated)?;
     if let OfferAnswer::Done(vote) = answer {
         wire::check_vote(vote)?;

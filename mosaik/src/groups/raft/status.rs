@@ -68,21 +68,21 @@ pub(crate) enum Role {
 
 /// Publishes the member's status until the member stops.
 pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) {
-    let mut standing = server.core.standing();
+    let mut role_metrics = server.core.role_metrics();
     let mut positions = server.core.positions();
-    let mut has_led = server.pulse.has_led();
+    let mut has_leader_contact = server.heartbeat.has_leader_contact();
     let clock = Clock::new();
     let mut fresh_until = rt::now();
     loop {
         let changed = tokio::select! {
             biased;
-            changed = standing.changed() => changed.is_ok(),
+            changed = role_metrics.changed() => changed.is_ok(),
             changed = async {
                 rt::sleep_until(fresh_until).await;
                 positions.changed().await
             } => changed.is_ok(),
             // Cannot fail, because `server` owns the sender.
-            Ok(()) = has_led.changed() => true,
+            Ok(()) = has_leader_contact.changed() => true,
         };
         if !changed {
             break;
@@ -91,8 +91,13 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
             // Read in this order: the membership may be newer than the log positions, but must not
             // be older.
             let positions = positions.borrow_and_update();
-            let standing = standing.borrow_and_update();
-            look(&standing, &positions, &clock, *has_led.borrow_and_update())
+            let role_metrics = role_metrics.borrow_and_update();
+            build_status(
+                &role_metrics,
+                &positions,
+                &clock,
+                *has_leader_contact.borrow_and_update(),
+            )
         };
         fresh_until = rt::now() + STALE;
         status.send_if_modified(|held| {
@@ -136,20 +141,20 @@ impl Clock {
     }
 }
 
-fn look(
-    standing: &RaftServerMetrics<Types>,
+fn build_status(
+    role_metrics: &RaftServerMetrics<Types>,
     positions: &RaftDataMetrics<Types>,
     clock: &Clock,
-    has_led: bool,
+    has_leader_contact: bool,
 ) -> Status {
     let id = |id: &types::RaftLogId| types::log_id(id);
-    let effective = &standing.membership_config;
-    let committed = standing.committed_membership_config.log_id();
+    let effective = &role_metrics.membership_config;
+    let committed = role_metrics.committed_membership_config.log_id();
     let heard = positions.heartbeat.iter().flatten();
     let replication = positions.replication.iter().flatten();
     Status {
-        term: standing.vote.leader_id.term,
-        role: match standing.state {
+        term: role_metrics.vote.leader_id.term,
+        role: match role_metrics.state {
             ServerState::Leader => Role::Leader,
             ServerState::Follower => Role::Follower,
             ServerState::Candidate => Role::Candidate,
@@ -157,11 +162,11 @@ fn look(
         },
         // The stored vote may predate a restart, so report a remote leader only after a leader's
         // message has arrived.
-        leader: standing
+        leader: role_metrics
             .current_leader
-            .filter(|leader| match *leader == standing.id {
-                true => standing.state == ServerState::Leader,
-                false => has_led,
+            .filter(|leader| match *leader == role_metrics.id {
+                true => role_metrics.state == ServerState::Leader,
+                false => has_leader_contact,
             }),
         last: positions.last_log.as_ref().map(id),
         committed: positions.local_committed.as_ref().map(id),
@@ -180,15 +185,15 @@ fn look(
         // For a single voter, openraft does not update this time after the election.
         confirmed: positions
             .last_quorum_acked
-            .filter(|_| !votes_alone(standing))
+            .filter(|_| !votes_alone(role_metrics))
             .map(|at| clock.moment(*at)),
         stopped: None,
     }
 }
 
-fn votes_alone(standing: &RaftServerMetrics<Types>) -> bool {
-    let membership = standing.membership_config.membership();
-    membership.voter_ids().eq([standing.id])
+fn votes_alone(role_metrics: &RaftServerMetrics<Types>) -> bool {
+    let membership = role_metrics.membership_config.membership();
+    membership.voter_ids().eq([role_metrics.id])
 }
 
 /// Converts openraft's membership to the type that `proto::membership` uses.

@@ -52,13 +52,13 @@ async fn suite(storage: &Storage) {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn the_suite_passes_in_memory() {
+async fn log_suite_passes_in_memory() {
     suite(&Storage::volatile(&tasks())).await;
 }
 
 #[tokio::test]
 #[ignore = "long"]
-async fn the_suite_passes_on_a_disk() {
+async fn log_suite_passes_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let storage = Storage::open(dir.path(), &tasks()).await.unwrap();
     suite(&storage).await;
@@ -67,7 +67,7 @@ async fn the_suite_passes_on_a_disk() {
 }
 
 #[test]
-fn the_suite_passes_on_a_simulated_disk() {
+fn log_suite_passes_on_simulated_disk() {
     simulated(1, async |_| {
         let storage = Storage::open("d".as_ref(), &tasks()).await.unwrap();
         suite(&storage).await;

@@ -177,7 +177,10 @@ pub(super) fn founders(founders: &BTreeSet<MemberId>) -> Result<Bytes, wire::Enc
 }
 
 /// Converts openraft's membership, committed in the entry `at`, to this crate's type.
-pub(super) fn roster(membership: &RaftMembership, at: LogId) -> membership::Membership {
+pub(super) fn committed_membership(
+    membership: &RaftMembership,
+    at: LogId,
+) -> membership::Membership {
     let mut configs = membership.get_joint_config().iter().cloned();
     let first = configs.next().unwrap_or_default();
     let (leaving, voters) = match configs.next_back() {

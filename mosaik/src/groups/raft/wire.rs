@@ -164,7 +164,7 @@ impl Outgoing {
     }
 
     /// Adds one frame with as many entries as fit. The remaining entries stay in `append`.
-    pub(super) fn append(&mut self, append: &mut Append) -> Result<Sent, EncodeError> {
+    pub(super) fn append(&mut self, append: &mut Append) -> Result<SentFrame, EncodeError> {
         let count = fits(&append.entries);
         let rest = append.entries.split_off(count);
         let entries = std::mem::replace(&mut append.entries, rest);
@@ -189,7 +189,7 @@ impl Outgoing {
         self.len += HEADER_LEN + len;
         let prev = append.prev;
         append.prev = entries.last().map(|entry| entry.id).or(prev);
-        Ok(Sent {
+        Ok(SentFrame {
             prev,
             last: append.prev,
             whole: append.entries.is_empty(),
@@ -233,7 +233,7 @@ impl Outgoing {
 
 /// A frame that awaits its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sent {
+pub(super) struct SentFrame {
     /// The entry that precedes the frame's entries.
     pub(super) prev: Option<LogId>,
     /// The frame's last entry, or `prev` if the frame has no entries.
@@ -309,7 +309,11 @@ impl Append {
     }
 
     /// Validates a request from `from` against the receiver's term and commit index.
-    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
+    pub(super) fn check(
+        &self,
+        from: MemberId,
+        held: TermAndCommit,
+    ) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let committed = held.committed_before(self.vote);
         let ids = self.prev.into_iter();
@@ -359,7 +363,11 @@ impl Call {
 
 impl Offer {
     /// Validates an offer from `from` against the receiver's term and commit index.
-    pub(super) fn check(&self, from: MemberId, held: Held) -> Result<(), ProtocolViolation> {
+    pub(super) fn check(
+        &self,
+        from: MemberId,
+        held: TermAndCommit,
+    ) -> Result<(), ProtocolViolation> {
         check_leader(self.vote, from)?;
         let last = self.header.last;
         check_id(Some(last))?;
@@ -377,12 +385,12 @@ impl Offer {
 
 /// A member's term and last committed entry, read at the same moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct TermAndCommit {
     pub(super) term: u64,
     pub(super) committed: Option<LogId>,
 }
 
-impl Held {
+impl TermAndCommit {
     /// Returns the committed entry that the leader's log must agree with. A leader of an earlier
     /// term is exempt, because its vote is rejected anyway.
     fn committed_before(&self, leader: Vote) -> Option<LogId> {
@@ -455,10 +463,7 @@ pub(crate) enum ProtocolViolation {
     Term(LogId),
     /// Two entries that cannot be in one log.
     #[error("entry {id} contradicts the committed entry {committed}")]
-    Contradicts {
-        id: LogId,
-        committed: LogId,
-    },
+    Contradicts { id: LogId, committed: LogId },
     #[error("invalid membership: {0}")]
     Membership(String),
     #[error("the message belongs to another group or charter")]
@@ -525,7 +530,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn entries_arrive_as_they_were_sent(
+        fn entries_round_trip(
             prev in prop::option::of(0u64..1000),
             sizes in prop::collection::vec(prop_oneof![0usize..100, 7000..9000usize, 300_000..700_000usize], 0..12),
         ) {
@@ -551,7 +556,7 @@ mod tests {
             let mut last = whole.prev;
             for (frame, part) in frames.iter().zip(&parts) {
                 let got = Append::decode(frame).unwrap();
-                prop_assert!(got.check(LEADER, Held::default()).is_ok());
+                prop_assert!(got.check(LEADER, TermAndCommit::default()).is_ok());
                 prop_assert_eq!(got.prev, last);
                 prop_assert_eq!(part.prev, last);
                 last = part.last;
@@ -564,18 +569,18 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic_it(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             if let Ok(append) = Append::decode(&bytes.into()) {
-                drop(append.check(LEADER, Held::default()));
+                drop(append.check(LEADER, TermAndCommit::default()));
             }
         }
     }
 
     #[test]
-    fn what_no_leader_sends_is_refused() {
-        let held = |term, committed| Held { term, committed };
-        let nothing = Held::default();
-        let fine: [(Append, Held); 9] = [
+    fn invalid_appends_are_refused() {
+        let held = |term, committed| TermAndCommit { term, committed };
+        let nothing = TermAndCommit::default();
+        let fine: [(Append, TermAndCommit); 9] = [
             (append(0, None, &[0], None), nothing),
             (append(3, None, &[], None), nothing),
             (append(3, id(1, 4), &[1, 2, 3], id(2, 6)), nothing),
@@ -595,7 +600,7 @@ mod tests {
             (append(3, None, &[], None), append(3, None, &[], None));
         uncommitted.vote.committed = false;
         foreign.vote.candidate.boot = 2;
-        let wrong: [(Append, Held); 13] = [
+        let wrong: [(Append, TermAndCommit); 13] = [
             (uncommitted, nothing),
             (foreign, nothing),
             (append(MAX_NUMBER, None, &[], None), nothing),
@@ -619,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_asks_with_the_vote_of_another() {
+    fn call_with_foreign_vote_is_refused() {
         let candidate = Vote {
             committed: false,
             ..vote(3)

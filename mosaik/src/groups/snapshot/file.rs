@@ -138,10 +138,10 @@ impl StaleFiles {
         rt::lock(&self.paths).is_empty()
     }
 
-    fn add(litter: &Weak<Self>, path: &Path) {
+    fn add(stale_files: &Weak<Self>, path: &Path) {
         // If the store is gone, cleanup is left to the next time it is opened.
-        if let Some(litter) = litter.upgrade() {
-            rt::lock(&litter.paths).push(path.to_path_buf());
+        if let Some(stale_files) = stale_files.upgrade() {
+            rt::lock(&stale_files.paths).push(path.to_path_buf());
         }
     }
 }
@@ -152,7 +152,7 @@ pub(crate) struct SnapshotFile {
     path: PathBuf,
     name: u64,
     file: Arc<File>,
-    litter: Weak<StaleFiles>,
+    stale_files: Weak<StaleFiles>,
 }
 
 impl SnapshotFile {
@@ -160,7 +160,7 @@ impl SnapshotFile {
     pub(crate) fn open(
         path: PathBuf,
         pointer: &Pointer,
-        litter: &Arc<StaleFiles>,
+        stale_files: &Arc<StaleFiles>,
     ) -> io::Result<(Header, Self)> {
         let file = File::open(&path)?;
         let header = read_header(&file, pointer)?;
@@ -176,7 +176,7 @@ impl SnapshotFile {
             path,
             name: pointer.name,
             file: Arc::new(file),
-            litter: Arc::downgrade(litter),
+            stale_files: Arc::downgrade(stale_files),
         };
         Ok((header, opened))
     }
@@ -202,7 +202,7 @@ impl SnapshotFile {
 
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
-        StaleFiles::add(&self.litter, &self.path);
+        StaleFiles::add(&self.stale_files, &self.path);
     }
 }
 
@@ -215,11 +215,15 @@ pub(crate) struct Draft {
     partial: PathBuf,
     file: Arc<File>,
     finished: AtomicBool,
-    litter: Weak<StaleFiles>,
+    stale_files: Weak<StaleFiles>,
 }
 
 impl Draft {
-    pub(crate) fn create(dir: &Path, group: GroupId, litter: &Arc<StaleFiles>) -> io::Result<Self> {
+    pub(crate) fn create(
+        dir: &Path,
+        group: GroupId,
+        stale_files: &Arc<StaleFiles>,
+    ) -> io::Result<Self> {
         let name = rt::random_u64();
         let path = path(dir, group, name);
         let partial = path.with_added_extension("new");
@@ -230,13 +234,13 @@ impl Draft {
             name,
             partial,
             finished: AtomicBool::new(false),
-            litter: Arc::downgrade(litter),
+            stale_files: Arc::downgrade(stale_files),
         })
     }
 
     /// Writes a chunk and its checksum.
     pub(crate) fn write(&self, n: u64, chunk: &[u8]) -> io::Result<()> {
-        self.file.write_at(place(n), chunk)
+        self.file.write_at(chunk_offset(n), chunk)
     }
 
     /// Writes the header, syncs the file, and durably renames it to its final name.
@@ -253,7 +257,7 @@ impl Draft {
             path: self.path.clone(),
             name: self.name,
             file: self.file.clone(),
-            litter: self.litter.clone(),
+            stale_files: self.stale_files.clone(),
         };
         fs::sync_dir(&self.dir)?;
         Ok(file)
@@ -263,13 +267,13 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         if !self.finished.load(Ordering::Relaxed) {
-            StaleFiles::add(&self.litter, &self.partial);
+            StaleFiles::add(&self.stale_files, &self.partial);
         }
     }
 }
 
 /// The file offset of chunk `n`.
-fn place(n: u64) -> u64 {
+fn chunk_offset(n: u64) -> u64 {
     n.saturating_mul((CHUNK + CHECK_LEN) as u64)
 }
 
@@ -281,7 +285,7 @@ fn end(header: &Header) -> u64 {
 fn read_chunk(file: &File, header: &Header, n: u64) -> io::Result<Bytes> {
     let len = header.chunk_len(n).ok_or(io::ErrorKind::UnexpectedEof)?;
     let mut chunk = vec![0; len + CHECK_LEN];
-    file.read_at(place(n), &mut chunk)?;
+    file.read_at(chunk_offset(n), &mut chunk)?;
     Ok(chunk.into())
 }
 

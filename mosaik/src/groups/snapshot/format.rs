@@ -53,9 +53,7 @@ pub(crate) struct Header {
 pub(crate) enum HeaderError {
     /// The sender runs a newer version: update this member.
     #[error("a snapshot has format {found}, this version knows {SNAPSHOT_FORMAT}")]
-    Format {
-        found: u8,
-    },
+    Format { found: u8 },
     /// The sender is faulty: the snapshot belongs to another group or charter.
     #[error("a snapshot is of {group:?} in {charter_id:?}")]
     Foreign {
@@ -64,9 +62,7 @@ pub(crate) enum HeaderError {
     },
     /// The state is too large, or the sender is faulty.
     #[error("a snapshot of {bytes} bytes is over the limit of {MAX_SNAPSHOT}")]
-    TooLarge {
-        bytes: u64,
-    },
+    TooLarge { bytes: u64 },
     /// The sender is faulty: the header's fields are inconsistent.
     #[error("a snapshot's header contradicts itself")]
     Unsound,
@@ -137,18 +133,18 @@ pub(crate) struct Snapshot {
 
 struct Inner {
     header: Header,
-    place: Place,
+    location: SnapshotLocation,
 }
 
-pub(crate) enum Place {
+pub(crate) enum SnapshotLocation {
     /// All chunks, each with its checksum.
     Memory(Vec<Bytes>),
     File(Arc<SnapshotFile>),
 }
 
 impl Snapshot {
-    pub(crate) fn new(header: Header, place: Place) -> Self {
-        let inner = Arc::new(Inner { header, place });
+    pub(crate) fn new(header: Header, location: SnapshotLocation) -> Self {
+        let inner = Arc::new(Inner { header, location });
         Self { inner }
     }
 
@@ -161,12 +157,12 @@ impl Snapshot {
         if self.header().chunk_len(n).is_none() {
             return Ok(None);
         }
-        match &self.inner.place {
-            Place::Memory(chunks) => {
+        match &self.inner.location {
+            SnapshotLocation::Memory(chunks) => {
                 let chunk = usize::try_from(n).ok().and_then(|n| chunks.get(n));
                 Ok(chunk.cloned())
             }
-            Place::File(_) => {
+            SnapshotLocation::File(_) => {
                 let inner = self.inner.clone();
                 rt::blocking(move || inner.read(n)).await.map(Some)
             }
@@ -192,28 +188,28 @@ impl Snapshot {
 
     /// The random part of the file name, or 0 for an in-memory snapshot.
     pub(crate) fn name(&self) -> u64 {
-        match &self.inner.place {
-            Place::Memory(_) => 0,
-            Place::File(file) => file.name(),
+        match &self.inner.location {
+            SnapshotLocation::Memory(_) => 0,
+            SnapshotLocation::File(file) => file.name(),
         }
     }
 
     pub(crate) fn path(&self) -> Option<&Path> {
-        match &self.inner.place {
-            Place::Memory(_) => None,
-            Place::File(file) => Some(file.path()),
+        match &self.inner.location {
+            SnapshotLocation::Memory(_) => None,
+            SnapshotLocation::File(file) => Some(file.path()),
         }
     }
 }
 
 impl Inner {
     fn read(&self, n: u64) -> io::Result<Bytes> {
-        match &self.place {
-            Place::Memory(chunks) => {
+        match &self.location {
+            SnapshotLocation::Memory(chunks) => {
                 let chunk = usize::try_from(n).ok().and_then(|n| chunks.get(n));
                 chunk.cloned().ok_or(io::ErrorKind::UnexpectedEof.into())
             }
-            Place::File(file) => file.read(&self.header, n),
+            SnapshotLocation::File(file) => file.read(&self.header, n),
         }
     }
 }

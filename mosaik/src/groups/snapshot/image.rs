@@ -26,7 +26,7 @@ pub(crate) struct Image {
 
 /// Reads an image part by part.
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct ImageReader {
     /// `None` while a part is being read, and after a read has failed.
     image: Option<Image>,
     len: u64,
@@ -48,11 +48,11 @@ impl Image {
     ///
     /// # Errors
     /// Fails if the state cannot be encoded.
-    pub(crate) async fn read(self) -> io::Result<Parts> {
+    pub(crate) async fn read(self) -> io::Result<ImageReader> {
         rt::blocking(move || {
             let mut part = Part::at(0, 0);
             (self.encode)(&mut part)?;
-            Ok(Parts {
+            Ok(ImageReader {
                 len: part.seen,
                 image: Some(self),
                 next: 0,
@@ -74,7 +74,7 @@ impl Image {
     }
 }
 
-impl Parts {
+impl ImageReader {
     /// Total size of all parts, in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len
@@ -184,7 +184,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "long"]
-    async fn all_of_an_image_is_read_in_few_parts() {
+    async fn image_is_read_in_bounded_parts() {
         for (len, piece) in [
             (0, 1),
             (1, 1),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_encoded_is_an_error_and_ends_it() {
+    async fn encode_error_ends_read() {
         let last = LogId { term: 1, index: 7 };
         let encode = |_: &mut dyn io::Write| Err(io::Error::other("no"));
         let error = Image::new(last, Box::new(encode)).read().await.unwrap_err();

@@ -7,15 +7,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     file::Draft,
-    format::{Header, Place, Snapshot},
-    store::Shared,
+    format::{Header, Snapshot, SnapshotLocation},
+    store::SnapshotStoreInner,
 };
 use crate::rt;
 
 /// A snapshot that is being received. If this is dropped, the transfer can be resumed later.
 #[derive(Debug)]
 pub(crate) struct Receiving {
-    store: Arc<Shared>,
+    store: Arc<SnapshotStoreInner>,
     /// `None` once the transfer is finished.
     incoming: Option<Incoming>,
     _permit: OwnedSemaphorePermit,
@@ -28,7 +28,7 @@ pub(crate) struct Incoming {
     next: u64,
     /// Boxed because the hasher takes two kilobytes.
     checks: Box<blake3::Hasher>,
-    place: Partial,
+    location: Partial,
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ enum Partial {
 }
 
 impl Receiving {
-    pub(crate) async fn begin(store: &Arc<Shared>, header: Header) -> io::Result<Self> {
+    pub(crate) async fn begin(store: &Arc<SnapshotStoreInner>, header: Header) -> io::Result<Self> {
         let verified = header.verify(store.group, store.charter_id);
         verified.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let permit = store.receiving.clone().try_acquire_owned();
@@ -96,11 +96,11 @@ impl Drop for Receiving {
 }
 
 impl Incoming {
-    async fn begin(store: &Arc<Shared>, header: Header) -> io::Result<Self> {
+    async fn begin(store: &Arc<SnapshotStoreInner>, header: Header) -> io::Result<Self> {
         store.sweep().await;
-        let place = if let Some(dir) = store.dir.clone() {
-            let (group, litter) = (store.group, store.litter.clone());
-            let create = move || Draft::create(&dir, group, &litter);
+        let location = if let Some(dir) = store.dir.clone() {
+            let (group, stale_files) = (store.group, store.stale_files.clone());
+            let create = move || Draft::create(&dir, group, &stale_files);
             Partial::File(Arc::new(rt::blocking(create).await?))
         } else {
             Partial::Memory(Vec::new())
@@ -109,14 +109,14 @@ impl Incoming {
             header,
             next: 0,
             checks: Box::default(),
-            place,
+            location,
         })
     }
 
     async fn push(&mut self, chunk: Bytes) -> io::Result<()> {
         let n = self.next;
         let (_, check) = self.header.verify_chunk(n, chunk.clone())?;
-        match &mut self.place {
+        match &mut self.location {
             Partial::Memory(chunks) => chunks.push(chunk),
             Partial::File(draft) => {
                 let draft = draft.clone();
@@ -134,12 +134,15 @@ impl Incoming {
             let text = "the chunks of a snapshot are not those of its header";
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
-        match self.place {
-            Partial::Memory(chunks) => Ok(Snapshot::new(header, Place::Memory(chunks))),
+        match self.location {
+            Partial::Memory(chunks) => Ok(Snapshot::new(header, SnapshotLocation::Memory(chunks))),
             Partial::File(draft) => {
                 rt::blocking(move || {
                     let file = draft.finish(&header)?;
-                    Ok(Snapshot::new(header, Place::File(Arc::new(file))))
+                    Ok(Snapshot::new(
+                        header,
+                        SnapshotLocation::File(Arc::new(file)),
+                    ))
                 })
                 .await
             }

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
-    format::{Chunker, Header, Place, SNAPSHOT_FORMAT, Snapshot},
+    format::{Chunker, Header, SNAPSHOT_FORMAT, Snapshot, SnapshotLocation},
     receive::{Incoming, Receiving},
 };
 use crate::{
@@ -34,11 +34,11 @@ pub(crate) const MAX_RECEIVING: usize = 2;
 /// snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SnapshotStoreInner>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SnapshotStoreInner {
     pub(crate) group: GroupId,
     pub(crate) charter_id: CharterId,
     /// `None` for an in-memory store.
@@ -48,7 +48,7 @@ pub(crate) struct Shared {
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
     /// Dropped last.
-    pub(crate) litter: Arc<StaleFiles>,
+    pub(crate) stale_files: Arc<StaleFiles>,
 }
 
 #[derive(Debug, Default)]
@@ -60,19 +60,19 @@ pub(crate) struct State {
     pub(crate) partial: Option<Incoming>,
 }
 
-pub(crate) struct Unwritten {
+pub(crate) struct SnapshotWriteError {
     /// The state to be written, returned so that the caller can retry.
     pub(crate) frozen: StateImage,
     pub(crate) error: io::Error,
 }
 
-impl From<Unwritten> for io::Error {
-    fn from(unwritten: Unwritten) -> Self {
+impl From<SnapshotWriteError> for io::Error {
+    fn from(unwritten: SnapshotWriteError) -> Self {
         unwritten.error
     }
 }
 
-impl fmt::Debug for Unwritten {
+impl fmt::Debug for SnapshotWriteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Unwritten").field(&self.error).finish()
     }
@@ -103,12 +103,18 @@ impl SnapshotStore {
         log: &GroupLog,
     ) -> Result<Self, OpenError> {
         let group = log.group();
-        let note = log.state().notes.get(&SNAPSHOT_KEY).cloned();
+        let stored_pointer = log.state().metadata.get(&SNAPSHOT_KEY).cloned();
         let dir = dir.to_path_buf();
-        let litter = Arc::new(StaleFiles::default());
+        let stale_files = Arc::new(StaleFiles::default());
         rt::blocking(move || {
-            let current = match note {
-                Some(note) => Some(open_current(&dir, group, charter_id, note, &litter)?),
+            let current = match stored_pointer {
+                Some(stored_pointer) => Some(open_current(
+                    &dir,
+                    group,
+                    charter_id,
+                    stored_pointer,
+                    &stale_files,
+                )?),
                 None => None,
             };
             let kept = current.as_ref().and_then(|held| held.snapshot.path());
@@ -117,7 +123,7 @@ impl SnapshotStore {
                 current,
                 ..State::default()
             };
-            Ok(Self::new(group, charter_id, Some(dir), state, litter))
+            Ok(Self::new(group, charter_id, Some(dir), state, stale_files))
         })
         .await
     }
@@ -133,16 +139,16 @@ impl SnapshotStore {
         charter_id: CharterId,
         dir: Option<PathBuf>,
         state: State,
-        litter: Arc<StaleFiles>,
+        stale_files: Arc<StaleFiles>,
     ) -> Self {
-        let shared = Shared {
+        let shared = SnapshotStoreInner {
             group,
             charter_id,
             dir,
             state: Mutex::new(state),
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
-            litter,
+            stale_files,
         };
         Self {
             shared: Arc::new(shared),
@@ -167,12 +173,12 @@ impl SnapshotStore {
     /// # Errors
     /// Fails if the state cannot be encoded, or on a disk error. The partial file is removed, and
     /// the error returns `frozen` for a retry.
-    pub(crate) async fn write(&self, frozen: StateImage) -> Result<Snapshot, Unwritten> {
+    pub(crate) async fn write(&self, frozen: StateImage) -> Result<Snapshot, SnapshotWriteError> {
         self.shared.sweep().await;
         let shared = self.shared.clone();
         let written = rt::blocking(move || match shared.write(&frozen) {
             Ok(snapshot) => Ok(snapshot),
-            Err(error) => Err(Unwritten { frozen, error }),
+            Err(error) => Err(SnapshotWriteError { frozen, error }),
         })
         .await;
         if written.is_err() {
@@ -228,7 +234,7 @@ impl SnapshotStore {
         let Current { snapshot, pointer } = {
             let _one = self.shared.replacing.lock().await;
             let current = self.shared.offer(snapshot)?;
-            if log.state().notes.get(&SNAPSHOT_KEY) != Some(&current.pointer) {
+            if log.state().metadata.get(&SNAPSHOT_KEY) != Some(&current.pointer) {
                 let mut ops = Vec::new();
                 if purge {
                     ops = replaced_by(log, current.snapshot.header().last).await?;
@@ -246,7 +252,7 @@ impl SnapshotStore {
     }
 }
 
-impl Shared {
+impl SnapshotStoreInner {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
@@ -268,12 +274,15 @@ impl Shared {
             verified.map(|()| header).map_err(io::Error::other)
         };
         if let Some(dir) = &self.dir {
-            let draft = Draft::create(dir, self.group, &self.litter)?;
+            let draft = Draft::create(dir, self.group, &self.stale_files)?;
             let mut chunker = Chunker::new(|n, chunk: Bytes| draft.write(n, &chunk));
             (frozen.encode)(&mut chunker)?;
             let header = header(chunker.finish()?)?;
             let file = draft.finish(&header)?;
-            Ok(Snapshot::new(header, Place::File(Arc::new(file))))
+            Ok(Snapshot::new(
+                header,
+                SnapshotLocation::File(Arc::new(file)),
+            ))
         } else {
             let mut chunks = Vec::new();
             let mut chunker = Chunker::new(|_, chunk| {
@@ -282,7 +291,7 @@ impl Shared {
             });
             (frozen.encode)(&mut chunker)?;
             let header = header(chunker.finish()?)?;
-            Ok(Snapshot::new(header, Place::Memory(chunks)))
+            Ok(Snapshot::new(header, SnapshotLocation::Memory(chunks)))
         }
     }
 
@@ -319,9 +328,9 @@ impl Shared {
 
     /// Removes stale files.
     pub(crate) async fn sweep(&self) {
-        if !self.litter.is_empty() {
-            let litter = self.litter.clone();
-            rt::blocking(move || litter.sweep()).await;
+        if !self.stale_files.is_empty() {
+            let stale_files = self.stale_files.clone();
+            rt::blocking(move || stale_files.sweep()).await;
         }
     }
 }
@@ -345,19 +354,19 @@ fn open_current(
     dir: &Path,
     group: GroupId,
     charter_id: CharterId,
-    note: Bytes,
-    litter: &Arc<StaleFiles>,
+    stored_pointer: Bytes,
+    stale_files: &Arc<StaleFiles>,
 ) -> Result<Current, OpenError> {
     let damaged = |path: &Path, reason: String| OpenError::Damaged {
         path: path.into(),
         reason,
     };
-    let pointer = Pointer::decode(&note).map_err(|reason| {
+    let pointer = Pointer::decode(&stored_pointer).map_err(|reason| {
         let reason = format!("the log does not say which snapshot counts: {reason}");
         damaged(dir, reason)
     })?;
     let path = pointer.path(dir, group);
-    let opened = SnapshotFile::open(path.clone(), &pointer, litter);
+    let opened = SnapshotFile::open(path.clone(), &pointer, stale_files);
     let (header, file) = opened.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => damaged(&path, "it is missing".into()),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
@@ -368,8 +377,8 @@ fn open_current(
     let verified = header.verify(group, charter_id);
     verified.map_err(|error| damaged(&path, error.to_string()))?;
     Ok(Current {
-        snapshot: Snapshot::new(header, Place::File(Arc::new(file))),
-        pointer: note,
+        snapshot: Snapshot::new(header, SnapshotLocation::File(Arc::new(file))),
+        pointer: stored_pointer,
     })
 }
 

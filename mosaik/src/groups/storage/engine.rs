@@ -22,7 +22,7 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     /// Applies `changes` in order and waits until they are as durable as the engine can make them.
     ///
     /// Returns one result per change. A rejected change does not affect the other changes.
-    fn commit(&self, changes: &[&Change]) -> Result<Vec<Outcome>, Failure>;
+    fn commit(&self, changes: &[&Change]) -> Result<Vec<ChangeResult>, Failure>;
 
     /// Records the latest commit, so that reopening fails if any commit up to that point is lost.
     fn mark(&self) -> Result<(), Failure>;
@@ -72,7 +72,7 @@ pub(crate) enum Change {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum ChangeResult {
     Opened(GroupState),
     Written,
     /// The write came from an outdated log incarnation.
@@ -92,23 +92,23 @@ impl Change {
     }
 
     /// Applies the change to `state` only. The engine updates the entries separately.
-    pub(super) fn apply(&self, state: &mut Option<GroupState>) -> Outcome {
+    pub(super) fn apply(&self, state: &mut Option<GroupState>) -> ChangeResult {
         match self {
             Self::Open { boot, .. } => {
                 let state = state.get_or_insert_with(|| GroupState::new(*boot));
                 state.incarnation += 1;
-                Outcome::Opened(state.clone())
+                ChangeResult::Opened(state.clone())
             }
             Self::Write {
                 incarnation, ops, ..
             } => {
                 let current = state.as_ref().map_or(0, |state| state.incarnation);
                 let Some(state) = state.as_mut().filter(|_| current == *incarnation) else {
-                    return Outcome::Fenced { current };
+                    return ChangeResult::Fenced { current };
                 };
                 match state.apply(ops) {
-                    Ok(()) => Outcome::Written,
-                    Err(refusal) => Outcome::Refused(refusal),
+                    Ok(()) => ChangeResult::Written,
+                    Err(refusal) => ChangeResult::Refused(refusal),
                 }
             }
         }

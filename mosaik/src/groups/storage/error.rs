@@ -9,7 +9,7 @@ use super::record::LogId;
 use crate::id::GroupId;
 
 /// Formats an operating system error, and adds advice if the disk is full.
-fn said(kind: io::ErrorKind, reason: &str) -> String {
+fn describe_io_error(kind: io::ErrorKind, reason: &str) -> String {
     match is_full(kind) {
         true => format!("the disk is full, free some space ({reason})"),
         false => reason.into(),
@@ -27,7 +27,7 @@ pub(crate) fn is_full(kind: io::ErrorKind) -> bool {
 #[non_exhaustive]
 pub(crate) enum OpenError {
     /// Check the disk and the permissions, then restart.
-    #[error("cannot use {}: {}", path.display(), said(*kind, reason))]
+    #[error("cannot use {}: {}", path.display(), describe_io_error(*kind, reason))]
     Io {
         path: PathBuf,
         kind: io::ErrorKind,
@@ -37,10 +37,7 @@ pub(crate) enum OpenError {
     /// the last write. Alternatively, remove the directory, and the node joins its groups as a new
     /// member.
     #[error("{} is damaged: {reason}", path.display())]
-    Damaged {
-        path: PathBuf,
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// A file is missing. Recover as for `Damaged`.
     #[error("{} is missing, although {} is there", path.display(), other.display())]
     Missing {
@@ -88,7 +85,7 @@ impl OpenError {
 #[non_exhaustive]
 pub(crate) enum Failure {
     /// The disk is full or broken. Fix the disk, then reopen the storage.
-    #[error("{} failed: {}", path.display(), said(*kind, reason))]
+    #[error("{} failed: {}", path.display(), describe_io_error(*kind, reason))]
     Io {
         path: PathBuf,
         kind: io::ErrorKind,
@@ -96,10 +93,7 @@ pub(crate) enum Failure {
     },
     /// Stored data failed verification. Reopen the storage to find out how to recover.
     #[error("{} is damaged: {reason}", path.display())]
-    Damaged {
-        path: PathBuf,
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// A bug. Reopen the storage and report the panic.
     #[error("storage in {} panicked: {reason}", path.display())]
     Panicked {
@@ -192,10 +186,7 @@ pub(crate) enum Refusal {
     },
     /// An entry's payload exceeds the limit. Both fields are in bytes.
     #[error("an entry of {len} bytes is over the limit of {limit}")]
-    TooLarge {
-        len: usize,
-        limit: usize,
-    },
+    TooLarge { len: usize, limit: usize },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

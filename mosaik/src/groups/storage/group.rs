@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{
     engine::Change,
     error::{Failure, ReadError, WriteError},
-    recent::Recent,
+    recent::TailCache,
     record::{LogId, Record, Vote},
     state::{GroupState, Op},
     writer::{Job, Writer},
@@ -26,23 +26,23 @@ use crate::{
 /// Readers see a write as soon as it is submitted, before it is durable.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupLog {
-    shared: Arc<Shared>,
+    shared: Arc<GroupLogInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct GroupLogInner {
     group: GroupId,
     incarnation: u64,
     writer: Writer,
-    view: Mutex<View>,
+    view: Mutex<LogView>,
 }
 
 /// The log as readers see it, including writes that are not durable yet.
 #[derive(Debug)]
-struct View {
+struct LogView {
     state: GroupState,
     sizes: LogSizeIndex,
-    recent: Recent,
+    recent: TailCache,
     /// Counts truncations, purges and erasures, so that a concurrent read knows to retry.
     rewrites: u64,
 }
@@ -54,12 +54,12 @@ impl GroupLog {
         sizes: LogSizeIndex,
         writer: Writer,
     ) -> Self {
-        let shared = Shared {
+        let shared = GroupLogInner {
             group,
             incarnation: state.incarnation,
             writer,
-            view: Mutex::new(View {
-                recent: Recent::new(state.next()),
+            view: Mutex::new(LogView {
+                recent: TailCache::new(state.next()),
                 state,
                 sizes,
                 rewrites: 0,
@@ -100,8 +100,8 @@ impl GroupLog {
     }
 
     /// Gives access to the entry sizes, including entries that are not durable yet.
-    pub(crate) fn sizes<T>(&self, look: impl FnOnce(&LogSizeIndex) -> T) -> T {
-        look(&self.view().sizes)
+    pub(crate) fn sizes<T>(&self, inspect: impl FnOnce(&LogSizeIndex) -> T) -> T {
+        inspect(&self.view().sizes)
     }
 
     /// Appends entries and returns once they are readable.
@@ -131,14 +131,14 @@ impl GroupLog {
 
     /// Applies `ops` atomically and waits until they are durable.
     pub(crate) async fn write(&self, ops: Vec<Op>) -> Result<(), WriteError> {
-        let (tell, told) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let done = move |result| {
             // The caller may have been cancelled.
-            drop(tell.send(result));
+            drop(result_tx.send(result));
         };
         self.submit(ops, true, done).await?;
         let closed = Err(WriteError::Failed(Failure::Closed));
-        told.await.unwrap_or(closed)
+        result_rx.await.unwrap_or(closed)
     }
 
     /// Reads a prefix of the entries in `range`, skipping purged entries.
@@ -256,12 +256,12 @@ impl GroupLog {
         Ok(())
     }
 
-    fn view(&self) -> MutexGuard<'_, View> {
+    fn view(&self) -> MutexGuard<'_, LogView> {
         lock(&self.shared.view)
     }
 }
 
-impl View {
+impl LogView {
     /// Applies `ops` atomically.
     fn apply(&mut self, ops: &[Op]) -> Result<(), WriteError> {
         self.state.apply(ops)?;
@@ -297,7 +297,11 @@ impl View {
             }
         }
         self.recent.begin(first);
-        debug_assert_eq!(self.sizes.next(), self.state.next(), "size index is out of sync");
+        debug_assert_eq!(
+            self.sizes.next(),
+            self.state.next(),
+            "size index is out of sync"
+        );
         Ok(())
     }
 }

@@ -58,7 +58,7 @@ impl Storage {
 
     /// Opens or creates the log of a group, and fences all earlier handles to that log.
     pub(crate) async fn open_group(&self, group: GroupId) -> Result<GroupLog, WriteError> {
-        let (tell, told) = oneshot::channel();
+        let (result_tx, result_rx) = oneshot::channel();
         let slot = self.writer.reserve(0).await?;
         let boot = rt::random_u64();
         let done = slot.send(Job {
@@ -67,12 +67,12 @@ impl Storage {
             bytes: 0,
             done: Box::new(move |result| {
                 // The caller may have been cancelled.
-                drop(tell.send(result));
+                drop(result_tx.send(result));
             }),
         });
         done();
         let closed = || WriteError::Failed(Failure::Closed);
-        let state = told.await.map_err(|_| closed())??;
+        let state = result_rx.await.map_err(|_| closed())??;
         let state = state.ok_or_else(closed)?;
         let sizes = self.measure(group, state.first).await?;
         Ok(GroupLog::new(group, state, sizes, self.writer.clone()))

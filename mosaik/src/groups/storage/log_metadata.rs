@@ -24,8 +24,8 @@ pub(crate) const VERSIONS_KEY: u8 = 4;
 pub(crate) const YIELD_KEY: u8 = 5;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
-pub(crate) fn charter_id(notes: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
-    let name = notes.get(&CHARTER_KEY)?;
+pub(crate) fn charter_id(metadata: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
+    let name = metadata.get(&CHARTER_KEY)?;
     let name = <[u8; 16]>::try_from(&name[..]).ok()?;
     Some(CharterId::from_bytes(name))
 }
@@ -37,8 +37,8 @@ pub(crate) fn yields(ours: CharterId, other: CharterId) -> Op {
 }
 
 /// Returns the charter that yielded and the charter that it yielded to, if recorded.
-pub(crate) fn yielded(notes: &BTreeMap<u8, Bytes>) -> Option<(CharterId, CharterId)> {
-    let both = notes.get(&YIELD_KEY)?;
+pub(crate) fn yielded(metadata: &BTreeMap<u8, Bytes>) -> Option<(CharterId, CharterId)> {
+    let both = metadata.get(&YIELD_KEY)?;
     let (ours, other) = both.split_first_chunk::<16>()?;
     let other = <[u8; 16]>::try_from(other).ok()?;
     Some((CharterId::from_bytes(*ours), CharterId::from_bytes(other)))
@@ -49,19 +49,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_a_number_of_its_own() {
-        let notes = [
+    fn keys_are_unique() {
+        let metadata = [
             FOUNDING_KEY,
             SNAPSHOT_KEY,
             CHARTER_KEY,
             VERSIONS_KEY,
             YIELD_KEY,
         ];
-        assert_eq!(std::collections::BTreeSet::from(notes).len(), notes.len());
+        assert_eq!(
+            std::collections::BTreeSet::from(metadata).len(),
+            metadata.len()
+        );
     }
 
     #[test]
-    fn charter_that_yielded_is_read_as_it_was_written() {
+    fn yield_record_round_trips() {
         let (ours, other) = (
             CharterId::from_bytes([1; 16]),
             CharterId::from_bytes([2; 16]),

@@ -14,7 +14,7 @@ const MAX_RECORDS: usize = 1024;
 const MAX_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Recent {
+pub(super) struct TailCache {
     records: VecDeque<Record>,
     /// Index of the first cached entry, or of the log's next entry if the cache is empty.
     first: u64,
@@ -24,7 +24,7 @@ pub(super) struct Recent {
     pending: VecDeque<u64>,
 }
 
-impl Recent {
+impl TailCache {
     /// Creates an empty cache for a log whose next entry has index `next`.
     pub(super) fn new(next: u64) -> Self {
         Self {
@@ -131,14 +131,14 @@ mod tests {
         range.map(record).collect()
     }
 
-    fn indices(recent: &Recent) -> Vec<u64> {
+    fn indices(recent: &TailCache) -> Vec<u64> {
         let records = recent.read(0..u64::MAX, usize::MAX);
         records.iter().map(|record| record.id.index).collect()
     }
 
     #[test]
-    fn what_is_not_durable_stays() {
-        let mut recent = Recent::new(0);
+    fn entries_stay_cached_until_durable() {
+        let mut recent = TailCache::new(0);
         recent.append(&records(0..10, MAX_BYTES));
         recent.begin(0);
         recent.append(&records(10..12, MAX_BYTES));
@@ -152,8 +152,8 @@ mod tests {
     }
 
     #[test]
-    fn what_replaces_entries_is_not_durable_when_they_are() {
-        let mut recent = Recent::new(0);
+    fn replacement_entries_wait_for_own_write() {
+        let mut recent = TailCache::new(0);
         recent.append(&records(0..10, MAX_BYTES));
         recent.begin(0);
         recent.truncate(Some(LogId { term: 1, index: 4 }));
@@ -169,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_bounded_but_for_the_first() {
-        let mut recent = Recent::new(3);
+    fn read_is_bounded_but_returns_first_entry() {
+        let mut recent = TailCache::new(3);
         recent.append(&records(3..9, 1000));
         let read = |range, max| recent.read(range, max).len();
         assert_eq!(read(3..9, usize::MAX), 6);
@@ -184,8 +184,8 @@ mod tests {
         /// After any operation, the cached entries are consecutive and extend to the end of the
         /// log.
         #[test]
-        fn they_reach_to_the_end(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
-            let (mut recent, mut purged, mut next) = (Recent::new(0), 0, 0u64);
+        fn cache_extends_to_end_of_log(steps in prop::collection::vec((0u8..5, 0u64..40), 0..100)) {
+            let (mut recent, mut purged, mut next) = (TailCache::new(0), 0, 0u64);
             for (step, n) in steps {
                 match step {
                     0 | 1 => {

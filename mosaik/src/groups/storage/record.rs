@@ -19,7 +19,7 @@ const CHECK_LEN: usize = 8;
 /// Length of the format byte and the digest.
 const HEAD_LEN: usize = 1 + CHECK_LEN;
 /// Upper bound on the bytes that the term, the kind and the length add to a payload.
-const MAX_AROUND: usize = 32;
+const MAX_BODY_OVERHEAD: usize = 32;
 
 /// The candidate that a member voted for, or the leader that the member follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +36,7 @@ pub(crate) enum Kind {
     /// The empty first entry of a new leader.
     Blank,
     /// Commands, encoded in the given format version.
-    Commands {
-        format: u8,
-    },
+    Commands { format: u8 },
     /// The voters and learners.
     Membership,
 }
@@ -74,7 +72,7 @@ impl Record {
 
     /// Encodes the entry for storage under `key`, with a digest that also covers the key.
     pub(super) fn seal(&self, key: &[u8]) -> Result<Vec<u8>, EncodeError> {
-        let mut sealed = Vec::with_capacity(HEAD_LEN + MAX_AROUND + self.payload.len());
+        let mut sealed = Vec::with_capacity(HEAD_LEN + MAX_BODY_OVERHEAD + self.payload.len());
         sealed.push(FORMAT);
         sealed.extend_from_slice(&[0; CHECK_LEN]);
         let body = Body {
@@ -150,7 +148,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_entry_is_what_was_written_or_refused(payload: Vec<u8>, at: prop::sample::Index, bit in 0u8..8) {
+        fn unseal_round_trips_and_detects_damage(payload: Vec<u8>, at: prop::sample::Index, bit in 0u8..8) {
             let record = record(&payload);
             let mut sealed = record.seal(b"key").unwrap();
             // The payload has the same encoding as `Bytes` and as a sequence of bytes.
@@ -166,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic_it(bytes: Vec<u8>) {
+        fn unseal_rejects_arbitrary_bytes(bytes: Vec<u8>) {
             prop_assert!(Record::unseal(b"key", 7, &bytes).is_err());
         }
     }

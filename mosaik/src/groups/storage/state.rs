@@ -64,7 +64,7 @@ pub(crate) struct GroupState {
     /// Index of the first entry, if there is one.
     pub(crate) first: u64,
     /// Log metadata, by the keys in `log_metadata`.
-    pub(crate) notes: BTreeMap<u8, Bytes>,
+    pub(crate) metadata: BTreeMap<u8, Bytes>,
 }
 
 impl GroupState {
@@ -78,7 +78,7 @@ impl GroupState {
             purged: None,
             last: None,
             first: 0,
-            notes: BTreeMap::new(),
+            metadata: BTreeMap::new(),
         }
     }
 
@@ -120,8 +120,10 @@ impl GroupState {
                     self.committed = Some(*upto);
                 }
             }
-            Op::SetMetadata(number, Some(bytes)) => drop(self.notes.insert(*number, bytes.clone())),
-            Op::SetMetadata(number, None) => drop(self.notes.remove(number)),
+            Op::SetMetadata(number, Some(bytes)) => {
+                drop(self.metadata.insert(*number, bytes.clone()))
+            }
+            Op::SetMetadata(number, None) => drop(self.metadata.remove(number)),
             Op::Erase { boot } => {
                 let incarnation = self.incarnation;
                 *self = Self::new(*boot);

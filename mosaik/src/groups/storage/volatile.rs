@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    engine::{Change, LogEngine, Outcome},
+    engine::{Change, ChangeResult, LogEngine},
     error::Failure,
     record::Record,
     state::{GroupState, Op},
@@ -50,7 +50,7 @@ impl LogEngine for Volatile {
         Path::new("memory")
     }
 
-    fn commit(&self, changes: &[&Change]) -> Result<Vec<Outcome>, Failure> {
+    fn commit(&self, changes: &[&Change]) -> Result<Vec<ChangeResult>, Failure> {
         self.with(|logs| {
             let commit = |change: &&Change| logs.entry(change.group()).or_default().commit(change);
             changes.iter().map(commit).collect()
@@ -100,9 +100,9 @@ impl LogEngine for Volatile {
 }
 
 impl Log {
-    fn commit(&mut self, change: &Change) -> Outcome {
+    fn commit(&mut self, change: &Change) -> ChangeResult {
         let outcome = change.apply(&mut self.state);
-        if let (Outcome::Written, Change::Write { ops, .. }) = (&outcome, change) {
+        if let (ChangeResult::Written, Change::Write { ops, .. }) = (&outcome, change) {
             ops.iter().for_each(|op| self.apply(op));
         }
         outcome

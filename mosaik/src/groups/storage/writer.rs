@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::{
-    engine::{Change, LogEngine, Outcome},
+    engine::{Change, ChangeResult, LogEngine},
     error::{Failure, WriteError},
     state::GroupState,
 };
@@ -37,7 +37,7 @@ const QUIET: Duration = Duration::from_millis(50);
 const MARK_EVERY: u64 = 256;
 
 /// The completion callback of a job. Receives the log's state if the job opened the log.
-pub(super) type Done = Box<dyn FnOnce(Result<Option<GroupState>, WriteError>) + Send>;
+pub(super) type OnComplete = Box<dyn FnOnce(Result<Option<GroupState>, WriteError>) + Send>;
 
 /// A queued write.
 pub(super) struct Job {
@@ -46,7 +46,7 @@ pub(super) struct Job {
     pub(super) urgent: bool,
     /// Approximate memory use, in bytes.
     pub(super) bytes: usize,
-    pub(super) done: Done,
+    pub(super) done: OnComplete,
 }
 
 enum Message {
@@ -74,9 +74,9 @@ pub(super) struct Counters {
 }
 
 /// Reserved queue capacity for one write.
-pub(super) struct Slot<'a> {
+pub(super) struct WritePermit<'a> {
     writer: &'a Writer,
-    place: Option<(mpsc::Permit<'a, Message>, OwnedSemaphorePermit)>,
+    permits: Option<(mpsc::Permit<'a, Message>, OwnedSemaphorePermit)>,
 }
 
 impl Writer {
@@ -91,7 +91,7 @@ impl Writer {
         };
         if engine.blocks() {
             let (queue, incoming) = mpsc::channel(QUEUE);
-            let task = Task {
+            let task = WriterTask {
                 engine,
                 incoming,
                 failed: writer.failed.clone(),
@@ -127,12 +127,12 @@ impl Writer {
     }
 
     /// Waits until the queue has capacity for a write of size `bytes`.
-    pub(super) async fn reserve(&self, bytes: usize) -> Result<Slot<'_>, Failure> {
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<WritePermit<'_>, Failure> {
         let writer = self;
         let Some(queue) = &self.queue else {
-            return Ok(Slot {
+            return Ok(WritePermit {
                 writer,
-                place: None,
+                permits: None,
             });
         };
         let units = bytes.div_ceil(UNIT).clamp(1, QUEUE_BYTES / UNIT);
@@ -140,9 +140,9 @@ impl Writer {
         let room = self.room.clone().acquire_many_owned(units).await;
         let room = room.map_err(|_| Failure::Closed)?;
         let permit = queue.reserve().await.map_err(|_| Failure::Closed)?;
-        Ok(Slot {
+        Ok(WritePermit {
             writer,
-            place: Some((permit, room)),
+            permits: Some((permit, room)),
         })
     }
 
@@ -160,10 +160,10 @@ impl Writer {
     }
 }
 
-impl Slot<'_> {
+impl WritePermit<'_> {
     /// Submits a write. The caller must run the returned closure while holding no lock.
     pub(super) fn send(self, job: Job) -> impl FnOnce() + use<> {
-        let told = match self.place {
+        let completed = match self.permits {
             Some((permit, room)) => {
                 permit.send(Message::Write(job, room));
                 None
@@ -176,14 +176,14 @@ impl Slot<'_> {
             }
         };
         move || {
-            if let Some((job, outcome)) = told {
-                tell(job, outcome);
+            if let Some((job, outcome)) = completed {
+                complete(job, outcome);
             }
         }
     }
 }
 
-struct Task {
+struct WriterTask {
     engine: Arc<dyn LogEngine>,
     incoming: mpsc::Receiver<Message>,
     failed: watch::Sender<Option<Failure>>,
@@ -196,7 +196,7 @@ struct Task {
     quiet_at: Instant,
 }
 
-impl Task {
+impl WriterTask {
     async fn run(mut self) {
         loop {
             let has_idle_work = !self.waiting.is_empty() || self.unmarked > 0;
@@ -279,13 +279,13 @@ impl Task {
             Ok(outcomes) => {
                 let mut outcomes = outcomes.into_iter();
                 for (job, _) in jobs {
-                    tell(job, Ok(outcomes.next()));
+                    complete(job, Ok(outcomes.next()));
                 }
             }
             Err(failure) => {
                 self.fail(&failure);
                 for (job, _) in jobs {
-                    tell(job, Err(failure.clone()));
+                    complete(job, Err(failure.clone()));
                 }
             }
         }
@@ -346,7 +346,7 @@ fn commit(
     engine: &dyn LogEngine,
     counters: &Counters,
     changes: &[&Change],
-) -> Result<Vec<Outcome>, Failure> {
+) -> Result<Vec<ChangeResult>, Failure> {
     let outcomes = engine.commit(changes)?;
     counters.commits.fetch_add(1, Ordering::Relaxed);
     let writes = u64::try_from(changes.len()).unwrap_or(u64::MAX);
@@ -354,11 +354,11 @@ fn commit(
     Ok(outcomes)
 }
 
-fn tell(job: Job, outcome: Result<Option<Outcome>, Failure>) {
+fn complete(job: Job, outcome: Result<Option<ChangeResult>, Failure>) {
     let result = match outcome {
-        Ok(Some(Outcome::Opened(state))) => Ok(Some(state)),
-        Ok(Some(Outcome::Written)) => Ok(None),
-        Ok(Some(Outcome::Fenced { current })) => {
+        Ok(Some(ChangeResult::Opened(state))) => Ok(Some(state)),
+        Ok(Some(ChangeResult::Written)) => Ok(None),
+        Ok(Some(ChangeResult::Fenced { current })) => {
             let incarnation = match &job.change {
                 Change::Write { incarnation, .. } => *incarnation,
                 Change::Open { .. } => 0,
@@ -369,7 +369,7 @@ fn tell(job: Job, outcome: Result<Option<Outcome>, Failure>) {
                 current,
             })
         }
-        Ok(Some(Outcome::Refused(refusal))) => Err(WriteError::Refused(refusal)),
+        Ok(Some(ChangeResult::Refused(refusal))) => Err(WriteError::Refused(refusal)),
         // Treat a missing result as a closed engine.
         Ok(None) => Err(WriteError::Failed(Failure::Closed)),
         Err(failure) => Err(WriteError::Failed(failure)),

@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_packed_set_is_the_set(a in sets(), b in sets()) {
+        fn packed_set_matches_btree_set(a in sets(), b in sets()) {
             prop_assert_eq!(packed(&a) == packed(&b), a == b);
             prop_assert_eq!(packed(&a).is_subset(&packed(&b)), a.is_subset(&b));
             let mut bits = Bits::new(300);

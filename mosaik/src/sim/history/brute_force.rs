@@ -26,7 +26,7 @@ struct Plan {
     length: u64,
     /// The point in the interval at which the operation takes effect, in tenths.
     point: u64,
-    fate: Fate,
+    planned: PlannedOutcome,
     /// A response that replaces the correct response.
     lie: Option<StoreRet>,
     /// An error added to the position in the response.
@@ -34,7 +34,7 @@ struct Plan {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fate {
+enum PlannedOutcome {
     Answered,
     Refused,
     /// The operation takes effect, but the client gets no response.
@@ -55,11 +55,11 @@ fn ops() -> impl Strategy<Value = StoreOp> {
 }
 
 fn plans() -> impl Strategy<Value = Vec<Plan>> {
-    let fate = prop_oneof![
-        7 => Just(Fate::Answered),
-        1 => Just(Fate::Refused),
-        4 => Just(Fate::Silent),
-        2 => Just(Fate::Vanished),
+    let planned = prop_oneof![
+        7 => Just(PlannedOutcome::Answered),
+        1 => Just(PlannedOutcome::Refused),
+        4 => Just(PlannedOutcome::Silent),
+        2 => Just(PlannedOutcome::Vanished),
     ];
     let ret = prop_oneof![
         3 => (0..3u64).prop_map(StoreRet::Value),
@@ -67,13 +67,13 @@ fn plans() -> impl Strategy<Value = Vec<Plan>> {
     ];
     let lie = prop_oneof![6 => Just(None), 1 => ret.prop_map(Some)];
     let shift = prop_oneof![8 => Just(0), 1 => 1..4u64];
-    let plan = (ops(), 0..10u64, 0..8u64, 0..=10u64, fate, lie, shift);
-    let plan = plan.prop_map(|(op, invoked, length, point, fate, lie, shift)| Plan {
+    let plan = (ops(), 0..10u64, 0..8u64, 0..=10u64, planned, lie, shift);
+    let plan = plan.prop_map(|(op, invoked, length, point, planned, lie, shift)| Plan {
         op,
         invoked,
         length,
         point,
-        fate,
+        planned,
         lie,
         shift,
     });
@@ -92,10 +92,10 @@ fn play(plans: &[Plan]) -> (Vec<StoreOperation>, Vec<(u64, OperationId)>) {
         let id = OperationId::from(index as u64);
         let operation = Operation::new(id, index as u64 % 3, plan.op.clone(), plan.invoked);
         let completed = plan.invoked + plan.length;
-        match plan.fate {
-            Fate::Refused => operations.push(operation.failed(completed)),
-            Fate::Vanished => operations.push(operation),
-            Fate::Answered | Fate::Silent => {
+        match plan.planned {
+            PlannedOutcome::Refused => operations.push(operation.failed(completed)),
+            PlannedOutcome::Vanished => operations.push(operation),
+            PlannedOutcome::Answered | PlannedOutcome::Silent => {
                 let state = states.entry(Store.key(&plan.op)).or_insert(0);
                 let truth = Store.apply(state, &plan.op);
                 let position = if Store.is_read(&plan.op) {
@@ -105,8 +105,8 @@ fn play(plans: &[Plan]) -> (Vec<StoreOperation>, Vec<(u64, OperationId)>) {
                     Position::Entry(log.len() as u64 + plan.shift)
                 };
                 let ret = plan.lie.clone().unwrap_or(truth);
-                operations.push(match plan.fate {
-                    Fate::Answered => operation.ok_at(completed, ret, position),
+                operations.push(match plan.planned {
+                    PlannedOutcome::Answered => operation.ok_at(completed, ret, position),
                     _ => operation,
                 });
             }
@@ -198,7 +198,7 @@ fn for_each_history(property: impl Fn(&[Plan]) -> Result<bool, TestCaseError>) {
 }
 
 #[test]
-fn the_search_agrees_with_brute_force() {
+fn search_agrees_with_brute_force() {
     for_each_history(|plans| {
         let (operations, _) = play(plans);
         let result = check_linearizable(&Store, &operations);
@@ -211,7 +211,7 @@ fn the_search_agrees_with_brute_force() {
 }
 
 #[test]
-fn what_the_log_explains_is_linearizable() {
+fn history_passing_log_check_is_linearizable() {
     for_each_history(|plans| {
         let (operations, log) = play(plans);
         let result = check_log(&Store, &operations, &log);
@@ -220,8 +220,9 @@ fn what_the_log_explains_is_linearizable() {
             let applied: Vec<_> = log.iter().map(|(_, id)| *id).collect();
             prop_assert!(check_exactly_once(&operations, &applied).is_ok());
         }
-        let honest =
-            |plan: &Plan| plan.fate != Fate::Answered || (plan.lie.is_none() && plan.shift == 0);
+        let honest = |plan: &Plan| {
+            plan.planned != PlannedOutcome::Answered || (plan.lie.is_none() && plan.shift == 0)
+        };
         if plans.iter().all(honest) {
             prop_assert!(result.is_ok(), "{:?}", result);
         }

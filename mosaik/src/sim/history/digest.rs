@@ -39,7 +39,7 @@ mod tests {
 
     /// Vectors of the authors' test suite.
     #[test]
-    fn it_is_fnv_1a() {
+    fn digest_matches_fnv_1a_vectors() {
         let cases = [
             ("", 0xcbf2_9ce4_8422_2325),
             ("a", 0xaf63_dc4c_8601_ec8c),

@@ -12,7 +12,7 @@ pub(super) enum Event {
 
 /// An index into the list. The index after the last event is the end sentinel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place(usize);
+pub(super) struct EventIndex(usize);
 
 /// The events of operations that are not lifted, in the order of their stamps.
 #[derive(Debug)]
@@ -55,21 +55,21 @@ impl List {
         }
     }
 
-    pub(super) fn first(&self) -> Place {
-        Place(self.next[self.events.len()])
+    pub(super) fn first(&self) -> EventIndex {
+        EventIndex(self.next[self.events.len()])
     }
 
-    pub(super) fn after(&self, place: Place) -> Place {
-        Place(self.next[place.0])
+    pub(super) fn after(&self, place: EventIndex) -> EventIndex {
+        EventIndex(self.next[place.0])
     }
 
     /// Returns `None` at the end of the list.
-    pub(super) fn event(&self, place: Place) -> Option<Event> {
+    pub(super) fn event(&self, place: EventIndex) -> Option<Event> {
         self.events.get(place.0).copied()
     }
 
-    pub(super) fn invocation(&self, operation: usize) -> Place {
-        Place(self.places[operation].0)
+    pub(super) fn invocation(&self, operation: usize) -> EventIndex {
+        EventIndex(self.places[operation].0)
     }
 
     /// Unlinks both events of an operation.
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn it_orders_events_and_lets_operations_out_and_in() {
+    fn lift_and_put_back_keep_event_order() {
         let mut list = List::new(&[(0, 5), (1, 3), (5, 9)]);
         let all = [
             Invoked(0),

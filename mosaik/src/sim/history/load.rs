@@ -126,7 +126,7 @@ fn spoil(operations: &mut [Operation<StoreOp, StoreRet>]) -> OperationId {
 }
 
 #[test]
-fn a_usual_history_takes_a_few_steps_an_operation() {
+fn typical_history_takes_few_steps_per_operation() {
     for writes in [put_unique, put_small, add, mixed] {
         for seed in 0..3 {
             let (operations, log) = usual(writes).run(seed);
@@ -140,7 +140,7 @@ fn a_usual_history_takes_a_few_steps_an_operation() {
 }
 
 #[test]
-fn a_fault_in_a_usual_history_is_found() {
+fn fault_in_typical_history_is_found() {
     for writes in [put_unique, put_small, add, mixed] {
         let (mut operations, log) = usual(writes).run(7);
         let spoiled = spoil(&mut operations);
@@ -157,7 +157,7 @@ fn a_fault_in_a_usual_history_is_found() {
 }
 
 #[test]
-fn one_key_and_many_unknown_do_not_explode() {
+fn many_unknown_on_one_key_stay_cheap() {
     for writes in [put_unique, put_small, add] {
         let workload = Workload {
             keys: 1,
@@ -172,7 +172,7 @@ fn one_key_and_many_unknown_do_not_explode() {
 }
 
 #[test]
-fn reads_under_way_together_do_not_explode() {
+fn concurrent_reads_stay_cheap() {
     let reads = (0..40).map(|i| Operation::new(i.into(), i, StoreOp::Get(0), 0));
     let mut operations: Vec<_> = reads.map(|read| read.ok(9, StoreRet::Value(0))).collect();
     let wrong = Operation::new(40.into(), 40, StoreOp::Get(0), 0);
@@ -182,7 +182,7 @@ fn reads_under_way_together_do_not_explode() {
 }
 
 #[test]
-fn unknown_writes_that_nobody_saw_do_not_explode() {
+fn unobserved_unknown_writes_stay_cheap() {
     let unknown = (0..40).map(|i| Operation::new(i.into(), i, StoreOp::Put(0, i), 0));
     let mut operations: Vec<_> = unknown.collect();
     for i in 40..60 {
@@ -196,7 +196,7 @@ fn unknown_writes_that_nobody_saw_do_not_explode() {
 }
 
 #[test]
-fn what_is_too_hard_is_said() {
+fn exceeded_limit_reports_too_hard() {
     // Deciding which of these distinct amounts were added is a knapsack problem.
     let mut operations: Vec<_> = (0..40)
         .map(|i| Operation::new(i.into(), i, StoreOp::Add(0, 1 << i), 0))

@@ -96,7 +96,7 @@ pub fn check_log<M: Model>(
     }
     check_increasing(log)?;
     let applied = exactly_once::applied(operations, log)?;
-    check_places(operations, &applied)?;
+    check_positions(operations, &applied)?;
     real_time::check(operations, &applied)?;
     let mut replay = Replay {
         model,
@@ -121,7 +121,7 @@ fn check_increasing(log: &[(u64, OperationId)]) -> Result<(), Violation> {
 }
 
 /// Checks that the position in each answer matches the log.
-fn check_places<O: Debug, R: Debug>(
+fn check_positions<O: Debug, R: Debug>(
     operations: &[Operation<O, R>],
     applied: &HashMap<OperationId, u64>,
 ) -> Result<(), Violation> {
@@ -227,7 +227,7 @@ mod tests {
     };
 
     #[test]
-    fn a_violation_names_both_sides() {
+    fn stale_read_names_both_operations() {
         let history = History::new();
         let first = history.invoke(1, Put(0, 1));
         let log = [(1, first.id())];
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered_as_a_read_must_be_one() {
+    fn read_that_changes_state_is_malformed() {
         let history = History::new();
         history
             .invoke(1, Add(0, 1))
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_says_what_was_replayed() {
+    fn report_counts_replayed_operations() {
         let history = History::new();
         let unknown = history.invoke(1, Put(0, 1));
         history.invoke(1, Put(1, 1)).failed();

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_over_precedes() {
+    fn only_completed_operation_precedes() {
         let later = write(1, 6);
         assert!(write(0, 0).ok(5, 1).precedes(&later));
         assert!(write(0, 0).failed(5).precedes(&later));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_as_one_line() {
+    fn operation_displays_as_one_line() {
         let cases = [
             (write(0, 2), "#0 by client 3: \"put\" -> unknown [2, ..]"),
             (

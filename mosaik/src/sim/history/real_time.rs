@@ -89,7 +89,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_agrees_with_a_look_at_every_pair(timed in timed()) {
+        fn check_agrees_with_pairwise_comparison(timed in timed()) {
             let mut applied = HashMap::new();
             let mut operations = Vec::new();
             for (id, (invoked, length, index, kind)) in (0..).zip(&timed) {

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_complete_is_an_outcome() {
+    fn completion_methods_record_outcomes() {
         let history = History::new();
         let open = history.invoke(1, "open");
         history.invoke(2, "ok").ok(7);
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_tells_histories_apart() {
+    fn digest_distinguishes_histories() {
         let record = |ret| {
             let history = History::new();
             history.invoke(1, "get").ok(ret);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_history_says_so_and_keeps_what_it_has() {
+    fn full_history_panics_and_keeps_operations() {
         let history = History::<&str, u64>::with_capacity(1);
         let first = history.invoke(1, "first");
         let overfull = std::panic::AssertUnwindSafe(|| history.invoke(1, "second").unknown());

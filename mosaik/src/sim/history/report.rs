@@ -57,7 +57,7 @@ mod tests {
     use super::{super::check_exactly_once, *};
 
     #[test]
-    fn it_counts_outcomes() {
+    fn report_counts_outcomes() {
         let start = |id: u64| Operation::<_, u64>::new(id.into(), 1, "add", 0);
         let operations = [start(0).ok(1, 5), start(1).failed(1), start(2), start(3)];
         let report = check_exactly_once(&operations, &[0.into(), 3.into()]).unwrap();
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_recording_can_contain_is_refused() {
+    fn malformed_operations_are_rejected() {
         let start = |id: u64| Operation::<_, u64>::new(id.into(), 1, "add", 5);
         let cases = [
             (vec![start(3), start(3)], "its id is used twice"),

@@ -2,7 +2,7 @@
 
 use super::{
     bits::Bits,
-    list::{Event, List, Place},
+    list::{Event, EventIndex, List},
     model::Model,
     part::{Part, Step},
     visited::Visited,
@@ -65,7 +65,7 @@ struct Frame<S> {
 /// operations.
 #[derive(Clone, Copy)]
 struct Cursor {
-    place: Place,
+    place: EventIndex,
     uncertain: usize,
 }
 
@@ -291,7 +291,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    fn first_completion(&self) -> Place {
+    fn first_completion(&self) -> EventIndex {
         let mut place = self.list.first();
         while let Some(Event::Invoked(_)) = self.list.event(place) {
             place = self.list.after(place);

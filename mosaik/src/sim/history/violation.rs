@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_order_is_shown_by_its_end() {
+    fn long_order_shows_last_operations() {
         let violation = Violation::NotLinearizable {
             key: "\"x\"".to_owned(),
             placed: (0..15).map(witness).collect(),

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_used_more_for_the_same_is_not_new() {
+    fn superset_of_used_operations_is_not_new() {
         let mut visited = Visited::new();
         let cases: [(&[usize], &str, &[usize], bool); 7] = [
             (&[1], "state", &[1, 2], true),

@@ -18,7 +18,7 @@ pub(crate) struct Ack {
     pub(crate) limit: u64,
     /// Bytes of records that the application has consumed. Only increases matter, so the starting
     /// value is arbitrary.
-    pub(crate) taken: u64,
+    pub(crate) consumed: u64,
 }
 
 /// The producer's side.
@@ -58,9 +58,9 @@ pub(crate) struct Receiving {
     received_bytes: u64,
     /// Bytes of the window in use.
     held: u64,
-    taken: u64,
-    told: Ack,
-    told_bytes: u64,
+    consumed: u64,
+    last_ack: Ack,
+    acked_bytes: u64,
 }
 
 /// When an acknowledgement is due.
@@ -76,22 +76,22 @@ pub(crate) enum Due {
 
 impl Receiving {
     /// Starts at sequence number `first`. An earlier subscription may still occupy `held` bytes of
-    /// the `window`, and `taken` is the current count of consumed bytes. The producer requests an
+    /// the `window`, and `consumed` is the current count of consumed bytes. The producer requests an
     /// acknowledgement every `ack_every` datums.
-    pub(crate) fn new(first: u64, held: u64, taken: u64, window: u64, ack_every: u64) -> Self {
+    pub(crate) fn new(first: u64, held: u64, consumed: u64, window: u64, ack_every: u64) -> Self {
         Self {
             window,
             ack_every: ack_every.max(1),
             received: first,
             received_bytes: 0,
             held,
-            taken,
-            told: Ack {
+            consumed,
+            last_ack: Ack {
                 received: first,
                 limit: Self::first_limit(held, window),
-                taken,
+                consumed,
             },
-            told_bytes: 0,
+            acked_bytes: 0,
         }
     }
 
@@ -112,10 +112,10 @@ impl Receiving {
         self.received = self.received.saturating_add(missed);
     }
 
-    /// Updates the bytes of the window in use (`held`) and the total bytes consumed (`taken`).
-    pub(crate) fn on_taken(&mut self, held: u64, taken: u64) {
+    /// Updates the bytes of the window in use (`held`) and the total bytes consumed (`consumed`).
+    pub(crate) fn on_taken(&mut self, held: u64, consumed: u64) {
         self.held = held;
-        self.taken = taken;
+        self.consumed = consumed;
     }
 
     /// Whether to keep reading. Pausing reads blocks a producer that exceeds its limit.
@@ -125,11 +125,11 @@ impl Receiving {
 
     pub(crate) fn due(&self) -> Due {
         let ack = self.ack();
-        if ack == self.told {
+        if ack == self.last_ack {
             Due::Never
-        } else if ack.received.saturating_sub(self.told.received) >= self.ack_every
-            || ack.limit.saturating_sub(self.told.limit) >= self.window / 4
-            || self.received_bytes.saturating_sub(self.told_bytes) >= self.window / 4
+        } else if ack.received.saturating_sub(self.last_ack.received) >= self.ack_every
+            || ack.limit.saturating_sub(self.last_ack.limit) >= self.window / 4
+            || self.received_bytes.saturating_sub(self.acked_bytes) >= self.window / 4
         {
             Due::Now
         } else {
@@ -138,10 +138,10 @@ impl Receiving {
     }
 
     /// Returns the current acknowledgement and records it as sent.
-    pub(crate) fn tell(&mut self) -> Ack {
-        self.told = self.ack();
-        self.told_bytes = self.received_bytes;
-        self.told
+    pub(crate) fn next_ack(&mut self) -> Ack {
+        self.last_ack = self.ack();
+        self.acked_bytes = self.received_bytes;
+        self.last_ack
     }
 
     fn ack(&self) -> Ack {
@@ -152,8 +152,8 @@ impl Receiving {
             limit: self
                 .received_bytes
                 .saturating_add(free)
-                .max(self.told.limit),
-            taken: self.taken,
+                .max(self.last_ack.limit),
+            consumed: self.consumed,
         }
     }
 }
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acknowledgements_wait_for_company_unless_somebody_may_be_waiting() {
+    fn ack_is_delayed_unless_producer_may_block() {
         let mut flow = Receiving::new(10, 0, 0, 1000, 4);
         assert_eq!(flow.due(), Due::Never);
         flow.on_received(1, 10);
@@ -173,17 +173,17 @@ mod tests {
         flow.on_received(3, 30);
         assert_eq!(flow.due(), Due::Now, "every four datums");
         assert_eq!(
-            flow.tell(),
+            flow.next_ack(),
             Ack {
                 received: 14,
                 limit: 1000,
-                taken: 0
+                consumed: 0
             }
         );
         assert_eq!(flow.due(), Due::Never);
         flow.on_received(1, 250);
         assert_eq!(flow.due(), Due::Now, "a quarter of the window");
-        flow.tell();
+        flow.next_ack();
         flow.on_taken(289, 1);
         assert_eq!(
             flow.due(),
@@ -196,38 +196,38 @@ mod tests {
             Due::Now,
             "a quarter of the window is free again"
         );
-        assert_eq!(flow.tell().limit, 1290);
+        assert_eq!(flow.next_ack().limit, 1290);
     }
 
     #[test]
-    fn what_an_earlier_subscription_left_counts_against_the_window() {
+    fn leftover_bytes_count_against_window() {
         let mut flow = Receiving::new(0, 900, 0, 1000, 4);
         assert_eq!(Receiving::first_limit(900, 1000), 100);
         flow.on_received(1, 100);
         assert!(!flow.has_room());
         flow.on_taken(100, 900);
-        assert_eq!(flow.tell().limit, 1000);
+        assert_eq!(flow.next_ack().limit, 1000);
     }
 
     #[test]
-    fn what_is_held_beyond_the_window_hides_no_progress() {
+    fn overfull_window_still_reports_progress() {
         let mut flow = Receiving::new(0, 5000, 7, 1000, 4);
-        for taken in 8..100 {
-            flow.on_taken(5007 - taken, taken);
+        for consumed in 8..100 {
+            flow.on_taken(5007 - consumed, consumed);
             assert_ne!(flow.due(), Due::Never);
             assert_eq!(
-                flow.tell(),
+                flow.next_ack(),
                 Ack {
                     received: 0,
                     limit: 0,
-                    taken
+                    consumed
                 }
             );
         }
         flow.on_taken(900, 4107);
-        assert_eq!(flow.tell().limit, 100);
+        assert_eq!(flow.next_ack().limit, 100);
         flow.on_taken(950, 4107);
-        assert_eq!(flow.tell().limit, 100, "credit is never revoked");
+        assert_eq!(flow.next_ack().limit, 100, "credit is never revoked");
     }
 
     proptest! {
@@ -241,14 +241,14 @@ mod tests {
             let mut sending = Sending::new(window);
             let mut receiving = Receiving::new(0, 0, 0, window, u64::MAX);
             let mut held = 0;
-            let mut taken = 0;
+            let mut consumed = 0;
             for chunk in chunks {
                 if sending.credit() == 0 {
                     // The consumer reads all buffered bytes and acknowledges them.
-                    taken += std::mem::take(&mut held);
-                    receiving.on_taken(0, taken);
+                    consumed += std::mem::take(&mut held);
+                    receiving.on_taken(0, consumed);
                     prop_assert_ne!(receiving.due(), Due::Never);
-                    sending.on_limit(receiving.tell().limit);
+                    sending.on_limit(receiving.next_ack().limit);
                 }
                 prop_assert!(sending.credit() > 0);
                 prop_assert!(receiving.has_room());

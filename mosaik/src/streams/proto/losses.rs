@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datum_is_lost_once_no_remaining_consumer_can_get_it() {
+    fn datum_is_lost_once_no_consumer_can_get_it() {
         let mut losses = Losses::default();
         let remaining = Range { start: 0, end: 10 };
         losses.on_gone(0..10, 10..100);

@@ -22,9 +22,7 @@ const MAX_CONTROL: usize = 4096;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     /// Datums were skipped at this point.
-    Gap {
-        missed: u64,
-    },
+    Gap { missed: u64 },
     /// The end of the subscription.
     End {
         /// A numeric `CloseCode`.
@@ -188,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datum_over_the_limit_leaves_no_trace() {
+    fn oversized_datum_leaves_buffer_unchanged() {
         let mut buffer = vec![];
         datum(&mut buffer, b"a");
         let before = buffer.clone();
@@ -202,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn controls_stand_between_datums() {
+    fn control_record_splits_datum_batches() {
         let mut sent = vec![];
         datum(&mut sent, b"");
         datum(&mut sent, b"ab");
@@ -226,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn records_over_the_limit_are_refused_before_they_arrive() {
+    fn oversized_record_is_rejected_by_header() {
         for header in [u32::try_from(MAX_FRAME).unwrap() + 1, CONTROL | 4097] {
             let mut buffer = BytesMut::from(&header.to_le_bytes()[..]);
             assert!(matches!(
@@ -266,7 +264,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let mut buffer = BytesMut::from(&bytes[..]);
             while let Ok(Front::Datums { .. } | Front::Control(_)) = split_front(&mut buffer) {}
         }

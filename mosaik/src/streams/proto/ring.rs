@@ -176,7 +176,7 @@ impl Ring {
             pinned: true,
         };
         self.cursors.insert(cursor, position);
-        self.settle();
+        self.update_bounds();
         Attached { cursor, first }
     }
 
@@ -184,7 +184,7 @@ impl Ring {
     pub(crate) fn unpin(&mut self, cursor: CursorId) {
         if let Some(position) = self.cursors.get_mut(&cursor) {
             position.pinned = false;
-            self.settle();
+            self.update_bounds();
         }
     }
 
@@ -274,7 +274,7 @@ impl Ring {
     }
 
     /// Recomputes `floor` and `low` from the cursors.
-    fn settle(&mut self) {
+    fn update_bounds(&mut self) {
         let lowest = |acked: Option<u64>| acked.unwrap_or(self.next);
         let pinned = self.cursors.values().filter(|cursor| cursor.pinned);
         let floor = lowest(pinned.map(|cursor| cursor.acked).min());
@@ -285,7 +285,7 @@ impl Ring {
 
     /// Drops chunks that only unpinned cursors need, oldest first, until the next datum fits.
     fn evict(&mut self) {
-        self.settle();
+        self.update_bounds();
         if self.floor > self.tail_first {
             // Only chunks can be evicted. A tail that always has one needed datum would keep
             // growing.
@@ -323,7 +323,7 @@ impl Ring {
     }
 
     fn release(&mut self) {
-        self.settle();
+        self.update_bounds();
         let low = self.low;
         while let Some(chunk) = self.chunks.front() {
             if chunk.first + chunk.count > low {
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_cursor_bounds_the_ring() {
+    fn slowest_cursor_bounds_ring() {
         let mut ring = Ring::new(3, 1 << 20);
         let fast = ring.attach(None).cursor;
         let slow = ring.attach(None).cursor;
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_bound_the_ring_but_one_datum_always_fits() {
+    fn byte_limit_always_admits_one_datum() {
         let mut ring = Ring::new(1000, 10);
         let cursor = ring.attach(None).cursor;
         assert_eq!(push(&mut ring, 0), Ok(0));
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_cursor_starts_at_the_end_and_a_resumed_one_where_it_was() {
+    fn cursor_starts_at_end_or_resume_position() {
         let mut ring = Ring::new(100, 1 << 20);
         let first = ring.attach(None).cursor;
         for value in 0..10 {
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_skipped_by_a_resumed_cursor() {
+    fn resumed_cursor_skips_freed_datums() {
         let mut ring = Ring::new(100, 1 << 20);
         let only = ring.attach(None).cursor;
         for value in 0..10 {
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_that_make_no_sense_change_nothing() {
+    fn invalid_acks_are_ignored() {
         let mut ring = Ring::new(100, 1 << 20);
         let cursor = ring.attach(None).cursor;
         push(&mut ring, 0).unwrap();
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unpinned_cursor_keeps_what_fits_and_holds_nobody_up() {
+    fn unpinned_cursor_does_not_block_writer() {
         let mut ring = Ring::new(4, 1 << 20);
         let gone = ring.attach(None).cursor;
         for value in 0..4 {
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_that_cursors_stand_in_does_not_grow_for_ever() {
+    fn unread_tail_stays_bounded() {
         let mut ring = Ring::new(4, 1 << 20);
         let mut last = ring.attach(None).cursor;
         for value in 0..1_000 {
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn an_encoder_that_panics_leaves_no_trace() {
+    fn encoder_panic_leaves_ring_intact() {
         let mut ring = Ring::new(100, 1 << 20);
         let cursor = ring.attach(None).cursor;
         push(&mut ring, 0).unwrap();
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn without_cursors_nothing_is_kept() {
+    fn ring_without_cursors_keeps_nothing() {
         let mut ring = Ring::new(2, 1 << 20);
         for value in 0..100 {
             push(&mut ring, value).unwrap();

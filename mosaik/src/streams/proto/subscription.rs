@@ -69,7 +69,7 @@ pub(crate) enum ProducerMessage {
         reason: String,
     },
     /// The epoch that the consumer wants to resume has ended.
-    Over {
+    EpochEnded {
         /// Sequence number after the epoch's last datum.
         next: u64,
     },
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_counted_within_one_life_of_the_producer() {
+    fn gap_is_counted_within_one_epoch() {
         let at = |epoch, next| Position { epoch, next };
         assert_eq!(at(1, 10).missed_since(None), 0);
         assert_eq!(at(1, 10).missed_since(Some(at(1, 10))), 0);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn long_reasons_are_cut_between_characters() {
+    fn long_reason_is_cut_at_char_boundary() {
         assert_eq!(reason("é").len(), 2);
         assert!(reason(&"é".repeat(5000)).len() <= MAX_REASON);
     }

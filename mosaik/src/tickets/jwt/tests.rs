@@ -95,7 +95,7 @@ fn every_algorithm_signs_and_checks() {
 }
 
 #[test]
-fn a_key_of_another_kind_is_refused() {
+fn wrong_key_kind_is_refused() {
     let kind = |result: Result<Jwt, JwtError>| matches!(result, Err(JwtError::Kind(_)));
     assert!(kind(Jwt::secret(Algorithm::Es256, "s3cret")));
     assert!(kind(Jwt::public_key(Algorithm::Hs256, EC[1])));
@@ -121,7 +121,7 @@ fn a_key_of_another_kind_is_refused() {
 }
 
 #[test]
-fn a_token_is_its_holders_alone() {
+fn token_is_valid_only_for_its_holder() {
     let ticket = issuer().issue(key().peer(), MINUTE).unwrap();
     assert!(check(&checker(), &ticket).is_ok());
     let other = SecretKey::from_bytes([2; 32]);
@@ -138,7 +138,7 @@ fn a_token_is_its_holders_alone() {
 }
 
 #[test]
-fn a_token_is_valid_up_to_its_end() {
+fn token_is_valid_between_nbf_and_exp() {
     let exact = checker().leeway(Duration::ZERO);
     let peer = key().peer().to_string();
     let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
@@ -178,7 +178,7 @@ fn a_token_is_valid_up_to_its_end() {
 }
 
 #[test]
-fn what_else_is_asked_for_must_be_there() {
+fn required_claims_are_enforced() {
     let asked = checker()
         .issuer("ops")
         .audience("desk")
@@ -232,7 +232,7 @@ fn keys_can_be_replaced() {
 }
 
 #[test]
-fn garbage_is_rejected_in_words() {
+fn garbage_is_rejected_with_reason() {
     for garbage in [&b""[..], b"a.b.c", b"....", &[0xff; 100], b"e30.e30.e30"] {
         let why = invalid(&checker(), &ticket(garbage));
         assert!(why.starts_with("it "), "{why}");
@@ -251,7 +251,7 @@ fn keys_are_not_printed() {
 }
 
 #[test]
-fn public_key_as_hmac_secret_signs_nothing() {
+fn public_key_as_hmac_secret_is_rejected() {
     let forger = JwtIssuer::secret(Algorithm::Hs256, EC[1]).unwrap();
     let forged = forger.issue(key().peer(), MINUTE).unwrap();
     let jwt = Jwt::public_key(Algorithm::Es256, EC[1]).unwrap();
@@ -270,7 +270,7 @@ fn certificate_in_pem_checks_tokens_of_its_key() {
 }
 
 #[test]
-fn key_that_does_not_fit_is_reported_when_it_is_used() {
+fn mismatched_key_fails_on_use() {
     let issue = |algorithm, pem: &str| {
         let issuer = JwtIssuer::private_key(algorithm, pem).unwrap();
         issuer.issue(key().peer(), MINUTE)

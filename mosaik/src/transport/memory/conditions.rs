@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_delays_its_share_and_more_of_what_is_long() {
+    fn loss_delays_large_writes_more_often() {
         let lossy = Conditions {
             loss: 0.1,
             ..Conditions::default()
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn bandwidth_is_bytes_a_second() {
+    fn bandwidth_is_bytes_per_second() {
         let slow = Conditions {
             bandwidth: Some(1_000),
             ..Conditions::default()

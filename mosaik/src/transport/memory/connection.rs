@@ -28,17 +28,17 @@ const BACKLOG: usize = 4096;
 /// One end of an in-memory connection; dropping the last clone closes it.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
-    end: Arc<Held>,
+    end: Arc<EndGuard>,
 }
 
 /// Closes one end of the connection on drop.
 #[derive(Debug)]
-struct Held {
+struct EndGuard {
     wire: Arc<Wire>,
     me: usize,
 }
 
-impl Drop for Held {
+impl Drop for EndGuard {
     fn drop(&mut self) {
         self.wire.close(self.me, CloseCode::Done, "");
     }
@@ -64,7 +64,7 @@ pub(super) struct End {
     /// The state of the outgoing route.
     out: watch::Sender<Passage>,
     /// Whether packets from the other end are arriving.
-    hears: watch::Sender<bool>,
+    receiving: watch::Sender<bool>,
     /// Simulates a count of received packets.
     activity: AtomicU64,
     /// Whether this end's host crashed.
@@ -82,7 +82,7 @@ impl End {
             socket,
             closed: watch::Sender::new(None),
             out: watch::Sender::new(Passage::open(rt::now())),
-            hears: watch::Sender::new(true),
+            receiving: watch::Sender::new(true),
             activity: AtomicU64::new(0),
             dead: AtomicBool::new(false),
             opened,
@@ -131,8 +131,8 @@ impl Wire {
     pub(super) fn refresh(&self) {
         for (me, other) in [(0, 1), (1, 0)] {
             let (from, to) = (&self.ends[me], &self.ends[other]);
-            let (open, heard) = self.fabric.reaches(from, to);
-            let heard = heard && !from.is_silent();
+            let (open, reachable) = self.fabric.reaches(from, to);
+            let reachable = reachable && !from.is_silent();
             let passes = open && !from.dead.load(Ordering::Relaxed);
             let now = rt::now();
             from.out.send_if_modified(|out| {
@@ -144,11 +144,11 @@ impl Wire {
                 }
                 changes
             });
-            let heard_before = *to.hears.borrow();
-            if heard_before != heard {
-                to.hears.send_replace(heard);
+            let was_reachable = *to.receiving.borrow();
+            if was_reachable != reachable {
+                to.receiving.send_replace(reachable);
             }
-            if heard_before && !heard {
+            if was_reachable && !reachable {
                 self.watch(other);
             }
         }
@@ -156,10 +156,10 @@ impl Wire {
 
     /// Starts the idle timer, which closes the end unless packets resume within `CONNECTION_IDLE`.
     fn watch(&self, me: usize) {
-        let (wire, mut hears) = (self.itself.clone(), self.ends[me].hears.subscribe());
-        rt::outside(async move {
-            let heard = hears.wait_for(|hears| *hears);
-            if rt::timeout(CONNECTION_IDLE, heard).await.is_ok() {
+        let (wire, mut receiving) = (self.itself.clone(), self.ends[me].receiving.subscribe());
+        rt::spawn_detached(async move {
+            let reachable = receiving.wait_for(|receiving| *receiving);
+            if rt::timeout(CONNECTION_IDLE, reachable).await.is_ok() {
                 return;
             }
             if let Some(wire) = wire.upgrade() {
@@ -186,7 +186,7 @@ impl Wire {
             self.ends[other].end(code, reason);
         } else if passage.is_open() {
             let (wire, reason) = (self.itself.upgrade(), reason.to_owned());
-            rt::outside(async move {
+            rt::spawn_detached(async move {
                 rt::sleep_until(due).await;
                 if let Some(wire) = wire {
                     let arrived = wire.ends[me].out.borrow().arrival(due) == Some(due);
@@ -238,7 +238,7 @@ impl Connection {
     /// The dialer's and the acceptor's end.
     pub(super) fn pair(wire: Arc<Wire>) -> (Self, Self) {
         let end = |wire, me| Self {
-            end: Arc::new(Held { wire, me }),
+            end: Arc::new(EndGuard { wire, me }),
         };
         (end(wire.clone(), 0), end(wire, 1))
     }
@@ -259,7 +259,7 @@ impl Connection {
 
     /// Keep-alives are not simulated one by one. While the peer's packets pass, each call counts a keep-alive.
     pub(in crate::transport) fn activity(&self) -> u64 {
-        let arrived = u64::from(*self.me().hears.borrow());
+        let arrived = u64::from(*self.me().receiving.borrow());
         self.me().activity.fetch_add(arrived, Ordering::Relaxed) + arrived
     }
 
@@ -268,7 +268,7 @@ impl Connection {
         let round_trip = self.end.wire.direction(self.end.me).round_trip();
         rt::sleep(round_trip.min(limit)).await;
         let asked = self.me().out.borrow().is_open();
-        let answered = *self.me().hears.borrow() && !self.other().is_silent();
+        let answered = *self.me().receiving.borrow() && !self.other().is_silent();
         asked && answered && round_trip <= limit && !self.me().is_closed()
     }
 

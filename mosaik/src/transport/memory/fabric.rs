@@ -47,7 +47,7 @@ struct State {
     /// The hosts of peers that run on no simulated machine.
     hosts: BTreeMap<PeerId, IpAddr>,
     conditions: Conditions,
-    ways: BTreeMap<(IpAddr, IpAddr), Way>,
+    routes: BTreeMap<(IpAddr, IpAddr), Route>,
     /// Suspended hosts, which send no packets.
     paused: BTreeSet<IpAddr>,
     wires: Vec<Weak<Wire>>,
@@ -60,7 +60,7 @@ pub(super) struct Bound {
 }
 
 #[derive(Debug, Default)]
-struct Way {
+struct Route {
     conditions: Option<Conditions>,
     cut: bool,
     /// When the route finishes transmitting its queued data.
@@ -78,7 +78,7 @@ impl Fabric {
             next_port: BTreeMap::new(),
             hosts: BTreeMap::new(),
             conditions: Conditions::default(),
-            ways: BTreeMap::new(),
+            routes: BTreeMap::new(),
             paused: BTreeSet::new(),
             wires: Vec::new(),
         };
@@ -104,14 +104,18 @@ impl Fabric {
     }
 
     /// Overrides the conditions from one host to another. `None` restores the default.
-    pub(crate) fn set_way(&self, from: IpAddr, to: IpAddr, conditions: Option<Conditions>) {
-        self.state().ways.entry((from, to)).or_default().conditions = conditions;
+    pub(crate) fn set_route(&self, from: IpAddr, to: IpAddr, conditions: Option<Conditions>) {
+        self.state()
+            .routes
+            .entry((from, to))
+            .or_default()
+            .conditions = conditions;
         self.refresh();
     }
 
     /// Cuts or heals the route in one direction.
     pub(crate) fn set_cut(&self, from: IpAddr, to: IpAddr, cut: bool) {
-        self.state().ways.entry((from, to)).or_default().cut = cut;
+        self.state().routes.entry((from, to)).or_default().cut = cut;
         self.refresh();
     }
 
@@ -303,11 +307,11 @@ impl Fabric {
             latency,
             ..Conditions::default()
         };
-        self.set_way(from, to, Some(late));
+        self.set_route(from, to, Some(late));
     }
 
     /// Cuts the route between two peers in one direction only.
-    pub(crate) fn cut_way(&self, from: PeerId, to: PeerId) {
+    pub(crate) fn cut_one_way(&self, from: PeerId, to: PeerId) {
         let (from, to) = self.hosts_of(from, to);
         self.set_cut(from, to, true);
     }
@@ -344,13 +348,14 @@ impl State {
     }
 
     fn conditions(&self, from: IpAddr, to: IpAddr) -> &Conditions {
-        let way = self.ways.get(&(from, to));
-        way.and_then(|way| way.conditions.as_ref())
+        let route = self.routes.get(&(from, to));
+        route
+            .and_then(|route| route.conditions.as_ref())
             .unwrap_or(&self.conditions)
     }
 
     fn is_cut(&self, from: IpAddr, to: IpAddr) -> bool {
-        let cut = self.ways.get(&(from, to)).is_some_and(|way| way.cut);
+        let cut = self.routes.get(&(from, to)).is_some_and(|route| route.cut);
         from != to && (cut || self.conditions(from, to).is_cut())
     }
 
@@ -377,10 +382,10 @@ impl State {
             return now;
         }
         let conditions = self.conditions(from, to).clone();
-        let way = self.ways.entry((from, to)).or_default();
+        let route = self.routes.entry((from, to)).or_default();
         let departs =
-            way.occupied.map_or(now, |until| until.max(now)) + conditions.occupied(bytes.len());
-        way.occupied = Some(departs);
+            route.occupied.map_or(now, |until| until.max(now)) + conditions.occupied(bytes.len());
+        route.occupied = Some(departs);
         departs + conditions.delay(bytes.len(), &mut self.random)
     }
 }

@@ -77,14 +77,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_under_way_when_it_closes_arrives_after_it_opens() {
+    fn in_flight_data_arrives_after_reopen() {
         let began = rt::now();
         let at = |seconds| began + Duration::from_secs(seconds);
         let mut passage = Passage::open(at(0));
         assert_eq!(passage.arrival(at(1)), Some(at(1)));
         passage.close(at(2));
         assert!(!passage.is_open());
-        assert_eq!(passage.arrival(at(1)), Some(at(1)), "arrived before the cut");
+        assert_eq!(
+            passage.arrival(at(1)),
+            Some(at(1)),
+            "arrived before the cut"
+        );
         assert_eq!(passage.arrival(at(3)), None);
         passage.reopen(at(5));
         assert_eq!(passage.arrival(at(3)), Some(at(5)));

@@ -143,7 +143,7 @@ impl SendHalf {
         }
         // Data in flight still arrives if this end closes, but not if the other end closes.
         let (mut out, mut closed) = (self.side.out.clone(), halves.1.side.closed.clone());
-        rt::outside(async move {
+        rt::spawn_detached(async move {
             tokio::select! {
                 biased;
                 () = passage::arrived(&mut out, due) => deliver(&accept, halves),

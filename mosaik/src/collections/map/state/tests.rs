@@ -11,7 +11,7 @@ use std::{
 use proptest::{prelude::*, sample::Index};
 
 use super::*;
-use crate::collections::state::testing::{self, Crowded, Replica, encode};
+use crate::collections::state::testing::{self, CollidingKey, Replica, encode};
 
 trait Keys: Key + Copy + Debug + From<u8> {}
 
@@ -94,7 +94,7 @@ fn follow<K: Keys>(followed: &mut BTreeMap<K, u8>, changes: Vec<MapChange<K, u8>
     }
 }
 
-fn check_sound<K: Keys, B: Table<K, Shared<u8>>>(state: &MapState<K, u8, B>) {
+fn check_sound<K: Keys, B: Table<K, Stamped<u8>>>(state: &MapState<K, u8, B>) {
     assert_eq!(state.iter().count(), state.len());
     assert_eq!(state.is_empty(), state.iter().next().is_none());
     let mut last = None;
@@ -141,7 +141,7 @@ impl<K: Keys> Ends<K> {
 /// the delay before the write.
 type Step<K> = (Write<K>, Option<u8>, bool, u64);
 
-fn check_model<K: Keys, B: Table<K, Shared<u8>>>(steps: Vec<Step<K>>) {
+fn check_model<K: Keys, B: Table<K, Stamped<u8>>>(steps: Vec<Step<K>>) {
     let mut replica = Replica::<MapState<K, u8, B>>::default();
     let mut behind = replica.state.clone();
     let (mut model, mut followed) = (BTreeMap::new(), BTreeMap::new());
@@ -210,7 +210,7 @@ fn steps<K: Keys>() -> impl Strategy<Value = Vec<Step<K>>> {
 /// A read of one key, or of the whole map if `None`.
 type Probe<K> = Option<K>;
 
-fn check_reads<K: Keys, B: Table<K, Shared<u8>>>(
+fn check_reads<K: Keys, B: Table<K, Stamped<u8>>>(
     writes: &[Write<K>],
     later: &[Write<K>],
     probes: &[Probe<K>],
@@ -219,7 +219,7 @@ fn check_reads<K: Keys, B: Table<K, Shared<u8>>>(
         Some(key) => {
             let value = state.read_key(key, read);
             (
-                value.map(Shared::stamp),
+                value.map(Stamped::stamp),
                 value.map(|value| vec![(*key, **value)]),
             )
         }
@@ -241,21 +241,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn it_answers_as_std(hashed in steps::<u8>(), crowded in steps::<Crowded>()) {
+    fn writes_match_std_model(hashed in steps::<u8>(), colliding in steps::<CollidingKey>()) {
         check_model::<_, HashTrie<_, _>>(hashed.clone());
         check_model::<_, Sorted<_, _>>(hashed);
-        check_model::<_, HashTrie<_, _>>(crowded);
+        check_model::<_, HashTrie<_, _>>(colliding);
     }
 
     #[test]
-    fn replicas_agree(hashed in writes::<u8>(), crowded in writes::<Crowded>(), midst: Index) {
-        testing::check_replicas::<MapState<_, _>>(&hashed, midst);
-        testing::check_replicas::<SortedMapState<_, _>>(&hashed, midst);
-        testing::check_replicas::<MapState<_, _>>(&crowded, midst);
+    fn replicas_agree(hashed in writes::<u8>(), colliding in writes::<CollidingKey>(), split: Index) {
+        testing::check_replicas::<MapState<_, _>>(&hashed, split);
+        testing::check_replicas::<SortedMapState<_, _>>(&hashed, split);
+        testing::check_replicas::<MapState<_, _>>(&colliding, split);
     }
 
     #[test]
-    fn the_two_tables_encode_the_same(writes in writes::<u8>()) {
+    fn hashed_and_sorted_tables_encode_identically(writes in writes::<u8>()) {
         let mut hashed = Replica::<MapState<u8, u8>>::default();
         let mut sorted = Replica::<SortedMapState<u8, u8>>::default();
         hashed.write_all(&writes);
@@ -264,7 +264,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_spoilt_is_refused_or_sound(
+    fn corrupt_snapshot_is_rejected_or_valid(
         writes in writes::<u8>(), mutations in testing::mutations(), later in writes::<u8>(),
     ) {
         let hashed = check_sound::<_, HashTrie<_, _>>;
@@ -274,7 +274,7 @@ proptest! {
     }
 
     #[test]
-    fn transactions_see_what_they_saw(
+    fn reads_are_valid_while_stamps_match(
         writes in writes::<u8>(), later in writes::<u8>(), probes in probes(),
     ) {
         check_reads::<_, HashTrie<_, _>>(&writes, &later, &probes);
@@ -282,7 +282,7 @@ proptest! {
     }
 
     #[test]
-    fn ranges_are_those_of_std(entries: BTreeMap<u8, u8>, span in testing::spans_below::<u8>(255)) {
+    fn ranges_match_std_model(entries: BTreeMap<u8, u8>, span in testing::spans_below::<u8>(255)) {
         let mut replica = Replica::<SortedMapState<u8, u8>>::default();
         replica.write(&MapWrite::Extend(entries.clone().into_iter().collect()));
         let state = &replica.state;
@@ -296,7 +296,7 @@ proptest! {
 }
 
 #[test]
-fn what_has_no_effect_leaves_no_trace() {
+fn noop_write_leaves_state_unchanged() {
     let mut replica = Replica::<MapState<u8, u8>>::default();
     let never = Some(replica.stamps.mark(Stamp::NEVER));
     let exchange = |key, current, new| MapWrite::CompareExchange { key, current, new };
@@ -319,7 +319,7 @@ fn what_has_no_effect_leaves_no_trace() {
 }
 
 #[test]
-fn many_keys_come_and_go() {
+fn large_map_handles_inserts_and_removals() {
     let mut replica = Replica::<MapState<u64, u64>>::default();
     let mut sorted = Replica::<SortedMapState<u64, u64>>::default();
     let key = |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -341,16 +341,16 @@ fn many_keys_come_and_go() {
 }
 
 #[test]
-fn what_no_writes_lead_to_is_refused() {
-    let check = |is_right, changed: u64, entries: &[(u8, u64, u8)]| {
+fn unreachable_state_is_rejected() {
+    let check = |should_decode, changed: u64, entries: &[(u8, u64, u8)]| {
         let none: &[(u64, u8)] = &[];
         let state = testing::decode::<MapState<u8, u8>>(&encode(&(changed, entries, none)));
-        assert_eq!(state.is_ok(), is_right, "{changed} {entries:?}");
+        assert_eq!(state.is_ok(), should_decode, "{changed} {entries:?}");
     };
-    let check_ends = |is_right, ends: &[(u64, u8)]| {
+    let check_ends = |should_decode, ends: &[(u64, u8)]| {
         let entries: &[(u8, u64, u8)] = &[(1, 5, 0), (2, 1, 0)];
         let state = testing::decode::<MapState<u8, u8>>(&encode(&(5_u64, entries, ends)));
-        assert_eq!(state.is_ok(), is_right, "{ends:?}");
+        assert_eq!(state.is_ok(), should_decode, "{ends:?}");
     };
     check_ends(true, &[(7, 2), (7, 1)]);
     check_ends(false, &[(7, 1), (7, 2)]);
@@ -407,7 +407,7 @@ impl Hash for Name {
     }
 }
 
-fn check_names(midst: Index) {
+fn check_names(split: Index) {
     let name = |n: u8, capital: bool| {
         let letter = if capital { b'A' } else { b'a' };
         Name(format!("{}{n:02}", char::from(letter)))
@@ -425,14 +425,14 @@ fn check_names(midst: Index) {
     let expected = (0..40).map(|n| name(n, n % 3 == 0).0);
     assert!(written.eq(expected));
     assert_eq!(encode(&hashed.state), encode(&sorted.state));
-    testing::check_replicas::<MapState<Name, u8>>(&writes, midst);
-    testing::check_replicas::<SortedMapState<Name, u8>>(&writes, midst);
+    testing::check_replicas::<MapState<Name, u8>>(&writes, split);
+    testing::check_replicas::<SortedMapState<Name, u8>>(&writes, split);
 }
 
 proptest! {
     #[test]
     #[ignore = "long"]
-    fn an_equal_key_takes_the_place_of_the_one_that_is_there(midst: Index) {
-        check_names(midst);
+    fn insert_of_equal_key_replaces_stored_key(split: Index) {
+        check_names(split);
     }
 }

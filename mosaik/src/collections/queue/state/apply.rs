@@ -2,32 +2,32 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use super::{End, Limit, Place, QueueChange, QueueState, QueueWrote, Queued};
+use super::{End, Limit, QueueChange, QueuePosition, QueueState, QueueWrote, Queued};
 use crate::collections::state::{
     Key, Value,
     changes::Changes,
-    shared::Shared,
+    shared::Stamped,
     stamp::{Stamp, Stamps},
     table::{self, Span},
 };
 
 impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     pub(super) fn put_in(&mut self, item: Arc<Queued<P, K, V>>) {
-        let place = Place {
+        let place = QueuePosition {
             priority: item.priority.clone(),
             order: item.order,
         };
         self.by_key.insert(item.key.clone(), Arc::clone(&item));
-        self.by_place.insert(place, item);
+        self.by_position.insert(place, item);
     }
 
     pub(super) fn take_out(&mut self, key: &K) -> Option<Arc<Queued<P, K, V>>> {
         let item = self.by_key.remove(key)?;
-        let place = Place {
+        let place = QueuePosition {
             priority: item.priority.clone(),
             order: item.order,
         };
-        self.by_place.remove(&place);
+        self.by_position.remove(&place);
         Some(item)
     }
 
@@ -52,7 +52,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         let limit = self.limit.filter(|limit| self.len() as u64 > limit.len)?;
         let key = self.last_at(limit.evict)?.key.clone();
         let evicted = self.take_out(&key)?;
-        changes.tell(|| QueueChange::Evicted(Arc::clone(&evicted)));
+        changes.record(|| QueueChange::Evicted(Arc::clone(&evicted)));
         Some(evicted)
     }
 
@@ -61,10 +61,10 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         (priority, key, value): (P, K, V),
         stamps: &mut Stamps,
         changes: &mut Changes<QueueChange<P, K, V>>,
-    ) -> QueueWrote<P, K, Shared<V>> {
+    ) -> QueueWrote<P, K, Stamped<V>> {
         let old = self.take_out(&key);
         if old.is_none() && self.is_refused(&priority) {
-            let evicted = Some((priority, key, Shared::new(Stamp::NEVER, value)));
+            let evicted = Some((priority, key, Stamped::new(Stamp::NEVER, value)));
             return QueueWrote::Inserted {
                 replaced: None,
                 evicted,
@@ -79,10 +79,10 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             key,
             order: place.map_or(stamp, |old| old.order),
             priority,
-            value: Shared::new(stamp, value),
+            value: Stamped::new(stamp, value),
         });
         self.put_in(Arc::clone(&new));
-        changes.tell(|| match old.clone() {
+        changes.record(|| match old.clone() {
             Some(old) => QueueChange::Updated { old, new },
             None => QueueChange::Inserted(new),
         });
@@ -98,7 +98,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         items: Vec<(P, K, V)>,
         stamps: &mut Stamps,
         changes: &mut Changes<QueueChange<P, K, V>>,
-    ) -> QueueWrote<P, K, Shared<V>> {
+    ) -> QueueWrote<P, K, Stamped<V>> {
         let (mut inserted, mut evicted) = (0, 0);
         for item in items {
             let is_new = !self.by_key.contains_key(&item.1);
@@ -132,7 +132,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         });
         self.put_in(Arc::clone(&new));
         let before = old.priority.clone();
-        changes.tell(|| QueueChange::Updated { old, new });
+        changes.record(|| QueueChange::Updated { old, new });
         Some(before)
     }
 
@@ -142,18 +142,18 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         value: V,
         stamps: &mut Stamps,
         changes: &mut Changes<QueueChange<P, K, V>>,
-    ) -> Option<Shared<V>> {
+    ) -> Option<Stamped<V>> {
         let old = self.take_out(key)?;
         self.changed = stamps.take();
         let new = Arc::new(Queued {
             key: old.key.clone(),
             priority: old.priority.clone(),
             order: old.order,
-            value: Shared::new(self.changed, value),
+            value: Stamped::new(self.changed, value),
         });
         self.put_in(Arc::clone(&new));
         let before = old.value.clone();
-        changes.tell(|| QueueChange::Updated { old, new });
+        changes.record(|| QueueChange::Updated { old, new });
         Some(before)
     }
 
@@ -165,7 +165,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     ) -> Option<Arc<Queued<P, K, V>>> {
         let old = self.take_out(key)?;
         self.changed = stamps.take();
-        changes.tell(|| QueueChange::Removed(Arc::clone(&old)));
+        changes.record(|| QueueChange::Removed(Arc::clone(&old)));
         Some(old)
     }
 
@@ -174,7 +174,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         end: End,
         stamps: &mut Stamps,
         changes: &mut Changes<QueueChange<P, K, V>>,
-    ) -> Option<(P, K, Shared<V>)> {
+    ) -> Option<(P, K, Stamped<V>)> {
         let key = self.first_at(end)?.key.clone();
         self.remove(&key, stamps, changes).as_deref().map(whole)
     }
@@ -201,9 +201,9 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         let removed = self.len();
         if removed > 0 {
             self.by_key.clear();
-            self.by_place.clear();
+            self.by_position.clear();
             self.changed = stamps.take();
-            changes.tell(|| QueueChange::Cleared);
+            changes.record(|| QueueChange::Cleared);
         }
         removed
     }
@@ -219,7 +219,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         }
         self.limit = limit;
         self.changed = stamps.take();
-        changes.tell(|| QueueChange::Limited(limit));
+        changes.record(|| QueueChange::Limited(limit));
         let before = self.len();
         while self.evict(changes).is_some() {}
         before - self.len()
@@ -230,6 +230,6 @@ fn is_equal<P: Ord>(one: &P, other: &P) -> bool {
     one.cmp(other) == Ordering::Equal
 }
 
-fn whole<P: Clone, K: Clone, V>(item: &Queued<P, K, V>) -> (P, K, Shared<V>) {
+fn whole<P: Clone, K: Clone, V>(item: &Queued<P, K, V>) -> (P, K, Stamped<V>) {
     (item.priority.clone(), item.key.clone(), item.value.clone())
 }

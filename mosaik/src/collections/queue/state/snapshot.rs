@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::{Limit, Place, QueueState, Queued};
+use super::{Limit, QueuePosition, QueueState, Queued};
 use crate::collections::state::{
     Key, Value,
-    codec::{self, Ascending, Each, Gather, Gathered, Newest, Unsound},
-    shared::Shared,
+    codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
+    shared::Stamped,
     stamp::Stamp,
 };
 
@@ -28,8 +28,8 @@ impl<P: Key, K: Key, V: Value> Serialize for QueueState<P, K, V> {
 
 impl<'de, P: Key, K: Key, V: Value> Deserialize<'de> for QueueState<P, K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        type Parts<P, K, V> = (Stamp, Option<Limit>, Gathered<Items<P, K, V>>);
-        let (changed, limit, Gathered(items)) = Parts::<P, K, V>::deserialize(deserializer)?;
+        type EncodedQueue<P, K, V> = (Stamp, Option<Limit>, Gathered<Items<P, K, V>>);
+        let (changed, limit, Gathered(items)) = EncodedQueue::<P, K, V>::deserialize(deserializer)?;
         items.finish(changed, limit).map_err(de::Error::custom)
     }
 }
@@ -37,17 +37,21 @@ impl<'de, P: Key, K: Key, V: Value> Deserialize<'de> for QueueState<P, K, V> {
 /// The items decoded so far.
 struct Items<P, K, V> {
     queue: QueueState<P, K, V>,
-    places: Ascending<Place<P>>,
+    places: Ascending<QueuePosition<P>>,
     stamps: Vec<Stamp>,
     newest: Newest,
 }
 
 impl<P: Key, K: Key, V: Value> Items<P, K, V> {
-    fn finish(self, changed: Stamp, limit: Option<Limit>) -> Result<QueueState<P, K, V>, Unsound> {
+    fn finish(
+        self,
+        changed: Stamp,
+        limit: Option<Limit>,
+    ) -> Result<QueueState<P, K, V>, InvalidSnapshot> {
         self.newest.check_changed(changed)?;
         codec::check_differ(self.stamps)?;
         if limit.is_some_and(|limit| self.queue.len() as u64 > limit.len) {
-            return Err(Unsound::OverLimit);
+            return Err(InvalidSnapshot::OverLimit);
         }
         Ok(QueueState {
             limit,
@@ -63,19 +67,19 @@ impl<P: Key, K: Key, V: Value> Gather for Items<P, K, V> {
     fn gather(
         &mut self,
         (priority, (order, stamp), key, value): Self::Item,
-    ) -> Result<(), Unsound> {
+    ) -> Result<(), InvalidSnapshot> {
         self.newest.check(order)?;
         self.newest.check(stamp)?;
-        let place = Place { priority, order };
+        let place = QueuePosition { priority, order };
         self.places.check(&place)?;
         if self.queue.by_key.contains_key(&key) {
-            return Err(Unsound::Repeated);
+            return Err(InvalidSnapshot::Repeated);
         }
         let item = Queued {
             key,
             priority: place.priority,
             order,
-            value: Shared::new(stamp, value),
+            value: Stamped::new(stamp, value),
         };
         self.stamps.push(item.stamp());
         self.queue.put_in(Arc::new(item));

@@ -7,16 +7,16 @@ use proptest::{prelude::*, sample::Index};
 use super::*;
 use crate::collections::state::{
     codec,
-    testing::{self, Crowded, Replica, encode},
+    testing::{self, CollidingKey, Replica, encode},
 };
 
-type State = QueueState<u8, Crowded, u8>;
-type Write = QueueWrite<u8, Crowded, u8>;
-type Answer = QueueWrote<u8, Crowded, u8>;
-type Triple = (u8, Crowded, u8);
+type State = QueueState<u8, CollidingKey, u8>;
+type Write = QueueWrite<u8, CollidingKey, u8>;
+type Answer = QueueWrote<u8, CollidingKey, u8>;
+type Triple = (u8, CollidingKey, u8);
 
-fn keys() -> impl Strategy<Value = Crowded> {
-    (0..12u8).prop_map(Crowded)
+fn keys() -> impl Strategy<Value = CollidingKey> {
+    (0..12u8).prop_map(CollidingKey)
 }
 
 fn ends() -> impl Strategy<Value = End> {
@@ -48,11 +48,11 @@ struct Model {
 }
 
 impl Model {
-    fn find(&self, key: Crowded) -> Option<usize> {
+    fn find(&self, key: CollidingKey) -> Option<usize> {
         self.items.iter().position(|item| item.1 == key)
     }
 
-    fn remove(&mut self, key: Crowded) -> Option<Triple> {
+    fn remove(&mut self, key: CollidingKey) -> Option<Triple> {
         self.find(key).map(|index| self.items.remove(index))
     }
 
@@ -147,12 +147,12 @@ impl Model {
 /// The queue as a consumer reconstructs it from the changes.
 #[derive(Default)]
 struct Followed {
-    items: BTreeMap<Crowded, (u8, Stamp, u8)>,
+    items: BTreeMap<CollidingKey, (u8, Stamp, u8)>,
     limit: Option<Limit>,
 }
 
 impl Followed {
-    fn follow(&mut self, changes: Vec<QueueChange<u8, Crowded, u8>>) {
+    fn follow(&mut self, changes: Vec<QueueChange<u8, CollidingKey, u8>>) {
         let content = |item: &Queued<_, _, u8>| (item.priority, item.order, *item.value);
         for change in changes {
             match change {
@@ -185,14 +185,14 @@ impl Followed {
     }
 }
 
-fn triple(item: &Queued<u8, Crowded, u8>) -> Triple {
+fn triple(item: &Queued<u8, CollidingKey, u8>) -> Triple {
     (item.priority, item.key, *item.value)
 }
 
 fn check_sound(state: &State) {
-    assert_eq!(state.by_key.len(), state.by_place.len());
+    assert_eq!(state.by_key.len(), state.by_position.len());
     assert_eq!(state.is_empty(), state.ascending().next().is_none());
-    for (place, item) in state.by_place.iter() {
+    for (place, item) in state.by_position.iter() {
         assert_eq!((place.priority, place.order), (item.priority, item.order));
         assert!(Arc::ptr_eq(item, state.by_key.get(&item.key).unwrap()));
         assert!(item.order > Stamp::NEVER && item.value.stamp() > Stamp::NEVER);
@@ -210,7 +210,7 @@ fn check_sound(state: &State) {
 /// A read by a transaction.
 #[derive(Clone, Copy, Debug)]
 enum Probe {
-    Key(Crowded),
+    Key(CollidingKey),
     End(End),
     Whole,
 }
@@ -228,7 +228,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn it_answers_as_a_list(writes in writes(), span in testing::spans::<u8>()) {
+    fn writes_match_list_model(writes in writes(), span in testing::spans::<u8>()) {
         let mut replica = Replica::<State>::default();
         let (mut model, mut followed) = (Model::default(), Followed::default());
         for write in &writes {
@@ -264,19 +264,19 @@ proptest! {
     }
 
     #[test]
-    fn replicas_agree(writes in writes(), midst: Index) {
-        testing::check_replicas::<State>(&writes, midst);
+    fn replicas_agree(writes in writes(), split: Index) {
+        testing::check_replicas::<State>(&writes, split);
     }
 
     #[test]
-    fn what_is_spoilt_is_refused_or_sound(
+    fn corrupt_snapshot_is_rejected_or_valid(
         writes in writes(), mutations in testing::mutations(), later in writes(),
     ) {
         testing::check_mutated(&writes, &mutations, &later, check_sound);
     }
 
     #[test]
-    fn transactions_see_what_they_saw(
+    fn reads_are_valid_while_stamps_match(
         writes in writes(), later in writes(), probes in probes(),
     ) {
         let read = |state: &State, probe: &Probe, read: &mut QueueRead<_>| match probe {
@@ -290,7 +290,7 @@ proptest! {
                     End::Max => !read.max.is_empty(),
                 };
                 if !is_read {
-                    state.read_end(*end, &mut Reached::default(), |_| true, read);
+                    state.read_end(*end, &mut ReadCursors::default(), |_| true, read);
                 }
                 let item = state.peek(*end);
                 (item.map(Queued::stamp), item.map(|item| vec![triple(item)]))
@@ -305,19 +305,23 @@ proptest! {
 }
 
 #[test]
-fn who_came_first_is_served_first_at_both_ends() {
+fn equal_priorities_pop_fifo_at_both_ends() {
     let mut replica = Replica::<State>::default();
-    let put = |key, value| QueueWrite::Insert(1, Crowded(key), value);
+    let put = |key, value| QueueWrite::Insert(1, CollidingKey(key), value);
     replica.write_all(&[put(1, 0), put(2, 0), put(3, 0)]);
     // Only a different priority moves an item. A new value or the same priority does not.
     replica.write_all(&[
-        QueueWrite::UpdateValue(Crowded(1), 9),
-        QueueWrite::UpdatePriority(Crowded(1), 1),
+        QueueWrite::UpdateValue(CollidingKey(1), 9),
+        QueueWrite::UpdatePriority(CollidingKey(1), 1),
         put(1, 9),
-        QueueWrite::UpdatePriority(Crowded(2), 5),
-        QueueWrite::UpdatePriority(Crowded(2), 1),
+        QueueWrite::UpdatePriority(CollidingKey(2), 5),
+        QueueWrite::UpdatePriority(CollidingKey(2), 1),
     ]);
-    let order = [(1, Crowded(1), 9), (1, Crowded(3), 0), (1, Crowded(2), 0)];
+    let order = [
+        (1, CollidingKey(1), 9),
+        (1, CollidingKey(3), 0),
+        (1, CollidingKey(2), 0),
+    ];
     for end in [End::Min, End::Max] {
         let mut replica = replica.clone();
         for item in order {
@@ -329,7 +333,7 @@ fn who_came_first_is_served_first_at_both_ends() {
 
 /// Uses enough items to make the trees several levels deep.
 #[test]
-fn many_items_come_and_go() {
+fn large_queue_keeps_order_across_pops() {
     let mut replica = Replica::<QueueState<u64, u64, u64>>::default();
     let random = |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
     let mut model: Vec<_> = (0..3000).map(|n| (random(n) % 100, n, n)).collect();
@@ -361,10 +365,10 @@ fn many_items_come_and_go() {
 }
 
 #[test]
-fn a_limit_keeps_those_who_came_first() {
+fn limit_evicts_newest_of_equal_priority() {
     let mut replica = Replica::<State>::default();
     let evict = End::Min;
-    let put = |priority, key| QueueWrite::Insert(priority, Crowded(key), 0);
+    let put = |priority, key| QueueWrite::Insert(priority, CollidingKey(key), 0);
     replica.write_all(&[
         QueueWrite::SetLimit(Some(Limit { len: 2, evict })),
         put(1, 1),
@@ -372,7 +376,7 @@ fn a_limit_keeps_those_who_came_first() {
     ]);
     let mut check = |write, evicted: Option<(u8, u8)>| {
         let (answer, _) = replica.write(&write);
-        let evicted = evicted.map(|(priority, key)| (priority, Crowded(key), 0));
+        let evicted = evicted.map(|(priority, key)| (priority, CollidingKey(key), 0));
         let replaced = None;
         assert_eq!(answer, QueueWrote::Inserted { replaced, evicted });
     };
@@ -383,7 +387,7 @@ fn a_limit_keeps_those_who_came_first() {
 }
 
 #[test]
-fn what_has_no_effect_leaves_no_trace() {
+fn noop_write_leaves_state_unchanged() {
     let mut replica = Replica::<State>::default();
     let limit = Some(Limit {
         len: 1,
@@ -392,28 +396,28 @@ fn what_has_no_effect_leaves_no_trace() {
     replica.check_no_effect(&[QueueWrite::Clear, QueueWrite::Pop(End::Max)]);
     replica.write_all(&[
         QueueWrite::SetLimit(limit),
-        QueueWrite::Insert(1, Crowded(1), 1),
+        QueueWrite::Insert(1, CollidingKey(1), 1),
     ]);
     replica.check_no_effect(&[
         QueueWrite::SetLimit(limit),
-        QueueWrite::UpdatePriority(Crowded(1), 1),
-        QueueWrite::UpdatePriority(Crowded(2), 1),
-        QueueWrite::UpdateValue(Crowded(2), 1),
-        QueueWrite::Remove(Crowded(2)),
+        QueueWrite::UpdatePriority(CollidingKey(1), 1),
+        QueueWrite::UpdatePriority(CollidingKey(2), 1),
+        QueueWrite::UpdateValue(CollidingKey(2), 1),
+        QueueWrite::Remove(CollidingKey(2)),
         QueueWrite::RemoveRange((Bound::Excluded(1), Bound::Unbounded)),
-        QueueWrite::Insert(1, Crowded(2), 1),
+        QueueWrite::Insert(1, CollidingKey(2), 1),
     ]);
 }
 
 #[test]
-fn what_no_writes_lead_to_is_refused() {
-    let check = |is_right, changed: u64, limit: u64, items: &[(u8, (u64, u64), u8, u8)]| {
+fn unreachable_state_is_rejected() {
+    let check = |should_decode, changed: u64, limit: u64, items: &[(u8, (u64, u64), u8, u8)]| {
         let limit = Some(Limit {
             len: limit,
             evict: End::Max,
         });
         let state = testing::decode::<QueueState<u8, u8, u8>>(&encode(&(changed, limit, items)));
-        assert_eq!(state.is_ok(), is_right, "{changed} {items:?}");
+        assert_eq!(state.is_ok(), should_decode, "{changed} {items:?}");
     };
     check(true, 0, 0, &[]);
     check(true, 4, 2, &[(1, (1, 4), 1, 0), (1, (2, 2), 2, 0)]);

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, ops::RangeBounds};
 use proptest::{prelude::*, sample::Index};
 
 use super::*;
-use crate::collections::state::testing::{self, Crowded, Replica, encode};
+use crate::collections::state::testing::{self, CollidingKey, Replica, encode};
 
-fn elements() -> impl Strategy<Value = Crowded> {
-    (0..16u8).prop_map(Crowded)
+fn elements() -> impl Strategy<Value = CollidingKey> {
+    (0..16u8).prop_map(CollidingKey)
 }
 
-fn writes() -> impl Strategy<Value = Vec<SetWrite<Crowded>>> {
+fn writes() -> impl Strategy<Value = Vec<SetWrite<CollidingKey>>> {
     let many = || prop::collection::vec(elements(), 0..12);
     let write = prop_oneof![
         6 => elements().prop_map(SetWrite::Insert),
@@ -26,7 +26,7 @@ fn writes() -> impl Strategy<Value = Vec<SetWrite<Crowded>>> {
 }
 
 /// Applies a write to the model and returns the expected result.
-fn expected(model: &mut BTreeSet<Crowded>, write: SetWrite<Crowded>) -> SetWrote {
+fn expected(model: &mut BTreeSet<CollidingKey>, write: SetWrite<CollidingKey>) -> SetWrote {
     let before = model.len();
     match write {
         SetWrite::Insert(element) => return SetWrote::Did(model.insert(element)),
@@ -40,7 +40,7 @@ fn expected(model: &mut BTreeSet<Crowded>, write: SetWrite<Crowded>) -> SetWrote
     SetWrote::Count(model.len().abs_diff(before) as u64)
 }
 
-fn follow(followed: &mut BTreeSet<Crowded>, changes: Vec<SetChange<Crowded>>) {
+fn follow(followed: &mut BTreeSet<CollidingKey>, changes: Vec<SetChange<CollidingKey>>) {
     for change in changes {
         match change {
             SetChange::Inserted(element) => assert!(followed.insert(element)),
@@ -50,7 +50,7 @@ fn follow(followed: &mut BTreeSet<Crowded>, changes: Vec<SetChange<Crowded>>) {
     }
 }
 
-fn check_sound(state: &SetState<Crowded>) {
+fn check_sound(state: &SetState<CollidingKey>) {
     assert_eq!(state.iter().len(), state.len());
     assert_eq!(state.is_empty(), state.iter().next().is_none());
     assert!(state.is_empty() || state.changed > Stamp::NEVER);
@@ -62,8 +62,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn it_answers_as_std(writes in writes()) {
-        let mut replica = Replica::<SetState<Crowded>>::default();
+    fn writes_match_std_model(writes in writes()) {
+        let mut replica = Replica::<SetState<CollidingKey>>::default();
         let (mut model, mut followed) = (BTreeSet::new(), BTreeSet::new());
         for write in writes {
             let (answer, changes) = replica.write_marked(&write);
@@ -76,19 +76,19 @@ proptest! {
     }
 
     #[test]
-    fn replicas_agree(writes in writes(), midst: Index) {
-        testing::check_replicas::<SetState<_>>(&writes, midst);
+    fn replicas_agree(writes in writes(), split: Index) {
+        testing::check_replicas::<SetState<_>>(&writes, split);
     }
 
     #[test]
-    fn what_is_spoilt_is_refused_or_sound(
+    fn corrupt_snapshot_is_rejected_or_valid(
         writes in writes(), mutations in testing::mutations(), later in writes(),
     ) {
         testing::check_mutated(&writes, &mutations, &later, check_sound);
     }
 
     #[test]
-    fn transactions_see_what_they_saw(
+    fn reads_are_valid_while_stamps_match(
         writes in writes(),
         later in writes(),
         probes in prop::collection::vec(prop::option::weighted(0.9, elements()), 0..4),
@@ -100,7 +100,7 @@ proptest! {
             }
             None => {
                 state.read_whole(read);
-                let all = (0..16).map(|element| state.contains(&Crowded(element)));
+                let all = (0..16).map(|element| state.contains(&CollidingKey(element)));
                 (Err(state.changed), all.collect())
             }
         };
@@ -109,7 +109,7 @@ proptest! {
 }
 
 #[test]
-fn what_has_no_effect_leaves_no_trace() {
+fn noop_write_leaves_state_unchanged() {
     let mut replica = Replica::<SetState<u8>>::default();
     replica.check_no_effect(&[SetWrite::Clear]);
     replica.write(&SetWrite::Insert(1));
@@ -122,10 +122,10 @@ fn what_has_no_effect_leaves_no_trace() {
 }
 
 #[test]
-fn what_no_writes_lead_to_is_refused() {
-    let check = |is_right, changed: u64, elements: &[u8]| {
+fn unreachable_state_is_rejected() {
+    let check = |should_decode, changed: u64, elements: &[u8]| {
         let state = testing::decode::<SetState<u8>>(&encode(&(changed, elements)));
-        assert_eq!(state.is_ok(), is_right, "{changed} {elements:?}");
+        assert_eq!(state.is_ok(), should_decode, "{changed} {elements:?}");
     };
     check(true, 0, &[]);
     check(true, 1, &[1, 2]);

@@ -37,10 +37,10 @@ fn check_node<const N: u16>(node: &Node<OneOf<N>, Arc<u32>>, depth: u32, prefix:
             assert_eq!(branch.len, len);
             len
         }
-        Node::Crowd(crowd) => {
+        Node::Collisions(collisions) => {
             assert_eq!(depth, DEPTH);
-            assert!(crowd.is_sorted_by(|(one, _), (other, _)| one < other));
-            crowd.len()
+            assert!(collisions.is_sorted_by(|(one, _), (other, _)| one < other));
+            collisions.len()
         }
     }
 }
@@ -138,14 +138,14 @@ fn check_model<const N: u16>(steps: &[Step]) {
 
 proptest! {
     #[test]
-    fn a_table_does_what_a_map_does_and_its_copies_stay_as_they_are(steps in steps()) {
+    fn trie_matches_model_and_clones_are_isolated(steps in steps()) {
         check_model::<{ u16::MAX }>(&steps);
         check_model::<40>(&steps);
         check_model::<3>(&steps);
     }
 
     #[test]
-    fn equal_bytes_are_found_wherever_they_are(
+    fn equal_bytes_are_found_at_any_index(
         bytes in prop::array::uniform32(0..4u8),
         any in any::<[u8; 32]>(),
         byte in 0..4u8,
@@ -160,7 +160,7 @@ proptest! {
 }
 
 #[test]
-fn a_path_shares_no_bits_with_the_tag() {
+fn path_shares_no_bits_with_tag() {
     let hash = (0o123_456_701_234_567_654 << 10) | 0x2a5;
     let mut path = at(hash, 0);
     let mut children = Vec::new();
@@ -179,7 +179,7 @@ fn a_path_shares_no_bits_with_the_tag() {
 }
 
 #[test]
-fn what_is_not_shared_is_not_copied_and_nothing_that_is_gone_is_kept() {
+fn writes_copy_only_shared_nodes_and_free_values() {
     let mut table = HashTrie::<u16, Arc<u32>>::default();
     let held: Vec<Weak<u32>> = (0..1000u16)
         .map(|key| {

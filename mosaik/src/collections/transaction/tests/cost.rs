@@ -79,7 +79,7 @@ fn comparisons(count: u32, end: End) -> u64 {
 }
 
 #[test]
-fn ten_times_the_pops_take_ten_times_the_comparisons() {
+fn comparisons_grow_linearly_with_pops() {
     for end in [End::Min, End::Max] {
         let (few, many) = (comparisons(200, end), comparisons(2_000, end));
         // The larger tree is also deeper, which adds about 50% more comparisons.
@@ -125,7 +125,7 @@ fn check_few_bytes<C: Stored>(writes: &[Write<C>], body: impl Fn(&mut C::Transac
 }
 
 #[test]
-fn whole_read_is_noted_in_the_place_of_a_thousand_others() {
+fn whole_read_keeps_read_set_small() {
     let numbers = || 0..1_000u32;
     let entries = numbers().map(|number| (number, 0));
     check_few_bytes::<Map<u32, u8>>(
@@ -154,7 +154,7 @@ fn whole_read_is_noted_in_the_place_of_a_thousand_others() {
 }
 
 #[test]
-fn queue_with_a_limit_or_cleared_notes_no_item() {
+fn limited_or_cleared_queue_records_no_items() {
     let items = || (0..1_000u32).map(|number| (number, number, 0));
     let limit = Limit {
         len: 1_000,

@@ -100,7 +100,7 @@ fn follow(followed: &mut VecDeque<u8>, changes: Vec<VecChange<u8>>) {
 fn check_sound(state: &VecState<u8>) {
     assert_eq!(state.iter().len() as u64, state.len());
     assert_eq!(state.is_empty(), state.iter().next().is_none());
-    let stamps: Vec<_> = state.iter().map(Shared::stamp).collect();
+    let stamps: Vec<_> = state.iter().map(Stamped::stamp).collect();
     assert!(
         stamps
             .iter()
@@ -132,7 +132,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn it_answers_as_std(writes in writes(), (start, end) in (indices(), indices())) {
+    fn writes_match_std_model(writes in writes(), (start, end) in (indices(), indices())) {
         let mut replica = Replica::<VecState<u8>>::default();
         let (mut model, mut followed) = (VecDeque::new(), VecDeque::new());
         for write in &writes {
@@ -140,12 +140,12 @@ proptest! {
             prop_assert_eq!(answer, expected(&mut model, write));
             follow(&mut followed, changes);
             let state = &replica.state;
-            prop_assert!(state.iter().map(Shared::value).eq(&model));
+            prop_assert!(state.iter().map(Stamped::value).eq(&model));
             prop_assert_eq!(&followed, &model);
         }
         let state = &replica.state;
         check_sound(state);
-        prop_assert!(state.iter().rev().map(Shared::value).eq(model.iter().rev()));
+        prop_assert!(state.iter().rev().map(Stamped::value).eq(model.iter().rev()));
         prop_assert_eq!(state.front().map(|value| **value), model.front().copied());
         prop_assert_eq!(state.back().map(|value| **value), model.back().copied());
         let index = model.iter().position(|value| *value == 3);
@@ -162,29 +162,29 @@ proptest! {
     }
 
     #[test]
-    fn replicas_agree(writes in writes(), midst: Index) {
-        testing::check_replicas::<VecState<_>>(&writes, midst);
+    fn replicas_agree(writes in writes(), split: Index) {
+        testing::check_replicas::<VecState<_>>(&writes, split);
     }
 
     #[test]
-    fn what_is_spoilt_is_refused_or_sound(
+    fn corrupt_snapshot_is_rejected_or_valid(
         writes in writes(), mutations in testing::mutations(), later in writes(),
     ) {
         testing::check_mutated(&writes, &mutations, &later, check_sound);
     }
 
     #[test]
-    fn transactions_see_what_they_saw(
+    fn reads_are_valid_while_stamps_match(
         writes in writes(), later in writes(), probes in probes(),
     ) {
         let read = |state: &VecState<u8>, probe: &Probe, read: &mut VecRead| match probe {
             Probe::Index(index) => {
                 let element = state.read_index(*index, read);
-                (element.map(Shared::stamp), element.map(|element| vec![**element]))
+                (element.map(Stamped::stamp), element.map(|element| vec![**element]))
             }
             Probe::Back => {
                 let element = state.read_back(read);
-                (element.map(Shared::stamp), element.map(|element| vec![**element]))
+                (element.map(Stamped::stamp), element.map(|element| vec![**element]))
             }
             Probe::Len => {
                 state.read_len(read);
@@ -203,7 +203,7 @@ proptest! {
 
 /// Uses enough elements to make the tree several levels deep, with splits and joins throughout.
 #[test]
-fn many_elements_come_and_go() {
+fn large_vec_handles_inserts_and_removals() {
     let mut replica = Replica::<VecState<u32>>::default();
     let mut model: Vec<u32> = (0..6000).collect();
     replica.write_all(&[VecWrite::Extend(model.clone())]);
@@ -220,21 +220,21 @@ fn many_elements_come_and_go() {
         }
     }
     let snapshot = replica.clone();
-    assert!(snapshot.state.iter().map(Shared::value).eq(&model));
+    assert!(snapshot.state.iter().map(Stamped::value).eq(&model));
     replica.write_all(&[VecWrite::Truncate(100), VecWrite::PushFront(7)]);
     assert!(
         snapshot
             .restored()
             .state
             .iter()
-            .map(Shared::value)
+            .map(Stamped::value)
             .eq(&model)
     );
     assert_eq!(replica.state.len(), 101);
 }
 
 #[test]
-fn blind_writes_at_the_back_disturb_nobody_who_reads_an_index() {
+fn push_back_keeps_index_reads_valid() {
     let mut replica = Replica::<VecState<u8>>::default();
     replica.write(&VecWrite::Extend(vec![1, 2]));
     let (mut index, mut back, mut whole) = Default::default();
@@ -253,7 +253,7 @@ fn blind_writes_at_the_back_disturb_nobody_who_reads_an_index() {
 }
 
 #[test]
-fn what_has_no_effect_leaves_no_trace() {
+fn noop_write_leaves_state_unchanged() {
     let mut replica = Replica::<VecState<u8>>::default();
     replica.check_no_effect(&[VecWrite::Clear, VecWrite::PopBack, VecWrite::PopFront]);
     replica.write(&VecWrite::PushBack(1));
@@ -270,10 +270,10 @@ fn what_has_no_effect_leaves_no_trace() {
 }
 
 #[test]
-fn what_no_writes_lead_to_is_refused() {
-    let check = |is_right, changed: u64, elements: &[(u64, u8)]| {
+fn unreachable_state_is_rejected() {
+    let check = |should_decode, changed: u64, elements: &[(u64, u8)]| {
         let state = testing::decode::<VecState<u8>>(&encode(&(changed, elements)));
-        assert_eq!(state.is_ok(), is_right, "{changed} {elements:?}");
+        assert_eq!(state.is_ok(), should_decode, "{changed} {elements:?}");
     };
     check(true, 0, &[]);
     check(true, 9, &[(5, 0), (1, 0)]);

@@ -61,13 +61,13 @@ impl Aliases {
 }
 
 /// Finds out which member of a type a name refers to.
-pub(super) struct Question<'a> {
+pub(super) struct AliasProbe<'a> {
     tracer: &'a mut Tracer,
     names: Names,
     marks: Vec<u64>,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AliasProbe<'a> {
     /// Returns the probe for the next name in the list, if any.
     pub(super) fn next(tracer: &'a mut Tracer, names: Names) -> Option<Self> {
         let asked = tracer.aliases.marks.get(names)?.len();
@@ -113,7 +113,7 @@ impl<'a> Question<'a> {
     }
 }
 
-impl<'de> MapAccess<'de> for &mut Question<'_> {
+impl<'de> MapAccess<'de> for &mut AliasProbe<'_> {
     type Error = TraceError;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(

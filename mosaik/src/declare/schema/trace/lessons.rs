@@ -25,11 +25,11 @@ use super::{
 use crate::{
     declare::schema::model::{Body, Type},
     rt,
-    wire::{self, Field, Numbering, Parts, Rules, Tuple, Unwritable, Written},
+    wire::{self, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
 };
 
 /// A field as readers identify it: the name list of its type, and its index.
-pub(super) type Place = (Names, usize);
+pub(super) type FieldId = (Names, usize);
 
 /// Pairs of an enum and a variant index.
 type Variants = Vec<(Key, u32)>;
@@ -47,7 +47,7 @@ pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>
     }
     let differs = lessons.differs;
     let (traced, rules) = lessons.conclude(&tracer, traced);
-    if traced.is_err() || rules.is_partial() || !differs || samples_arrive::<T>(&rules) {
+    if traced.is_err() || rules.is_partial() || !differs || samples_round_trip::<T>(&rules) {
         return (traced, rules);
     }
     (traced, rules.partial())
@@ -55,7 +55,7 @@ pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>
 
 /// Whether all samples of `T` round-trip under `rules`. Any two positions in a value hold different
 /// samples in at least one trace, which detects swapped fields.
-fn samples_arrive<T: Serialize + DeserializeOwned>(rules: &Rules) -> bool {
+fn samples_round_trip<T: Serialize + DeserializeOwned>(rules: &Rules) -> bool {
     (0..PLACE_BITS).all(|bit| {
         let mut tracer = Tracer::comparing(Choice::Bit(bit), usize::MAX);
         let mut arrive = true;
@@ -85,7 +85,7 @@ pub(super) struct Read {
 
 /// The input that a named field was read from.
 struct ReadField {
-    place: Place,
+    place: FieldId,
     /// The field's start offset in `Read::bytes`.
     start: usize,
     /// The field's range in `Read::variants`.
@@ -106,7 +106,7 @@ impl Read {
     }
 
     /// Starts a named field and returns its index for `end_field`.
-    pub(super) fn begin_field(&mut self, place: Place) -> usize {
+    pub(super) fn begin_field(&mut self, place: FieldId) -> usize {
         let variants = self.variants.len();
         self.fields.push(ReadField {
             place,
@@ -131,7 +131,7 @@ impl Read {
     }
 
     /// Whether the fields and variants were read and written with the same names.
-    fn has_names_of(&self, parts: &Parts) -> bool {
+    fn has_names_of(&self, parts: &SampleParts) -> bool {
         let fields = self.fields.iter().map(|field| {
             let (names, place) = field.place;
             names.get(place).copied()
@@ -147,7 +147,7 @@ impl Read {
 
     /// Pairs each written or omitted field with the field that was read. Also returns the variants
     /// outside omitted fields. Returns `None` if the fields do not match.
-    fn matched(&self, parts: &Parts) -> Option<(Vec<&ReadField>, Variants)> {
+    fn matched(&self, parts: &SampleParts) -> Option<(Vec<&ReadField>, Variants)> {
         let (mut fields, mut variants) = (Vec::new(), Vec::new());
         let (mut next, mut from) = (0, 0);
         for place in 0..parts.fields.len() {
@@ -180,7 +180,7 @@ struct Lessons {
     /// Fields that were omitted when their value was encoded as a zero.
     omissible: BTreeSet<Field>,
     /// The `omissible` fields as readers identify them.
-    left_out: BTreeSet<Place>,
+    left_out: BTreeSet<FieldId>,
     /// Fields that were omitted with a nonzero value, or written with a zero value. If such a field
     /// is omitted, its value is unknown.
     required: BTreeSet<Field>,
@@ -297,7 +297,7 @@ impl Lessons {
     }
 
     /// Records for which values fields are omitted. `fields` holds the values that were read.
-    fn learn_left_out(&mut self, fields: &[&ReadField], parts: &Parts) {
+    fn learn_left_out(&mut self, fields: &[&ReadField], parts: &SampleParts) {
         for (place, field) in parts.fields.iter().enumerate() {
             let zero = fields.get(place).filter(|read| read.is_zero);
             match (parts.is_left_out(place), zero) {

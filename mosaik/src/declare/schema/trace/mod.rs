@@ -42,7 +42,7 @@ use super::{
 };
 use crate::rt;
 use aliases::{Aliases, Names};
-use lessons::{Place, Read};
+use lessons::{FieldId, Read};
 use samples::{Choice, Pick};
 use site::Site;
 
@@ -184,7 +184,7 @@ struct Tracer {
     explored: Vec<(Key, u32)>,
     choice: Choice,
     /// Fields that may be left out, for which odd values are tried.
-    omissible: BTreeSet<Place>,
+    omissible: BTreeSet<FieldId>,
     /// Whether the current position is inside an `omissible` field.
     is_omissible: bool,
     /// Options, sequences and maps at this nesting depth are empty.
@@ -270,14 +270,14 @@ impl Tracer {
     /// input.
     fn run<T: DeserializeOwned>(
         &mut self,
-        look: &mut dyn FnMut(&T, &Read),
+        on_sample: &mut dyn FnMut(&T, &Read),
     ) -> Result<Table, TraceError> {
         for _ in 0..MAX_ROUNDS {
             self.start_round()?;
             let mut root = None;
             let sample = T::deserialize(Site::explored(self, &mut root));
             if let (Ok(sample), Some(read)) = (&sample, &self.read) {
-                look(sample, read);
+                on_sample(sample, read);
                 for (key, index) in std::mem::take(&mut self.explored) {
                     if let Some(variants) = &mut self.named(key).variants {
                         variants.sampled.insert(index);
@@ -300,7 +300,7 @@ impl Tracer {
             return Ok(self.incomplete == 0);
         };
         if self.retry || (matches!(error, TraceError::Refused(_)) && self.skip_sample()) {
-            self.take_back();
+            self.requeue_explored();
             return Ok(false);
         }
         // The type may have replaced the error with its own message.
@@ -312,7 +312,7 @@ impl Tracer {
 
     /// Marks the variants of a failed round as incomplete, so that each still gets a sample. This
     /// terminates because each failure uses up a sample value.
-    fn take_back(&mut self) {
+    fn requeue_explored(&mut self) {
         for (key, index) in std::mem::take(&mut self.explored) {
             if let Some(variants) = &mut self.named(key).variants
                 && (index as usize) < variants.bodies.len()
@@ -421,7 +421,7 @@ impl Tracer {
     }
 
     /// Starts a named field. Returns the argument for [`end_field`](Self::end_field).
-    fn begin_field(&mut self, place: Place) -> (Option<usize>, bool) {
+    fn begin_field(&mut self, place: FieldId) -> (Option<usize>, bool) {
         let was_omissible = self.is_omissible;
         self.is_omissible |= self.omissible.contains(&place);
         let begun = self.read.as_mut().map(|read| read.begin_field(place));

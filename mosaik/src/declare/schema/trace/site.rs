@@ -12,7 +12,7 @@ use serde::{
 
 use super::{
     Key, MemberNames, TraceError, Tracer,
-    aliases::{Names, Question},
+    aliases::{AliasProbe, Names},
     samples::{BOOLS, BYTES, CHARS, Samples, TEXTS, UNITS, integers},
 };
 use crate::declare::schema::model::{Body, Ref, Type};
@@ -275,8 +275,8 @@ impl<'de> Deserializer<'de> for Site<'_> {
         names: Names,
         visitor: V,
     ) -> Result<V::Value, TraceError> {
-        if let Some(question) = Question::next(self.tracer, names) {
-            return Err(question.ask(visitor));
+        if let Some(probe) = AliasProbe::next(self.tracer, names) {
+            return Err(probe.ask(visitor));
         }
         let body = |tracer: &mut Tracer, types| tracer.fields(names, types);
         self.container(name, MemberNames::Fields(names), visitor, body)
@@ -429,9 +429,9 @@ impl<'de> EnumAccess<'de> for Alternative<'_> {
         seed: S,
     ) -> Result<(S::Value, Self), TraceError> {
         if let MemberNames::Variants(names) = self.key.members
-            && let Some(question) = Question::next(self.tracer, names)
+            && let Some(probe) = AliasProbe::next(self.tracer, names)
         {
-            return Err(question.ask_for(seed));
+            return Err(probe.ask_for(seed));
         }
         let index = self.index;
         match seed.deserialize(IntoDeserializer::<TraceError>::into_deserializer(index)) {
@@ -477,8 +477,8 @@ impl<'de> VariantAccess<'de> for Alternative<'_> {
         names: Names,
         visitor: V,
     ) -> Result<V::Value, TraceError> {
-        if let Some(question) = Question::next(self.tracer, names) {
-            return Err(question.ask(visitor));
+        if let Some(probe) = AliasProbe::next(self.tracer, names) {
+            return Err(probe.ask(visitor));
         }
         let (value, seen) =
             Site::members(self.tracer, names.len(), self.explore, Some(names), visitor)?;

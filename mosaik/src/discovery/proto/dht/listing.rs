@@ -12,9 +12,9 @@ use crate::{
 };
 
 /// Delay before the first lookup if no peer is known: 3 s.
-pub(crate) const FIRST_LOOK: Duration = Duration::from_secs(3);
+pub(crate) const FIRST_LOOKUP: Duration = Duration::from_secs(3);
 /// Delay before the first lookup if a peer is known: 60 s.
-pub(crate) const FIRST_LOOK_WITH_PEERS: Duration = Duration::from_secs(60);
+pub(crate) const FIRST_LOOKUP_WITH_PEERS: Duration = Duration::from_secs(60);
 /// Time between lookups during the first minute without peers: 5 s.
 pub(crate) const EAGER: Duration = Duration::from_secs(5);
 /// How long a node without peers uses the `EAGER` interval: 60 s.
@@ -73,7 +73,7 @@ pub(crate) struct Listing {
 
 /// The node's local state at the time of a read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Around<'a> {
+pub(crate) struct ReadContext<'a> {
     /// The monotonic clock.
     pub(crate) now: Time,
     /// The wall clock, in minutes since 1970.
@@ -85,7 +85,7 @@ pub(crate) struct Around<'a> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct LookupResult {
     /// The peers that are listed.
     pub(crate) found: Vec<PeerAddr>,
     /// The write to perform before the next lookup.
@@ -110,7 +110,7 @@ impl Listing {
         Self {
             me,
             started: now,
-            due: now.after(FIRST_LOOK),
+            due: now.after(FIRST_LOOKUP),
             begun: false,
             alone_since: None,
             rare: 0,
@@ -129,7 +129,7 @@ impl Listing {
     /// Whether a lookup is due. If another source has already found a peer, the first lookup is
     /// postponed.
     pub(crate) fn is_due(&mut self, now: Time, is_alone: bool) -> bool {
-        let later = self.started.after(FIRST_LOOK_WITH_PEERS);
+        let later = self.started.after(FIRST_LOOKUP_WITH_PEERS);
         if !self.begun && !is_alone && now < later {
             self.due = later;
         }
@@ -163,7 +163,7 @@ impl Listing {
         self.departed.retain(|peer, _| !is_live(peer));
         if !is_alone {
             self.alone_since = None;
-        } else if self.alone_since.is_none() && now >= self.started.after(FIRST_LOOK) {
+        } else if self.alone_since.is_none() && now >= self.started.after(FIRST_LOOKUP) {
             (self.alone_since, self.rare) = (Some(now), 0);
             self.due = self.due.min(now.after(EAGER));
         }
@@ -179,16 +179,16 @@ impl Listing {
     /// Handles the slots that a lookup has read, and schedules the next lookup.
     pub(crate) fn on_read(
         &mut self,
-        around: Around<'_>,
+        context: ReadContext<'_>,
         pages: &BTreeMap<Slot, Page>,
         is_live: impl Fn(&PeerId) -> bool,
         is_alone: bool,
-    ) -> Outcome {
+    ) -> LookupResult {
         (self.begun, self.retry) = (true, FIRST_RETRY);
-        self.due = around.now.after(self.pause(around, is_alone));
+        self.due = context.now.after(self.pause(context, is_alone));
         let is_listed = |peer: &PeerId| pages.values().any(|page| page.records.contains_key(peer));
         self.departed.retain(|peer, _| is_listed(peer));
-        let minute = around.minute;
+        let minute = context.minute;
         let records = pages.values().flat_map(|page| &page.records);
         let others: BTreeMap<PeerId, &Record> = records
             .filter(|(peer, record)| **peer != self.me && record.is_fresh(minute))
@@ -198,15 +198,15 @@ impl Listing {
         let counted = others.iter().filter(|(peer, record)| {
             self.live.contains(*peer) && record.renewed + COUNTED >= minute
         });
-        let is_needed = counted.count() < ENOUGH && !around.addr.is_empty();
+        let is_needed = counted.count() < ENOUGH && !context.addr.is_empty();
         let slot = Slot::of(&self.me, minute);
         // A slot that could not be read is not written either: that would drop the records in it.
         let page = pages.get(&slot).filter(|_| is_needed);
-        let write = page.and_then(|page| self.write(around, slot, page));
+        let write = page.and_then(|page| self.write(context, slot, page));
         if write.is_none() {
             self.attempts = 0;
         }
-        Outcome {
+        LookupResult {
             found: others.values().map(|record| record.addr.clone()).collect(),
             write,
         }
@@ -234,18 +234,18 @@ impl Listing {
     }
 
     /// Returns a write that adds our record to the slot, unless a current record is already there.
-    fn write(&mut self, around: Around<'_>, slot: Slot, page: &Page) -> Option<Write> {
+    fn write(&mut self, context: ReadContext<'_>, slot: Slot, page: &Page) -> Option<Write> {
         let is_good =
-            |own: &Record| own.addr == *around.addr && own.renewed + RENEW > around.minute;
+            |own: &Record| own.addr == *context.addr && own.renewed + RENEW > context.minute;
         if page.records.get(&self.me).is_some_and(is_good) {
             return None;
         }
-        let mut others = self.valid(page, around.minute);
+        let mut others = self.valid(page, context.minute);
         others.retain(|record| record.addr.peer != self.me);
         others.sort_by_key(|record| std::cmp::Reverse(record.renewed));
         let own = Record {
-            addr: around.addr.clone(),
-            renewed: around.minute,
+            addr: context.addr.clone(),
+            renewed: context.minute,
         };
         let records = std::iter::once(own).chain(others.into_iter().cloned());
         Some(Write {
@@ -257,16 +257,16 @@ impl Listing {
     }
 
     /// Returns the delay after a lookup that leaves no write to confirm.
-    fn pause(&mut self, around: Around<'_>, is_alone: bool) -> Duration {
+    fn pause(&mut self, context: ReadContext<'_>, is_alone: bool) -> Duration {
         if !is_alone {
             self.alone_since = None;
-            return WITH_PEERS - part(SPREAD, around.random);
+            return WITH_PEERS - part(SPREAD, context.random);
         }
         let since = *self.alone_since.get_or_insert_with(|| {
             self.rare = 0;
-            around.now
+            context.now
         });
-        if around.now.since(since) < EAGER_FOR {
+        if context.now.since(since) < EAGER_FOR {
             return EAGER;
         }
         self.rare += 1;

@@ -14,7 +14,7 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use listing::{Around, Listing, Write};
+pub(crate) use listing::{Listing, ReadContext, Write};
 #[cfg(test)]
 pub(crate) use record::Record;
 pub(crate) use record::{MAX_IPS, Page, Slot, decode, encode, relay, slots};

@@ -9,7 +9,7 @@ use std::{
 use proptest::prelude::*;
 
 use super::{
-    listing::{EAGER, ENOUGH, FIRST_LOOK, FIRST_LOOK_WITH_PEERS, Outcome, WITH_PEERS},
+    listing::{EAGER, ENOUGH, FIRST_LOOKUP, FIRST_LOOKUP_WITH_PEERS, LookupResult, WITH_PEERS},
     record::{EXPIRE, MAX_RECORDS, SLOTS, decode, encode},
     *,
 };
@@ -183,7 +183,7 @@ impl World {
                 }
             }
         }
-        let around = Around {
+        let context = ReadContext {
             now: Time(self.now),
             minute,
             addr: &addr(n),
@@ -191,7 +191,7 @@ impl World {
         };
         let (node, part) = (&mut self.nodes[n], self.parts[n]);
         let is_live = |peer: &PeerId| self.parts[self.numbers[peer]] == part;
-        let outcome = node.listing.on_read(around, &pages, is_live, is_alone);
+        let outcome = node.listing.on_read(context, &pages, is_live, is_alone);
         node.write = outcome.write;
         if node.write.is_some() {
             self.writes += 1;
@@ -274,7 +274,7 @@ proptest! {
     }
 
     #[test]
-    fn records_survive_their_encoding(
+    fn records_round_trip(
         hour in 0u64..1_000_000,
         minutes in prop::collection::vec((0u64..60, any::<[u8; 4]>(), any::<[u8; 16]>(), any::<bool>()), 0..20),
     ) {
@@ -297,7 +297,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_are_no_records(bytes in prop::collection::vec(any::<u8>(), 0..1000)) {
+    fn arbitrary_bytes_decode_within_limit(bytes in prop::collection::vec(any::<u8>(), 0..1000)) {
         let slot = Slot { hour: 1, number: 0 };
         if let Ok(records) = decode(slot, &bytes) {
             prop_assert!(records.len() <= MAX_RECORDS);
@@ -337,7 +337,7 @@ fn large_network_writes_no_more_than_a_small_one() {
 }
 
 #[test]
-fn two_halves_that_lost_each_other_meet_again() {
+fn partitioned_halves_reconnect() {
     let begin = 5 * HOUR;
     let mut world = World::new(1, begin, &[0; 30]);
     world.run(begin + HOUR, false);
@@ -383,7 +383,7 @@ impl Alone {
     }
 
     /// Simulates a read that finds these `(peer, minute)` records in the node's own slot.
-    fn read(&mut self, records: &[(usize, u64)]) -> Outcome {
+    fn read(&mut self, records: &[(usize, u64)]) -> LookupResult {
         let minute = self.minute();
         let records = records.iter().map(|(n, renewed)| Record {
             addr: addr(*n),
@@ -392,7 +392,7 @@ impl Alone {
         let mut page = Page::default();
         page.add(7, Some(records.collect()));
         let pages = BTreeMap::from([(Slot::of(&peer(0), minute), page)]);
-        let around = Around {
+        let context = ReadContext {
             now: self.now,
             minute,
             addr: &addr(0),
@@ -400,7 +400,7 @@ impl Alone {
         };
         let (known, is_alone) = (&self.known, self.known.is_empty());
         let is_live = |peer: &PeerId| known.contains(peer);
-        self.listing.on_read(around, &pages, is_live, is_alone)
+        self.listing.on_read(context, &pages, is_live, is_alone)
     }
 
     fn knows(&mut self, peers: impl IntoIterator<Item = usize>) {
@@ -412,13 +412,17 @@ impl Alone {
 }
 
 #[test]
-fn lonely_node_looks_often_at_first_and_rarely_later() {
+fn lookups_without_peers_back_off() {
     let mut node = Alone::new();
     let own = |node: &Alone| [(0, node.minute())];
-    assert_eq!(node.wait(), FIRST_LOOK);
+    assert_eq!(node.wait(), FIRST_LOOKUP);
     let mut waits = Vec::new();
     for _ in 0..18 {
-        assert_eq!(node.read(&own(&node)).write, None, "the node is already listed");
+        assert_eq!(
+            node.read(&own(&node)).write,
+            None,
+            "the node is already listed"
+        );
         waits.push(node.wait().as_secs());
     }
     assert_eq!(waits[..12], [5; 12]);
@@ -433,10 +437,10 @@ fn lonely_node_looks_often_at_first_and_rarely_later() {
 }
 
 #[test]
-fn first_look_is_put_off_for_a_node_that_knows_others_unless_somebody_waits() {
+fn first_lookup_with_peers_waits_unless_hurried() {
     let mut node = Alone::new();
     node.knows([1]);
-    assert_eq!(node.clone_wait(), FIRST_LOOK_WITH_PEERS);
+    assert_eq!(node.clone_wait(), FIRST_LOOKUP_WITH_PEERS);
     node.listing.hurry(node.now);
     assert_eq!(node.wait(), Duration::ZERO);
 }
@@ -453,7 +457,7 @@ impl Alone {
 }
 
 #[test]
-fn unanswered_looks_are_repeated_after_five_seconds_to_five_minutes() {
+fn unanswered_lookups_back_off() {
     let mut node = Alone::new();
     node.wait();
     let waits = std::iter::repeat_with(|| {
@@ -470,10 +474,10 @@ fn unanswered_looks_are_repeated_after_five_seconds_to_five_minutes() {
 }
 
 #[test]
-fn write_keeps_the_records_of_others_but_those_of_the_dead() {
+fn write_keeps_only_records_of_live_peers() {
     let mut node = Alone::new();
     let now = node.minute();
-    let listed = |outcome: &Outcome| -> Vec<PeerId> {
+    let listed = |outcome: &LookupResult| -> Vec<PeerId> {
         let write = outcome.write.as_ref().expect("a write");
         write
             .records
@@ -510,11 +514,14 @@ fn in_order(peers: impl IntoIterator<Item = usize>) -> Vec<PeerAddr> {
 }
 
 #[test]
-fn node_does_not_write_while_enough_of_its_peers_are_listed() {
+fn write_is_skipped_if_enough_peers_are_listed() {
     let mut node = Alone::new();
     let now = node.minute();
     let records: Vec<_> = (1..=ENOUGH).map(|n| (n, now)).collect();
-    assert!(node.read(&records).write.is_some(), "unknown peers must not count");
+    assert!(
+        node.read(&records).write.is_some(),
+        "unknown peers must not count"
+    );
     node.knows(1..=ENOUGH);
     assert_eq!(node.read(&records).write, None);
     assert!(node.read(&records[1..]).write.is_some());

@@ -167,7 +167,7 @@ fn first_release_gets_differing_buckets_and_no_ranges() {
 }
 
 #[test]
-fn first_release_answers_an_exchange_that_we_begin() {
+fn first_release_answers_outgoing_exchange() {
     let (ours, mut exchange) = (holdings(1..9), Exchange::new());
     exchange.handle(Input::Begin, &ours, &mut Vec::new());
     // The first release's bytes: a hello with 256 empty buckets and no `buried` entry, then `Done`.
@@ -182,7 +182,7 @@ fn first_release_answers_an_exchange_that_we_begin() {
 }
 
 #[test]
-fn burials_are_sent_where_catalogs_differ() {
+fn dead_peers_are_sent_for_differing_ranges() {
     let (mut a, b) = (holdings(1..4), holdings(1..6));
     let buried = |n: u8| (key(n).peer(), record(n, 1, 0, false).version());
     a.gone = vec![buried(5), buried(3), buried(4)];

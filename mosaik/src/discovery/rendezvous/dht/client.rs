@@ -54,7 +54,7 @@ impl Client {
     pub(super) async fn start(nodes: Option<&[String]>) -> Result<Self, DhtError> {
         let public = DEFAULT_BOOTSTRAP_NODES.map(ToOwned::to_owned);
         let nodes = nodes.map_or_else(|| public.to_vec(), <[String]>::to_vec);
-        let started = rt::aside(move || connect(&nodes));
+        let started = rt::run_on_thread(move || connect(&nodes));
         match rt::timeout(START, started).await {
             Ok(Ok(dht)) => Ok(Self {
                 dht: dht?.as_async(),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn empty_list_of_nodes_does_not_lead_to_the_public_ones() {
+    async fn empty_bootstrap_list_does_not_use_public_nodes() {
         let refused = Client::start(Some(&[])).await;
         assert!(
             matches!(refused, Err(DhtError::Bootstrap(_))),

@@ -48,7 +48,7 @@ impl Keys {
         sealed[..NONCE].copy_from_slice(&nonce);
         let len = content.len().min(CONTENT);
         sealed[NONCE..][..len].copy_from_slice(&content[..len]);
-        self.cover(slot, &nonce, &mut sealed[NONCE..]);
+        self.apply_keystream(slot, &nonce, &mut sealed[NONCE..]);
         let mac = self.mac(slot, &sealed);
         sealed.extend_from_slice(mac.as_bytes());
         sealed
@@ -66,13 +66,13 @@ impl Keys {
         }
         let (nonce, content) = covered.split_first_chunk::<NONCE>()?;
         let mut content = content.to_vec();
-        self.cover(slot, nonce, &mut content);
+        self.apply_keystream(slot, nonce, &mut content);
         Some(content)
     }
 
     /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
     /// the nonce.
-    fn cover(&self, slot: Slot, nonce: &[u8; NONCE], bytes: &mut [u8]) {
+    fn apply_keystream(&self, slot: Slot, nonce: &[u8; NONCE], bytes: &mut [u8]) {
         let mut stream = vec![0; bytes.len()];
         let mut hasher = blake3::Hasher::new_keyed(&self.derive("encryption", slot));
         hasher.update(nonce).finalize_xof().fill(&mut stream);

@@ -17,8 +17,8 @@ pub(crate) use keys::Keys;
 use super::Finder;
 use crate::{
     discovery::{
-        proto::dht::{Around, Listing, MAX_IPS, Page, Slot, relay, slots},
-        shared::Shared,
+        proto::dht::{Listing, MAX_IPS, Page, ReadContext, Slot, relay, slots},
+        shared::DiscoveryInner,
     },
     id::{PeerAddr, PeerId},
     rt::{self, watch},
@@ -38,7 +38,7 @@ pub(crate) struct Config {
 }
 
 /// Looks up peers in the DHT and lists this node there, until dropped.
-pub(in crate::discovery) async fn run(shared: Arc<Shared>, finder: Finder, config: Config) {
+pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, config: Config) {
     let mut task = Task {
         listing: Listing::new(shared.me(), shared.time()),
         client: None,
@@ -52,7 +52,7 @@ pub(in crate::discovery) async fn run(shared: Arc<Shared>, finder: Finder, confi
         task.wait().await;
         // The `mainline` thread panics instead of returning errors. The next lookup then starts a
         // new client.
-        let looked = AssertUnwindSafe(task.look()).catch_unwind().await;
+        let looked = AssertUnwindSafe(task.look_up()).catch_unwind().await;
         let error = match looked {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => error,
@@ -65,7 +65,7 @@ pub(in crate::discovery) async fn run(shared: Arc<Shared>, finder: Finder, confi
 }
 
 struct Task {
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
     finder: Finder,
     config: Config,
     listing: Listing,
@@ -109,7 +109,7 @@ impl Task {
     }
 
     /// Reads the slots, reports the listed peers, and writes if necessary.
-    async fn look(&mut self) -> Result<(), DhtError> {
+    async fn look_up(&mut self) -> Result<(), DhtError> {
         let client = match self.client.take().filter(Client::is_young) {
             Some(client) => client,
             None => Client::start(self.config.bootstrap.as_deref()).await?,
@@ -124,7 +124,7 @@ impl Task {
             }
         }
         let addr = listed(&self.shared, &self.addr.borrow_and_update());
-        let around = Around {
+        let context = ReadContext {
             now: self.shared.time(),
             minute,
             addr: &addr,
@@ -133,7 +133,7 @@ impl Task {
         let catalog = self.shared.snapshots.borrow().clone();
         let is_live = |peer: &PeerId| catalog.contains(peer);
         let listing = &mut self.listing;
-        let outcome = listing.on_read(around, &pages, is_live, catalog.is_empty());
+        let outcome = listing.on_read(context, &pages, is_live, catalog.is_empty());
         for found in outcome.found {
             self.finder.found(found);
         }
@@ -177,7 +177,7 @@ async fn read(client: &Client, keys: &Keys, minute: u64) -> Result<BTreeMap<Slot
 }
 
 /// Returns the most widely reachable addresses that fit a record.
-fn listed(shared: &Shared, addr: &PeerAddr) -> PeerAddr {
+fn listed(shared: &DiscoveryInner, addr: &PeerAddr) -> PeerAddr {
     PeerAddr {
         relays: relay(addr).into_iter().cloned().collect(),
         ..shared.offered(addr, MAX_IPS)

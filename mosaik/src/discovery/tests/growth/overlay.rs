@@ -60,7 +60,7 @@ impl Overlay {
             let mut out = Vec::new();
             let gossip = Gossip::new("growth".into(), addr, &mut out);
             overlay.nodes.insert(addr.peer, gossip);
-            overlay.carry_out(addr.peer, out);
+            overlay.execute_outputs(addr.peer, out);
             if n > 0 {
                 overlay.handle(addr.peer, Event::Join(one_of(n)));
                 overlay.run(Duration::from_secs(1).div_f64(n as f64)).await;
@@ -126,10 +126,10 @@ impl Overlay {
             Event::Message(from, bytes) => gossip.receive(from, &bytes, &mut out).unwrap(),
             Event::Timer(timer) => gossip.timer_fired(timer, &mut out),
         }
-        self.carry_out(node, out);
+        self.execute_outputs(node, out);
     }
 
-    fn carry_out(&mut self, node: PeerId, outputs: Vec<Output>) {
+    fn execute_outputs(&mut self, node: PeerId, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Send(to, bytes) => {

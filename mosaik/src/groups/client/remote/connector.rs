@@ -52,19 +52,19 @@ pub(crate) struct Connector {
 }
 
 /// The route to the member that serves a client.
-pub(crate) struct Remote {
+pub(crate) struct ViaMember {
     charter_id: CharterId,
     member: MemberId,
-    way: MemberRoute,
+    route: MemberRoute,
     progress: Arc<AppliedIndex>,
 }
 
 enum MemberRoute {
-    Here(Arc<Gateway>),
-    There(LeaderClient),
+    Local(Arc<Gateway>),
+    Peer(LeaderClient),
 }
 
-impl Remote {
+impl ViaMember {
     pub(crate) fn charter_id(&self) -> CharterId {
         self.charter_id
     }
@@ -77,23 +77,23 @@ impl Remote {
     pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();
         async move {
-            let fate = match &remote.way {
-                MemberRoute::Here(gateway) => gateway.submit(item).await,
-                MemberRoute::There(forwarding) => forwarding.submit(item).await,
+            let result = match &remote.route {
+                MemberRoute::Local(gateway) => gateway.submit(item).await,
+                MemberRoute::Peer(forwarding) => forwarding.submit(item).await,
             };
-            if let Ok((at, _)) = &fate {
+            if let Ok((at, _)) = &result {
                 remote.progress.advance(at.index);
             }
-            fate
+            result
         }
         .boxed()
     }
 
     /// Sends a query, and advances the client's applied index to the version of the answer.
     pub(crate) async fn query(&self, query: Bytes) -> Answered {
-        let answered = match &self.way {
-            MemberRoute::Here(gateway) => gateway.query(&query).await,
-            MemberRoute::There(forwarding) => forwarding.query(query).await,
+        let answered = match &self.route {
+            MemberRoute::Local(gateway) => gateway.query(&query).await,
+            MemberRoute::Peer(forwarding) => forwarding.query(query).await,
         };
         if let Ok(Ok(answer)) = &answered {
             self.progress.advance(answer.version);
@@ -104,7 +104,7 @@ impl Remote {
 
 /// The member that serves the client now.
 struct Served {
-    remote: Arc<Remote>,
+    remote: Arc<ViaMember>,
     standing: watch::Receiver<Option<GroupStatusUpdate>>,
     now: GroupStatusUpdate,
     since: Instant,
@@ -164,8 +164,8 @@ type Dials = FuturesUnordered<BoxFuture<'static, (PeerId, Result<Served, Unserve
 
 /// The known members, and the state of the client's connections to them.
 #[derive(Default)]
-struct Known {
-    choice: MemberSelection,
+struct ConnectorState {
+    selection: MemberSelection,
     /// The other nodes that can be connected to.
     members: Vec<PeerId>,
     /// The client's own node, if it is a member.
@@ -173,29 +173,32 @@ struct Known {
     refusals: BTreeMap<PeerId, Refusal>,
     served: Option<Served>,
     /// The charter that served the client last.
-    kept: Option<PinnedCharter>,
+    pinned: Option<PinnedCharter>,
     /// Explains why the client does not connect to the nodes that hold another charter.
     waits: Option<String>,
 }
 
-impl Known {
+impl ConnectorState {
     /// Pins the charter that serves the client. If that charter has no leader, returns the time at
     /// which the pin expires.
-    fn keep(&mut self, now: Instant) -> Option<Instant> {
+    fn update_pin(&mut self, now: Instant) -> Option<Instant> {
         let led = self.served.as_ref();
         let led = led.filter(|served| served.now.leader.is_some());
         if let Some(served) = led {
             let charter = served.remote.charter_id;
-            let kept = self.kept.take().filter(|kept| kept.charter() == charter);
-            let kept = self
-                .kept
-                .insert(kept.unwrap_or_else(|| PinnedCharter::new(charter)));
-            kept.is_led();
+            let pinned = self
+                .pinned
+                .take()
+                .filter(|pinned| pinned.charter() == charter);
+            let pinned = self
+                .pinned
+                .insert(pinned.unwrap_or_else(|| PinnedCharter::new(charter)));
+            pinned.on_leader();
             return None;
         }
-        let until = self.kept.as_mut()?.is_lost(now);
+        let until = self.pinned.as_mut()?.on_leader_lost(now);
         if now >= until {
-            self.kept = None;
+            self.pinned = None;
             return None;
         }
         Some(until)
@@ -205,18 +208,21 @@ impl Known {
     /// hold.
     fn list(&mut self, holders: Vec<(PeerId, CharterId)>, own: Option<(PeerId, CharterId)>) {
         let held: Vec<(PeerId, CharterId)> = holders.iter().copied().chain(own).collect();
-        let fit = self.kept.as_mut().map(|kept| kept.fit(&held));
+        let eligible = self.pinned.as_mut().map(|pinned| pinned.eligible(&held));
         let fits = |(_, charter): &(PeerId, CharterId)| {
-            let fit = fit.as_ref();
-            fit.is_none_or(|fit| fit.contains(charter))
+            let eligible = eligible.as_ref();
+            eligible.is_none_or(|eligible| eligible.contains(charter))
         };
         let members = ordered(holders).into_iter().filter(fits);
         self.members = members.map(|(peer, _)| peer).collect();
         self.own = own.filter(fits).map(|(peer, _)| peer);
         let is_alone = self.members.is_empty() && self.own.is_none();
-        let kept = self.kept.as_ref().filter(|_| is_alone && !held.is_empty());
-        self.waits = kept.map(|kept| {
-            let charter = kept.charter();
+        let pinned = self
+            .pinned
+            .as_ref()
+            .filter(|_| is_alone && !held.is_empty());
+        self.waits = pinned.map(|pinned| {
+            let charter = pinned.charter();
             format!(
                 "waits a minute for the members of charter {charter}, as others hold another one"
             )
@@ -228,13 +234,13 @@ impl Known {
         match outcome {
             Ok(served) => {
                 info!(member = %served.remote.member, "a member serves this client");
-                self.choice.connected(rt::now(), peer);
+                self.selection.connected(rt::now(), peer);
                 self.refusals.clear();
                 self.served = Some(served);
             }
             Err(why) => {
                 debug!(peer = %peer.short(), %why, "a member does not serve this client");
-                self.choice.failed(rt::now(), peer, rt::jitter);
+                self.selection.failed(rt::now(), peer, rt::jitter);
                 if let Unserved::Refused(why) = why {
                     self.refusals.insert(peer, why);
                 }
@@ -246,7 +252,7 @@ impl Known {
     fn lost(&mut self) {
         if let Some(gone) = self.served.take() {
             let peer = gone.remote.member.peer;
-            self.choice.failed(rt::now(), peer, rt::jitter);
+            self.selection.failed(rt::now(), peer, rt::jitter);
         }
     }
 
@@ -282,13 +288,13 @@ impl Connector {
     /// Keeps the client connected until this future is dropped.
     pub(crate) async fn run(self) {
         let connector = Arc::new(self);
-        let mut known = Known::default();
+        let mut known = ConnectorState::default();
         let mut dials = Dials::new();
         let mut catalog = connector.peer_table.catalogs();
         let mut groups = connector.peer_table.group_changes();
         loop {
             groups.mark_unchanged();
-            let kept_until = known.keep(rt::now());
+            let pinned_until = known.update_pin(rt::now());
             let local_member = connector.peer_table.local_member(&connector.shared.id());
             let mut serving = local_member
                 .as_ref()
@@ -303,12 +309,12 @@ impl Connector {
                 .refusals
                 .retain(|peer, _| members.contains(peer) || own == Some(*peer));
             let current = known.served.as_ref().map(Served::current);
-            let decision = known.choice.decide(rt::now(), members, own, current);
-            connector.show(&known);
+            let decision = known.selection.decide(rt::now(), members, own, current);
+            connector.publish_status(&known);
             let until = match decision {
                 Decision::Wait(until) => until,
                 Decision::Connect(peer) => {
-                    known.choice.dials(rt::now(), peer);
+                    known.selection.dials(rt::now(), peer);
                     dials.push(connector.clone().dial(peer, local_member));
                     continue;
                 }
@@ -337,7 +343,7 @@ impl Connector {
                     }
                 }
                 () = own_changed(serving.as_mut()) => {}
-                () = wait_until(until.into_iter().chain(kept_until).min()) => {}
+                () = wait_until(until.into_iter().chain(pinned_until).min()) => {}
             }
         }
     }
@@ -371,10 +377,10 @@ impl Connector {
             let refusal = own.and_then(|local_member| self.refuse(local_member));
             return match refusal {
                 Some(why) => Err(Unserved::Refused(why)),
-                None => Ok(self.serve_here(gateway)),
+                None => Ok(self.connect_local(gateway)),
             };
         }
-        let connected = rt::timeout(CONNECT_TIMEOUT, self.connect_there(peer)).await;
+        let connected = rt::timeout(CONNECT_TIMEOUT, self.connect_peer(peer)).await;
         connected.unwrap_or_else(|_| Err(Unserved::Away("it does not answer".into())))
     }
 
@@ -387,39 +393,39 @@ impl Connector {
         self.version.compare(program, fingerprint).err()
     }
 
-    fn serve_here(&self, gateway: Gateway) -> Served {
+    fn connect_local(&self, gateway: Gateway) -> Served {
         let tasks = self.tasks.child();
         let (mut standings, gateway) = (gateway.standings(), Arc::new(gateway));
-        let (told, standing) = watch::channel(None);
+        let (status_tx, standing) = watch::channel(None);
         let now = standings.last().clone();
         let serving = gateway.clone();
         tasks.spawn(async move {
-            let tell = async {
+            let forward_status = async {
                 while let Some(now) = standings.next().await {
-                    told.send_replace(Some(now));
+                    status_tx.send_replace(Some(now));
                 }
                 Ok(())
             };
-            drop(serving.while_served(tell).await);
+            drop(serving.while_served(forward_status).await);
         });
         let (charter_id, member) = (gateway.replica().charter_id(), gateway.replica().me());
         self.served(
             (charter_id, member),
-            MemberRoute::Here(gateway),
+            MemberRoute::Local(gateway),
             standing,
             now,
             tasks,
         )
     }
 
-    async fn connect_there(&self, peer: PeerId) -> Result<Served, Unserved> {
+    async fn connect_peer(&self, peer: PeerId) -> Result<Served, Unserved> {
         let group = self.shared.id();
         let opened = self
             .peer_table
             .open_to(peer, &Header::Client { group })
             .await;
-        let (line, halves) = opened.map_err(|error| Unserved::away(&error))?;
-        let admitted = line.admissions.admit(group, &self.tickets);
+        let (peer_connection, halves) = opened.map_err(|error| Unserved::away(&error))?;
+        let admitted = peer_connection.admissions.admit(group, &self.tickets);
         admitted.map_err(|why| match why {
             NotAdmitted::Unknown => Unserved::Away("it is not in the catalog any more".into()),
             NotAdmitted::Denied(denial) => Unserved::Away(format!("it has {denial}")),
@@ -427,7 +433,7 @@ impl Connector {
         let mut link = Link::<Hello, Welcome>::resume(halves, MAX_GREETING);
         let hello = Hello {
             version: self.version.clone(),
-            proof: line.proof_as(&self.key, End::Client, group),
+            proof: peer_connection.proof_as(&self.key, End::Client, group),
         };
         let sent = link.tx.send(&hello).await;
         sent.map_err(|error| Unserved::away(&error))?;
@@ -440,7 +446,9 @@ impl Connector {
                 standing,
                 proof,
             }) => {
-                if proof != line.proof_as(&self.key, End::Member, group) || member.peer != peer {
+                if proof != peer_connection.proof_as(&self.key, End::Member, group)
+                    || member.peer != peer
+                {
                     return Err(Unserved::Refused(Refusal::Key));
                 }
                 (charter_id, member, *standing)
@@ -451,25 +459,29 @@ impl Connector {
             }
         };
         let tasks = self.tasks.child();
-        let (told, standing) = watch::channel(None);
-        let forwarding = LeaderClient::start(link.into_halves(), told, &tasks);
-        tasks.spawn(watch_over(forwarding.clone(), line, tasks.clone()));
-        let way = MemberRoute::There(forwarding);
-        Ok(self.served((charter_id, member), way, standing, now, tasks))
+        let (status_tx, standing) = watch::channel(None);
+        let forwarding = LeaderClient::start(link.into_halves(), status_tx, &tasks);
+        tasks.spawn(detect_silence(
+            forwarding.clone(),
+            peer_connection,
+            tasks.clone(),
+        ));
+        let route = MemberRoute::Peer(forwarding);
+        Ok(self.served((charter_id, member), route, standing, now, tasks))
     }
 
     fn served(
         &self,
         (charter_id, member): (CharterId, MemberId),
-        way: MemberRoute,
+        route: MemberRoute,
         standing: watch::Receiver<Option<GroupStatusUpdate>>,
         now: GroupStatusUpdate,
         tasks: Tasks,
     ) -> Served {
-        let remote = Remote {
+        let remote = ViaMember {
             charter_id,
             member,
-            way,
+            route,
             progress: self.shared.progress().clone(),
         };
         Served {
@@ -482,7 +494,7 @@ impl Connector {
     }
 
     /// Publishes the status and the route to the handles.
-    fn show(&self, known: &Known) {
+    fn publish_status(&self, known: &ConnectorState) {
         let served = known.served.as_ref();
         let usable = served.filter(|served| served.now.leader.is_some());
         if usable.is_none() {
@@ -525,12 +537,12 @@ impl Connector {
 
 /// Disconnects from a member that is silent while requests are pending. The connection to a dead
 /// node would take seconds to time out.
-async fn watch_over(forwarding: LeaderClient, line: PeerConnection, tasks: Tasks) {
+async fn detect_silence(forwarding: LeaderClient, peer_connection: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
         rt::sleep(WATCH).await;
-        let rtt = line.connection.rtt().unwrap_or_default();
+        let rtt = peer_connection.connection.rtt().unwrap_or_default();
         let silence = SILENCE.max(rtt.saturating_mul(4));
-        if !forwarding.is_idle() && rt::timeout(silence, line.flush()).await.is_err() {
+        if !forwarding.is_idle() && rt::timeout(silence, peer_connection.flush()).await.is_err() {
             debug!("a member is silent");
             break;
         }
@@ -563,7 +575,7 @@ async fn wait_until(until: Option<Instant>) {
     }
 }
 
-impl fmt::Debug for Remote {
+impl fmt::Debug for ViaMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Remote")
             .field("epoch", &self.charter_id)

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_tries_the_charter_that_most_nodes_hold_first() {
+    async fn most_held_charter_is_tried_first() {
         let charter_id = |n| CharterId::from_bytes([n; 16]);
         let holders = [(1, 1), (2, 5), (3, 2), (4, 5)].map(|(n, held)| (peer(n), charter_id(held)));
         let members = ordered(holders.into()).into_iter().map(|(peer, _)| peer);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn everybody_is_tried_before_anybody_is_tried_again() {
+    async fn all_members_are_tried_before_any_retry() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2), peer(3)];
         let mut now = rt::now();
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_leader_is_preferred_and_left_alone_for_longer_each_time_it_fails() {
+    async fn leader_is_preferred_with_growing_backoff() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_its_time_is_not_waited_for() {
+    async fn slow_attempt_starts_next_in_parallel() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_without_a_leader_has_a_moment() {
+    async fn leaderless_member_gets_grace_period() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let now = rt::now();
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_own_node_comes_first_and_stays() {
+    async fn local_member_is_preferred_and_kept() {
         let mut choice = MemberSelection::default();
         let members = [peer(1), peer(2)];
         let (now, own) = (rt::now(), Some(peer(7)));

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_is_of_one_end_one_session_one_group_and_one_key() {
+    fn proof_binds_role_session_group_and_key() {
         let group = GroupId::from_name("g");
         let one = proof(&[1; 32], &[2; 32], End::Client, group);
         for other in [

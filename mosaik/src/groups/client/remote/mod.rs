@@ -20,5 +20,5 @@ pub(crate) mod message;
 mod pinned_charter;
 
 pub(crate) use connected::{Connected, close};
-pub(crate) use connector::{Connector, Remote};
+pub(crate) use connector::{Connector, ViaMember};
 pub(crate) use message::{Answer, Answered, End, GroupStatusUpdate, Unanswered, Version, proof};

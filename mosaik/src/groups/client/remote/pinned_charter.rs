@@ -36,12 +36,12 @@ impl PinnedCharter {
     }
 
     /// Records that the charter has a leader.
-    pub(crate) fn is_led(&mut self) {
+    pub(crate) fn on_leader(&mut self) {
         self.lost = None;
     }
 
     /// Records that the charter has no leader. Returns the time at which the pin expires.
-    pub(crate) fn is_lost(&mut self, now: Instant) -> Instant {
+    pub(crate) fn on_leader_lost(&mut self, now: Instant) -> Instant {
         *self.lost.get_or_insert(now) + KEEPS_CHARTER
     }
 
@@ -50,7 +50,7 @@ impl PinnedCharter {
     /// While any node holds the pinned charter, no other charter qualifies. Otherwise, the charters
     /// that its former holders now hold qualify too. If the pinned charter's log was in memory, the
     /// log is gone, and every later charter also qualifies.
-    pub(crate) fn fit(&mut self, held: &[(PeerId, CharterId)]) -> BTreeSet<CharterId> {
+    pub(crate) fn eligible(&mut self, held: &[(PeerId, CharterId)]) -> BTreeSet<CharterId> {
         let holds = held.iter().filter(|(_, charter)| *charter == self.charter);
         let holders: BTreeSet<PeerId> = holds.map(|(peer, _)| *peer).collect();
         if !holders.is_empty() {
@@ -79,18 +79,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_keeps_to_a_charter_without_a_leader_for_a_minute() {
-        let (began, mut kept) = (rt::now(), PinnedCharter::new(on_disk(5)));
+    async fn leaderless_charter_stays_pinned_for_a_minute() {
+        let (began, mut pinned) = (rt::now(), PinnedCharter::new(on_disk(5)));
         let until = began + KEEPS_CHARTER;
-        assert_eq!(kept.is_lost(began), until);
+        assert_eq!(pinned.on_leader_lost(began), until);
         let later = began + KEEPS_CHARTER / 2;
-        assert_eq!(kept.is_lost(later), until);
-        kept.is_led();
-        assert_eq!(kept.is_lost(later), later + KEEPS_CHARTER);
+        assert_eq!(pinned.on_leader_lost(later), until);
+        pinned.on_leader();
+        assert_eq!(pinned.on_leader_lost(later), later + KEEPS_CHARTER);
     }
 
     #[test]
-    fn only_a_successor_serves_while_no_node_holds_the_charter() {
+    fn unheld_charter_admits_only_successors() {
         let (old, young) = (on_disk(1), on_disk(9));
         let ours = on_disk(5);
         for (ours, expected) in [
@@ -98,16 +98,22 @@ mod tests {
             // An in-memory charter cannot come back.
             (ours.in_memory(), vec![ours.in_memory(), young]),
         ] {
-            let mut kept = PinnedCharter::new(ours);
+            let mut pinned = PinnedCharter::new(ours);
             let beside = [(peer(1), old), (peer(2), young)];
             let before = [beside[0], beside[1], (peer(3), ours), (peer(4), ours)];
-            assert_eq!(kept.fit(&before), [ours].into());
-            assert_eq!(kept.fit(&beside), expected.into_iter().collect());
+            assert_eq!(pinned.eligible(&before), [ours].into());
+            assert_eq!(pinned.eligible(&beside), expected.into_iter().collect());
             // A former holder now holds the charter under which the group was founded again.
             let next = on_disk(10);
             let after = [beside[0], (peer(4), next)];
-            assert!(kept.fit(&after).contains(&next) && !kept.fit(&after).contains(&old));
-            assert_eq!(kept.fit(&before), [ours].into(), "pinned charter is back");
+            assert!(
+                pinned.eligible(&after).contains(&next) && !pinned.eligible(&after).contains(&old)
+            );
+            assert_eq!(
+                pinned.eligible(&before),
+                [ours].into(),
+                "pinned charter is back"
+            );
         }
     }
 }

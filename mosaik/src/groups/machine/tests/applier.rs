@@ -37,7 +37,7 @@ fn charter(charter_id: CharterId) -> Box<Charter> {
 }
 
 #[test]
-fn a_batch_is_applied_once() {
+fn batch_is_applied_once() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let (a, b) = (session(0, 0), session(0, 1));
     let five = applied(&[Output::Number(5)]);
@@ -84,7 +84,7 @@ fn a_batch_is_applied_once() {
 }
 
 #[test]
-fn what_is_withdrawn_is_never_applied_unless_it_was() {
+fn withdraw_cancels_only_unapplied_batch() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let mut apply = |item| replica.apply(&journal.push(vec![item])).unwrap().remove(0);
     apply(open());
@@ -127,7 +127,7 @@ fn sessions_expire_by_uptime() {
 }
 
 #[test]
-fn a_superseded_state_does_not_change() {
+fn superseded_state_does_not_change() {
     let loser = |commands: &[Command]| {
         let (journal, mut replica) = (Journal::default(), fresh());
         let ours = Item::Verdict {
@@ -169,7 +169,7 @@ fn a_superseded_state_does_not_change() {
 }
 
 #[test]
-fn charter_ends_by_order_and_resumes_with_its_state() {
+fn ended_charter_resumes_with_its_state() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let winner = || charter(CharterId::from_bytes([1; 16]));
     let end = |empty| Item::End {
@@ -237,7 +237,7 @@ fn time_does_not_go_back() {
 }
 
 #[test]
-fn a_command_sees_the_same_on_every_replica() {
+fn context_is_identical_on_every_replica() {
     let journal = Journal::default();
     let other = PeerId::from_bytes([8; 32]);
     let items = vec![
@@ -266,7 +266,7 @@ fn a_command_sees_the_same_on_every_replica() {
 }
 
 #[test]
-fn what_is_not_known_stops_it() {
+fn undecodable_entry_stops_replica() {
     let unknown = |count, commands: &[u8]| {
         let items = vec![
             open(),
@@ -282,9 +282,9 @@ fn what_is_not_known_stops_it() {
     let add = wire::encode(&Add(1, 1)).unwrap();
     let mut trailing = add.clone();
     trailing.push(0);
-    let is_unknown = |halt: &FatalError| matches!(halt, FatalError::Unknown { index: 0, .. });
-    let is_malformed = |halt: &FatalError| matches!(halt, FatalError::Malformed { index: 0, .. });
-    let is_format = |halt: &FatalError| matches!(halt, FatalError::Format { index: 0, found: 2 });
+    let is_unknown = |fatal: &FatalError| matches!(fatal, FatalError::Unknown { index: 0, .. });
+    let is_malformed = |fatal: &FatalError| matches!(fatal, FatalError::Malformed { index: 0, .. });
+    let is_format = |fatal: &FatalError| matches!(fatal, FatalError::Format { index: 0, found: 2 });
     let good = unknown(1, &add);
     type Case<'a> = (&'a str, (u8, Bytes), &'a dyn Fn(&FatalError) -> bool);
     let table: [Case<'_>; 7] = [
@@ -303,9 +303,12 @@ fn what_is_not_known_stops_it() {
     for (name, (format, payload), expected) in table {
         let (journal, mut replica) = (Journal::default(), fresh());
         let record = journal.push_record(Kind::Commands { format }, payload);
-        let halt = replica.apply(&record).unwrap_err();
-        assert!(expected(&halt), "{name}: {halt}");
-        assert!(replica.apply(&record).is_err(), "{name}: the replica did not stop");
+        let fatal = replica.apply(&record).unwrap_err();
+        assert!(expected(&fatal), "{name}: {fatal}");
+        assert!(
+            replica.apply(&record).is_err(),
+            "{name}: the replica did not stop"
+        );
         assert_eq!(replica.tally().commands, 0, "{name}");
     }
     let record = Journal::default().push_record(Kind::Commands { format: 1 }, good.1);
@@ -322,13 +325,13 @@ fn entries_are_applied_in_order() {
     for (first, second) in [(0, 0), (1, 0), (0, 2), (1, 3)] {
         let mut replica = fresh();
         replica.apply(&records[first]).unwrap();
-        let halt = replica.apply(&records[second]).unwrap_err();
-        assert!(matches!(halt, FatalError::Order { .. }), "{halt}");
+        let fatal = replica.apply(&records[second]).unwrap_err();
+        assert!(matches!(fatal, FatalError::Order { .. }), "{fatal}");
     }
 }
 
 #[test]
-fn replicas_that_differ_find_out() {
+fn diverged_replica_is_detected() {
     let journal = Journal::default();
     let (mut leader, mut same, mut other) = (fresh(), fresh(), Replica::<1>::new());
     let check = |journal: &Journal, check| {
@@ -353,8 +356,8 @@ fn replicas_that_differ_find_out() {
     let record = check(&journal, Some(stamped));
     leader.apply(&record).unwrap();
     same.apply(&record).unwrap();
-    let halt = other.apply(&record).unwrap_err();
-    assert_eq!(halt, FatalError::Diverged { at: DIGEST_EVERY });
+    let fatal = other.apply(&record).unwrap_err();
+    assert_eq!(fatal, FatalError::Diverged { at: DIGEST_EVERY });
     // A check for an entry without a saved digest is ignored.
     let unknown = Check {
         at: 1,
@@ -364,61 +367,61 @@ fn replicas_that_differ_find_out() {
 }
 
 #[test]
-fn batches_and_queries_are_checked_on_their_own() {
-    let mut hosted = ErasedMachine::<Tally>::new();
+fn machine_validates_batches_and_queries() {
+    let mut erased = ErasedMachine::<Tally>::new();
     let add = wire::encode(&Add(1, 5)).unwrap();
-    assert_eq!(hosted.check(1, &add, &mut |_| ()), Ok(()));
+    assert_eq!(erased.check(1, &add, &mut |_| ()), Ok(()));
     assert!(matches!(
-        hosted.check(2, &add, &mut |_| ()),
+        erased.check(2, &add, &mut |_| ()),
         Err(CheckError::Unknown(_))
     ));
     assert!(matches!(
-        hosted.check(u32::MAX, &add, &mut |_| ()),
+        erased.check(u32::MAX, &add, &mut |_| ()),
         Err(CheckError::TooMany { .. })
     ));
     let record = Journal::default().push(vec![open(), batch(0, &[Add(1, 5)])]);
-    let mut applier = Applier::new(Box::new(hosted.clone()), CHARTER_ID, None).unwrap();
+    let mut applier = Applier::new(Box::new(erased.clone()), CHARTER_ID, None).unwrap();
     applier.apply(&record).unwrap();
-    let ask = |hosted: &ErasedMachine<Tally>, query| hosted.query(&wire::encode(&query).unwrap());
+    let ask = |erased: &ErasedMachine<Tally>, query| erased.query(&wire::encode(&query).unwrap());
     let five = wire::encode(&5u64).unwrap();
-    assert_eq!(ask(&hosted, Query::Sum(1)), Ok(five.clone()));
+    assert_eq!(ask(&erased, Query::Sum(1)), Ok(five.clone()));
     let message = "no answer".into();
     assert_eq!(
-        ask(&hosted, Query::Panic),
+        ask(&erased, Query::Panic),
         Err(QueryError::Panicked { message })
     );
-    assert!(matches!(hosted.query(&[9]), Err(QueryError::Unknown(_))));
+    assert!(matches!(erased.query(&[9]), Err(QueryError::Unknown(_))));
     // Queries do not change the state. A torn state answers no queries.
-    assert_eq!(ask(&hosted, Query::Sum(1)), Ok(five));
-    hosted.reset().unwrap();
-    assert_eq!(ask(&hosted, Query::Sum(1)), Err(QueryError::Restoring));
-    assert_eq!(hosted.local().read(Clone::clone), None);
-    hosted.mend();
-    assert_eq!(ask(&hosted, Query::Sum(1)), Ok(vec![0]));
+    assert_eq!(ask(&erased, Query::Sum(1)), Ok(five));
+    erased.reset().unwrap();
+    assert_eq!(ask(&erased, Query::Sum(1)), Err(QueryError::Restoring));
+    assert_eq!(erased.local().read(Clone::clone), None);
+    erased.mark_readable();
+    assert_eq!(ask(&erased, Query::Sum(1)), Ok(vec![0]));
 }
 
 proptest! {
     /// Any payload is either applied or stops the replica with an error.
     #[test]
-    fn no_bytes_panic_it(format in 0u8..3, bytes: Vec<u8>) {
+    fn arbitrary_payload_does_not_panic(format in 0u8..3, bytes: Vec<u8>) {
         let record = Journal::default().push_record(Kind::Commands { format }, bytes.into());
         drop(fresh().apply(&record));
     }
 
     #[test]
-    fn no_commands_panic_it(count in 0u32..4, commands: Vec<u8>) {
+    fn arbitrary_commands_do_not_panic(count in 0u32..4, commands: Vec<u8>) {
         let (journal, mut replica) = (Journal::default(), fresh());
         replica.apply(&journal.push(vec![open()])).unwrap();
         let item = Item::Commands { request: request(session(0, 0), 0, 0), count, commands: commands.into() };
         let record = journal.push(vec![item]);
         let applied = replica.applier.apply(&record);
-        let named = matches!(applied, Ok(_) | Err(ApplyError::Panicked { .. } | ApplyError::Halt(FatalError::Unknown { .. })));
+        let named = matches!(applied, Ok(_) | Err(ApplyError::Panicked { .. } | ApplyError::Fatal(FatalError::Unknown { .. })));
         prop_assert!(named, "{:?}", applied);
     }
 
     /// Snapshot content comes from a peer and may be invalid.
     #[test]
-    fn no_content_panics_it(bytes: Vec<u8>) {
+    fn arbitrary_snapshot_does_not_panic(bytes: Vec<u8>) {
         let mut replica = fresh();
         drop(replica.applier.restoring()(&bytes));
     }

@@ -5,7 +5,7 @@ use std::{io, path::Path};
 use futures::FutureExt as _;
 
 use super::{
-    snapshots::{Home, content, frozen, id, send},
+    snapshots::{StoreFixture, content, frozen, id, send},
     *,
 };
 use crate::{
@@ -19,12 +19,16 @@ const LEN: usize = 300_000;
 
 /// The snapshot and log indices that are known to be durable.
 #[derive(Debug, Default)]
-struct Known {
+struct DurableIndices {
     snapshot: Option<u64>,
     last: Option<u64>,
 }
 
-async fn append(home: &Home, range: Range<u64>, known: &mut Known) -> io::Result<()> {
+async fn append(
+    home: &StoreFixture,
+    range: Range<u64>,
+    known: &mut DurableIndices,
+) -> io::Result<()> {
     let record = |index| Record {
         id: id(index),
         kind: Kind::Blank,
@@ -39,7 +43,7 @@ async fn append(home: &Home, range: Range<u64>, known: &mut Known) -> io::Result
 }
 
 /// Creates and receives snapshots, both behind and ahead of the log.
-async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
+async fn live(home: &StoreFixture, known: &mut DurableIndices) -> io::Result<()> {
     let publish = async |index| {
         let snapshot = home.store.write(frozen(index, LEN)).await?;
         home.store.publish(&home.log, snapshot).await
@@ -67,11 +71,14 @@ async fn live(home: &Home, known: &mut Known) -> io::Result<()> {
 }
 
 /// Checks that all durable data survived and that no extra files remain.
-async fn check(home: &Home, known: &Known) {
+async fn check(home: &StoreFixture, known: &DurableIndices) {
     let (purged, last) = home.log.ends();
     let current = home.store.current();
     let held = current.as_ref().map(|held| held.header().last);
-    assert!(purged <= held, "purged entries are not covered by a snapshot");
+    assert!(
+        purged <= held,
+        "purged entries are not covered by a snapshot"
+    );
     assert!(held.map(|held| held.index) >= known.snapshot);
     assert!(last.map(|last| last.index) >= known.last);
     if let Some(current) = current {
@@ -99,7 +106,7 @@ enum Fault {
 /// Injects `fault` after `after` disk changes, then cuts the power. Returns whether the fault was
 /// triggered.
 async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
-    let mut known = Known::default();
+    let mut known = DurableIndices::default();
     // Create the database first. Faults during its creation are tested elsewhere.
     let tasks = Tasks::new(tracing::Span::none());
     let storage = Storage::open(DIR.as_ref(), &tasks).await.unwrap();
@@ -108,7 +115,7 @@ async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
         Fault::Cut => faults.cut_after = Some(after),
         Fault::Fail => faults.fail_after = Some((after, io::ErrorKind::StorageFull)),
     });
-    let struck = match Home::open(Some(DIR.as_ref())).await {
+    let struck = match StoreFixture::open(Some(DIR.as_ref())).await {
         Ok(home) => {
             let lived = live(&home, &mut known).await;
             machine.disk().crash();
@@ -126,9 +133,9 @@ async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
     machine
         .disk()
         .set_faults(|faults| faults.cut_after = Some(after % 7));
-    drop(Home::open(Some(DIR.as_ref())).await);
+    drop(StoreFixture::open(Some(DIR.as_ref())).await);
     machine.disk().crash();
-    let home = Home::open(Some(DIR.as_ref())).await.unwrap();
+    let home = StoreFixture::open(Some(DIR.as_ref())).await.unwrap();
     check(&home, &known).await;
     struck
 }
@@ -136,11 +143,11 @@ async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
 /// If the `publish` future is dropped, the log on disk may still point to the previous snapshot.
 #[test]
 #[ignore = "long"]
-fn a_publication_that_is_dropped_loses_no_snapshot() {
+fn cancelled_publish_loses_no_snapshot() {
     for (polls, after) in (0..6).flat_map(|polls| (0..30).map(move |after| (polls, after))) {
         simulated(polls * 100 + after, async |machine| {
-            let mut known = Known::default();
-            let home = Home::open(Some(DIR.as_ref())).await.unwrap();
+            let mut known = DurableIndices::default();
+            let home = StoreFixture::open(Some(DIR.as_ref())).await.unwrap();
             append(&home, 0..6, &mut known).await.unwrap();
             let first = home.store.write(frozen(2, LEN)).await.unwrap();
             home.store.publish(&home.log, first).await.unwrap();
@@ -166,16 +173,16 @@ fn a_publication_that_is_dropped_loses_no_snapshot() {
             drop(home.store.write(frozen(5, LEN)).await);
             machine.disk().crash();
             drop(home);
-            let home = Home::open(Some(DIR.as_ref())).await.unwrap();
+            let home = StoreFixture::open(Some(DIR.as_ref())).await.unwrap();
             check(&home, &known).await;
         });
     }
 }
 
 /// Prints the parameters of a run if it fails.
-struct Named(Fault, u64, u64);
+struct RunLabel(Fault, u64, u64);
 
-impl Drop for Named {
+impl Drop for RunLabel {
     #[expect(clippy::print_stderr, reason = "identifies the failed run")]
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -189,7 +196,7 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
     for seed in seeds {
         let mut after = 0;
         loop {
-            let _named = Named(fault, seed, after);
+            let _named = RunLabel(fault, seed, after);
             let seed = seed * 1000 + after;
             if !simulated(seed, async |machine| strike(&machine, fault, after).await) {
                 break;
@@ -202,12 +209,12 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
 
 #[test]
 #[ignore = "long"]
-fn a_power_cut_leaves_a_snapshot_whole() {
+fn power_cut_leaves_snapshot_intact() {
     at_every_change(Fault::Cut, 0..3);
 }
 
 #[test]
 #[ignore = "long"]
-fn a_full_disk_leaves_a_snapshot_whole() {
+fn full_disk_leaves_snapshot_intact() {
     at_every_change(Fault::Fail, 0..1);
 }

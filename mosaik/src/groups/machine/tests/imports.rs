@@ -2,7 +2,7 @@
 //! snapshot.
 
 use super::*;
-use crate::groups::machine::{ImportId, Step, Taken};
+use crate::groups::machine::{ImportId, ImportReply, Step};
 
 use Command::{Add, Panic};
 
@@ -39,7 +39,7 @@ fn state() -> Tally {
 }
 
 #[tokio::test]
-async fn it_is_there_at_one_entry_and_goes_on_from_there() {
+async fn import_is_atomic_and_survives_replay() {
     let journal = Journal::default();
     let mut replica = fresh();
     let steps = steps(&wire::encode(&state()).unwrap());
@@ -54,8 +54,10 @@ async fn it_is_there_at_one_entry_and_goes_on_from_there() {
         }
         let replies = replica.apply(&journal.push(vec![step])).unwrap();
         let expected = match n {
-            _ if n == last => Taken::Imported,
-            n => Taken::Upto((n as u64 * 7).min(wire::encode(&state()).unwrap().len() as u64)),
+            _ if n == last => ImportReply::Imported,
+            n => {
+                ImportReply::Upto((n as u64 * 7).min(wire::encode(&state()).unwrap().len() as u64))
+            }
         };
         assert_eq!(replies, [ItemReply::Import(expected)], "step {n}");
     }
@@ -90,12 +92,12 @@ async fn it_is_there_at_one_entry_and_goes_on_from_there() {
 }
 
 #[tokio::test]
-async fn what_is_no_state_changes_nothing() {
+async fn unreadable_import_changes_nothing() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let steps = steps(b"no state of this machine, of which more follows");
     let replies = replica.apply(&journal.push(steps)).unwrap();
     let last = replies.last().unwrap();
-    assert_eq!(last, &ItemReply::Import(Taken::Unreadable));
+    assert_eq!(last, &ItemReply::Import(ImportReply::Unreadable));
     assert_eq!(replica.tally(), Tally::default());
     assert!(!replica.applier.has_commands());
     let mut other = fresh();

@@ -224,10 +224,10 @@ impl<const SKEW: u64> Replica<SKEW> {
     }
 
     fn on(store: SnapshotStore) -> Self {
-        let hosted = ErasedMachine::<Tally<SKEW>>::new();
+        let erased = ErasedMachine::<Tally<SKEW>>::new();
         Self {
-            local: hosted.local(),
-            applier: Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap(),
+            local: erased.local(),
+            applier: Applier::new(Box::new(erased), CHARTER_ID, None).unwrap(),
             store,
         }
     }
@@ -237,7 +237,7 @@ impl<const SKEW: u64> Replica<SKEW> {
         self.applier
             .apply(record)
             .map_err(|interrupted| match interrupted {
-                ApplyError::Halt(halt) => halt,
+                ApplyError::Fatal(fatal) => fatal,
                 ApplyError::Panicked { index } => panic!("entry {index} panicked"),
             })
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::groups::{
     machine::{
         application::MAX_OUTPUT,
-        entry::{MAX_APART, Outputs},
+        entry::{MAX_CALLS_OUTPUT, Outputs},
         erased_machine::MAX_MESSAGE,
     },
     snapshot::format::Snapshot,
@@ -46,7 +46,7 @@ async fn others(journal: &Journal, from: Option<Snapshot>) -> Vec<Replica> {
 }
 
 #[tokio::test]
-async fn one_item_is_undone_and_the_others_are_not() {
+async fn only_panicked_item_is_undone() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let entries = [
         (vec![open()], vec![ItemReply::Opened(session(0, 0))]),
@@ -122,7 +122,7 @@ fn first(outputs: &[Output]) -> ItemReply {
 }
 
 #[tokio::test]
-async fn of_calls_that_share_an_item_those_before_a_panic_are_applied() {
+async fn independent_calls_before_panic_are_applied() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let number = Output::Number;
     let items = vec![
@@ -149,9 +149,9 @@ async fn of_calls_that_share_an_item_those_before_a_panic_are_applied() {
 }
 
 #[test]
-fn calls_that_share_an_item_return_so_much_and_one_more() {
+fn independent_calls_stop_at_output_limit() {
     let (journal, mut replica) = (Journal::default(), fresh());
-    let third = u32::try_from(MAX_APART / 3).unwrap();
+    let third = u32::try_from(MAX_CALLS_OUTPUT / 3).unwrap();
     // Nearly the maximum output of a single call.
     let most = u32::try_from(MAX_OUTPUT - 100).unwrap();
     let items = vec![
@@ -168,7 +168,7 @@ fn calls_that_share_an_item_return_so_much_and_one_more() {
 }
 
 #[tokio::test]
-async fn a_copy_of_what_panicked_gets_the_panic() {
+async fn duplicate_of_panicked_item_returns_panic() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let session = session(0, 0);
     let item = || commands_of(request(session, 0, 0), &[panic("no")]);
@@ -180,7 +180,7 @@ async fn a_copy_of_what_panicked_gets_the_panic() {
 /// The item is the first to be replayed, and an earlier command of its batch has already produced
 /// output.
 #[tokio::test]
-async fn what_is_kept_of_a_panic_is_the_panic_alone() {
+async fn cached_panic_reply_has_no_partial_output() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let session = session(0, 0);
     let opening = journal.push(vec![open()]);
@@ -201,7 +201,7 @@ async fn what_is_kept_of_a_panic_is_the_panic_alone() {
 /// checkpoint.
 #[tokio::test]
 #[ignore = "long"]
-async fn snapshots_are_gone_back_to() {
+async fn undo_restores_from_snapshot() {
     let entry = |n: u64| {
         let item = match n % 4 {
             0 => vec![batch(n, &[panic("now and then")])],
@@ -228,7 +228,7 @@ async fn snapshots_are_gone_back_to() {
 }
 
 #[tokio::test]
-async fn what_panics_only_while_others_are_undone_is_undone_too() {
+async fn panic_during_replay_is_undone() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let entries = [
         vec![open()],
@@ -259,7 +259,7 @@ async fn what_panics_only_while_others_are_undone_is_undone_too() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_answered_counts_as_a_panic() {
+async fn unencodable_output_counts_as_panic() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let half = u32::try_from(MAX_OUTPUT / 2).unwrap();
     let long = "é".repeat(MAX_MESSAGE);
@@ -284,7 +284,7 @@ async fn what_cannot_be_answered_counts_as_a_panic() {
 }
 
 #[tokio::test]
-async fn messages_may_differ() {
+async fn panic_message_does_not_affect_digest() {
     let (journal, mut one, mut other) = (Journal::default(), fresh(), Replica::<1>::new());
     journal.push(vec![open(), batch(0, &[panic("no")])]);
     one.catch_up(&journal).await;
@@ -316,7 +316,11 @@ impl<'a> Watched<'a> {
 
 impl Records for Watched<'_> {
     async fn read(&self, range: Range<u64>) -> Result<Vec<Record>, FatalError> {
-        assert_eq!(self.local.read(Clone::clone), None, "a torn state is readable");
+        assert_eq!(
+            self.local.read(Clone::clone),
+            None,
+            "a torn state is readable"
+        );
         let first = range.start.max(self.purged.load(Ordering::Relaxed));
         let records = self.journal.read(first..range.end).await?;
         self.read.fetch_add(records.len() as u64, Ordering::Relaxed);
@@ -325,7 +329,7 @@ impl Records for Watched<'_> {
 }
 
 #[tokio::test]
-async fn nobody_reads_a_state_that_is_being_restored() {
+async fn state_is_hidden_during_restore() {
     let (journal, mut replica) = (Journal::default(), fresh());
     replica
         .apply_any(&journal.push(vec![open()]), &journal)
@@ -339,7 +343,7 @@ async fn nobody_reads_a_state_that_is_being_restored() {
 
 /// Entries before the previous panic are not replayed again.
 #[tokio::test]
-async fn the_next_panic_costs_what_came_since() {
+async fn later_panic_replays_from_checkpoint() {
     let (journal, mut replica) = (Journal::default(), fresh());
     let log = Watched::new(&journal, &replica);
     let mut read = Vec::new();
@@ -357,7 +361,7 @@ async fn the_next_panic_costs_what_came_since() {
 }
 
 #[tokio::test]
-async fn entries_that_are_gone_are_in_a_snapshot_or_missed() {
+async fn undo_over_purged_entries_needs_snapshot() {
     let (journal, mut replica) = (Journal::default(), fresh());
     for n in 0..4 {
         let items = vec![if n == 0 {

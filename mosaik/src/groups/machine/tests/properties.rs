@@ -106,7 +106,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn replicas_are_the_model(steps in prop::collection::vec(step(), 0..24)) {
+    fn replica_matches_model(steps in prop::collection::vec(step(), 0..24)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(live(steps))?;
     }

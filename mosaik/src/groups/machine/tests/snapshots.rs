@@ -20,14 +20,14 @@ use crate::{
 };
 
 /// A snapshot store with its log. Clones of the log use the same storage.
-pub(super) struct Home {
+pub(super) struct StoreFixture {
     pub(super) store: SnapshotStore,
     pub(super) log: GroupLog,
     dir: Option<PathBuf>,
     storage: Storage,
 }
 
-impl Home {
+impl StoreFixture {
     /// Uses memory if `dir` is `None`.
     pub(super) async fn open(dir: Option<&Path>) -> io::Result<Self> {
         let tasks = Tasks::new(tracing::Span::none());
@@ -111,8 +111,8 @@ const SIZES: [usize; 6] = [1, 300, CHUNK - 1, CHUNK, CHUNK + 1, 3 * CHUNK + 7];
 
 /// Sends snapshots from memory to a store, installs them, and sends them back.
 async fn travel(dir: Option<&Path>) {
-    let memory = Home::open(None).await.unwrap();
-    let mut home = Home::open(dir).await.unwrap();
+    let memory = StoreFixture::open(None).await.unwrap();
+    let mut home = StoreFixture::open(dir).await.unwrap();
     for (index, len) in (1..).zip(SIZES) {
         let there = memory.write(index, len).await;
         let here = send(&there, &home.store).await.unwrap();
@@ -127,7 +127,7 @@ async fn travel(dir: Option<&Path>) {
         if dir.is_some() {
             home.storage.close().await;
             drop(home);
-            home = Home::open(dir).await.unwrap();
+            home = StoreFixture::open(dir).await.unwrap();
             assert_eq!(home.files().len(), 1);
         }
         let current = home.store.current().unwrap();
@@ -138,24 +138,24 @@ async fn travel(dir: Option<&Path>) {
 }
 
 #[tokio::test]
-async fn they_travel_through_memory() {
+async fn snapshot_round_trips_in_memory() {
     travel(None).await;
 }
 
 #[tokio::test]
-async fn they_travel_through_files() {
+async fn snapshot_round_trips_in_files() {
     let dir = tempfile::tempdir().unwrap();
     travel(Some(dir.path())).await;
 }
 
 #[test]
-fn they_travel_through_a_simulated_disk() {
+fn snapshot_round_trips_on_simulated_disk() {
     simulated(1, async |_| travel(Some(Path::new("d"))).await);
 }
 
 /// Publishes a snapshot of `len` bytes in `dir`. Also returns the file's path and content.
-async fn with_snapshot(dir: &Path, len: usize) -> (Home, PathBuf, Vec<u8>) {
-    let home = Home::open(Some(dir)).await.unwrap();
+async fn with_snapshot(dir: &Path, len: usize) -> (StoreFixture, PathBuf, Vec<u8>) {
+    let home = StoreFixture::open(Some(dir)).await.unwrap();
     let snapshot = home.write(5, len).await;
     home.store.publish(&home.log, snapshot).await.unwrap();
     let file = home.files().remove(0);
@@ -164,7 +164,7 @@ async fn with_snapshot(dir: &Path, len: usize) -> (Home, PathBuf, Vec<u8>) {
 }
 
 /// Returns the error from opening the store, if any, and checks that it names the file.
-async fn refusal(home: &Home, file: &Path) -> Option<OpenError> {
+async fn refusal(home: &StoreFixture, file: &Path) -> Option<OpenError> {
     let error = SnapshotStore::open(file.parent().unwrap(), CHARTER_ID, &home.log).await;
     let error = error.err()?;
     assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
@@ -174,7 +174,7 @@ async fn refusal(home: &Home, file: &Path) -> Option<OpenError> {
 }
 
 #[tokio::test]
-async fn a_file_that_was_altered_anywhere_is_refused() {
+async fn corrupted_file_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (home, file, bytes) = with_snapshot(dir.path(), 70).await;
     assert!(refusal(&home, &file).await.is_none());
@@ -201,7 +201,7 @@ async fn a_file_that_was_altered_anywhere_is_refused() {
 }
 
 #[tokio::test]
-async fn a_chunk_that_is_altered_later_is_not_sent() {
+async fn chunk_corrupted_after_open_is_not_sent() {
     let dir = tempfile::tempdir().unwrap();
     let (home, file, mut bytes) = with_snapshot(dir.path(), CHUNK + 5).await;
     let current = home.store.current().unwrap();
@@ -216,8 +216,8 @@ async fn a_chunk_that_is_altered_later_is_not_sent() {
 }
 
 #[tokio::test]
-async fn only_headers_that_can_be_are_taken() {
-    let home = Home::open(None).await.unwrap();
+async fn invalid_headers_are_refused() {
+    let home = StoreFixture::open(None).await.unwrap();
     let good = home.write(5, CHUNK + 1).await.header().clone();
     type Change = fn(&mut Header);
     let table: [(&str, Change); 10] = [
@@ -259,8 +259,8 @@ async fn begin(store: &SnapshotStore, snapshot: &Snapshot) -> Receiving {
 
 async fn resume(dir: Option<&Path>) {
     let (there, home) = (
-        Home::open(None).await.unwrap(),
-        Home::open(dir).await.unwrap(),
+        StoreFixture::open(None).await.unwrap(),
+        StoreFixture::open(dir).await.unwrap(),
     );
     let (first, second) = (
         there.write(5, 3 * CHUNK).await,
@@ -318,22 +318,22 @@ async fn resume(dir: Option<&Path>) {
 }
 
 #[tokio::test]
-async fn receiving_is_gone_on_with_in_memory() {
+async fn transfer_resumes_in_memory() {
     resume(None).await;
 }
 
 #[tokio::test]
-async fn receiving_is_gone_on_with_in_files() {
+async fn transfer_resumes_in_files() {
     let dir = tempfile::tempdir().unwrap();
     resume(Some(dir.path())).await;
 }
 
 async fn replace(dir: Option<&Path>) {
-    let home = Home::open(dir).await.unwrap();
+    let home = StoreFixture::open(dir).await.unwrap();
     let (old, new) = (home.write(5, 300).await, home.write(9, 300).await);
     let current = home.store.publish(&home.log, new.clone()).await.unwrap();
     assert_eq!(current.header(), new.header());
-    let note = home.log.state().notes[&SNAPSHOT_KEY].clone();
+    let note = home.log.state().metadata[&SNAPSHOT_KEY].clone();
     assert_eq!(
         home.log.ends(),
         (None, None),
@@ -346,14 +346,14 @@ async fn replace(dir: Option<&Path>) {
         let current = home.store.install(&home.log, late).await.unwrap();
         assert_eq!(current.header(), new.header());
         assert_eq!(home.store.current().unwrap().header(), new.header());
-        assert_eq!(home.log.state().notes[&SNAPSHOT_KEY], note);
+        assert_eq!(home.log.state().metadata[&SNAPSHOT_KEY], note);
     }
     // A snapshot in use stays readable after a newer snapshot is published.
     let newest = home.write(12, 300).await;
     home.store.publish(&home.log, newest).await.unwrap();
     drop(current);
     assert_eq!(new.content().await.unwrap(), content(9, 300));
-    assert_ne!(home.log.state().notes[&SNAPSHOT_KEY], note);
+    assert_ne!(home.log.state().metadata[&SNAPSHOT_KEY], note);
     drop(new);
     drop(home.write(13, 1).await);
     home.write(14, 1).await;
@@ -363,18 +363,18 @@ async fn replace(dir: Option<&Path>) {
 }
 
 #[tokio::test]
-async fn an_older_one_never_replaces_a_newer_one_in_memory() {
+async fn older_snapshot_is_ignored_in_memory() {
     replace(None).await;
 }
 
 #[tokio::test]
-async fn an_older_one_never_replaces_a_newer_one_in_files() {
+async fn older_snapshot_is_ignored_in_files() {
     let dir = tempfile::tempdir().unwrap();
     replace(Some(dir.path())).await;
 }
 
 #[tokio::test]
-async fn what_is_left_over_is_removed() {
+async fn open_removes_stale_files() {
     let dir = tempfile::tempdir().unwrap();
     let (home, file, _) = with_snapshot(dir.path(), 70).await;
     let neighbour = format!("{}.0.snapshot", GroupId::from_name("h"));
@@ -404,7 +404,7 @@ async fn what_is_left_over_is_removed() {
 }
 
 #[tokio::test]
-async fn installing_one_leaves_of_the_log_what_follows_it() {
+async fn install_keeps_matching_log_suffix() {
     let record = |term, index| Record {
         id: LogId { term, index },
         kind: Kind::Blank,
@@ -417,7 +417,7 @@ async fn installing_one_leaves_of_the_log_what_follows_it() {
         (0, Some(4), false),
         (0, None, false),
     ] {
-        let home = Home::open(None).await.unwrap();
+        let home = StoreFixture::open(None).await.unwrap();
         let records = (0..10).map(|index| record(term, index)).collect();
         home.log.write(vec![Op::Append(records)]).await.unwrap();
         if let Some(index) = committed {
@@ -435,9 +435,9 @@ async fn installing_one_leaves_of_the_log_what_follows_it() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_encoded_is_an_error() {
+async fn encoding_failure_is_reported() {
     for dir in [None, Some(tempfile::tempdir().unwrap())] {
-        let home = Home::open(dir.as_ref().map(|dir| dir.path()))
+        let home = StoreFixture::open(dir.as_ref().map(|dir| dir.path()))
             .await
             .unwrap();
         let failing = StateImage {

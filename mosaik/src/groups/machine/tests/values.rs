@@ -68,15 +68,15 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
         wire::write(side, rules, &mut bytes).map(|()| bytes)
     };
     let sides = [Side::Buy, Side::Sell, Side::Cancel];
-    let mut hosted = ErasedMachine::<Sides>::with(rules.clone());
+    let mut erased = ErasedMachine::<Sides>::with(rules.clone());
     for side in &sides {
         let (command, mut output) = (encode(side).unwrap(), Vec::new());
-        let applied = hosted.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
+        let applied = erased.apply(&Ctx::example(), 1, &command, &mut output, &mut |_| (), None);
         applied.unwrap();
         assert_eq!(wire::decode(&output), Ok(side.clone()));
     }
     let mut snapshot = Vec::new();
-    hosted.snapshot()(&mut snapshot).unwrap();
+    erased.snapshot()(&mut snapshot).unwrap();
     let mut restored = ErasedMachine::<Sides>::with(rules.clone());
     restored.restore()(&snapshot).unwrap();
     let answer = restored.query(&encode(&Side::Cancel).unwrap()).unwrap();
@@ -87,8 +87,8 @@ fn outputs_snapshots_and_answers_hold_sent_values() {
 
 /// Applies `sides` and returns the metadata, which includes the reply digests.
 fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
-    let hosted = ErasedMachine::<Sides>::with(rules.clone());
-    let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
+    let erased = ErasedMachine::<Sides>::with(rules.clone());
+    let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let request = |sequence| request(session(0, 0), sequence, sequence);
     let (count, commands) = (sides.len() as u32, bytes::Bytes::copy_from_slice(sides));
@@ -97,12 +97,12 @@ fn digests(rules: &Arc<Rules>, sides: &[u8]) -> State {
         count,
         commands: commands.clone(),
     };
-    let apart = Item::Calls {
+    let independent = Item::Calls {
         request: request(1),
         count,
         commands,
     };
-    for item in [open(), together, apart] {
+    for item in [open(), together, independent] {
         applier.apply(&journal.push(vec![item])).unwrap();
     }
     let mut content = Vec::new();
@@ -127,8 +127,8 @@ fn answers_are_compared_in_released_encoding() {
 
 /// Applies the same batch twice and returns the replies and the metadata.
 fn repeated(rules: &Arc<Rules>) -> (Vec<ItemReply>, State) {
-    let hosted = ErasedMachine::<Sides>::with(rules.clone());
-    let mut applier = Applier::new(Box::new(hosted), CHARTER_ID, None).unwrap();
+    let erased = ErasedMachine::<Sides>::with(rules.clone());
+    let mut applier = Applier::new(Box::new(erased), CHARTER_ID, None).unwrap();
     let journal = Journal::default();
     let item = Item::Commands {
         request: request(session(0, 0), 0, 0),
@@ -188,46 +188,46 @@ impl StateMachine for Timer {
 #[test]
 fn command_with_unsendable_answer_is_applied() {
     let (program, _) = Program::of::<Timer>().unwrap();
-    let mut hosted = ErasedMachine::<Timer>::with(program.rules().clone());
-    let mut apply = |commands: &[u8], apart: Option<&mut IndependentCalls>| {
+    let mut erased = ErasedMachine::<Timer>::with(program.rules().clone());
+    let mut apply = |commands: &[u8], independent: Option<&mut IndependentCalls>| {
         let (count, mut output) = (commands.len() as u32, Vec::new());
         let ctx = Ctx::example();
-        let applied = hosted.apply(&ctx, count, commands, &mut output, &mut |_| (), apart);
+        let applied = erased.apply(&ctx, count, commands, &mut output, &mut |_| (), independent);
         applied.unwrap();
-        let released = hosted.released().map(|released| released.bytes);
+        let released = erased.released().map(|released| released.bytes);
         (output, released)
     };
     assert_eq!(apply(&[3], None), (vec![3, 0], None));
     // All outputs of the batch are dropped. Otherwise they would be matched to the wrong commands.
     assert_eq!(apply(&[3, 0, 5], None), (vec![], Some(vec![3, 0, 5, 0])));
-    let mut apart = IndependentCalls {
+    let mut independent = IndependentCalls {
         most: 3,
         ends: Vec::new(),
     };
-    let (output, released) = apply(&[3, 0, 5], Some(&mut apart));
+    let (output, released) = apply(&[3, 0, 5], Some(&mut independent));
     assert_eq!(
         (output, released),
         (vec![3, 0, 5, 0], Some(vec![3, 0, 5, 0]))
     );
-    assert_eq!(apart.ends, [2, 2, 4]);
-    assert!(matches!(hosted.query(&[0]), Err(QueryError::Answer(_))));
+    assert_eq!(independent.ends, [2, 2, 4]);
+    assert!(matches!(erased.query(&[0]), Err(QueryError::Answer(_))));
 }
 
 #[test]
-fn state_that_cannot_be_encoded_says_why() {
+fn unencodable_state_reports_cause() {
     let mut rules = Rules::default();
     rules.add_read_back(number(type_name::<Vec<Side>>()), |_, _| {
         Err(Unwritable::new("a field is left out".into()))
     });
-    let hosted = ErasedMachine::<Sides>::with(Arc::new(rules));
-    let error = hosted.snapshot()(&mut Vec::new()).unwrap_err();
+    let erased = ErasedMachine::<Sides>::with(Arc::new(rules));
+    let error = erased.snapshot()(&mut Vec::new()).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     assert!(error.get_ref().unwrap().is::<Unencodable>());
     assert!(error.to_string().contains("a field is left out"), "{error}");
 }
 
 #[test]
-fn values_behind_one_without_a_schema_are_read_back() {
+fn values_after_untraceable_type_are_read_back() {
     /// Rejects every sample, so it cannot be traced.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "String")]
@@ -263,7 +263,7 @@ fn values_behind_one_without_a_schema_are_read_back() {
 }
 
 #[test]
-fn command_read_as_another_type_is_refused_by_the_caller() {
+fn caller_refuses_command_that_would_be_misread() {
     #[derive(Serialize, Deserialize)]
     #[serde(from = "Raw")]
     struct Order {

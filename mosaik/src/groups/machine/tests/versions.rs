@@ -92,7 +92,7 @@ fn knows(names: &[&str]) -> Vec<u64> {
 }
 
 #[test]
-fn programs_of_two_versions_have_one_layout_and_each_says_what_it_knows() {
+fn versions_share_layout_and_announce_methods() {
     let (one, print_one) = Program::of::<Sum<1>>().unwrap();
     let (two, print_two) = Program::of::<Sum<2>>().unwrap();
     assert_eq!(print_one, print_two);
@@ -115,7 +115,7 @@ fn programs_of_two_versions_have_one_layout_and_each_says_what_it_knows() {
 }
 
 #[test]
-fn a_version_that_does_not_know_a_command_stops_and_says_so() {
+fn unknown_command_stops_old_version() {
     let journal = Journal::default();
     let records = [
         journal.push(vec![open(), calls(0, &[("add", 5)])]),
@@ -128,11 +128,11 @@ fn a_version_that_does_not_know_a_command_stops_and_says_so() {
         assert_eq!(applier.used().missing_in(&knows(&["add"])), None);
     }
     new.apply(&records[1]).unwrap();
-    let Err(ApplyError::Halt(halt)) = old.apply(&records[1]) else {
+    let Err(ApplyError::Fatal(fatal)) = old.apply(&records[1]) else {
         panic!("the old version did not stop");
     };
-    assert!(matches!(halt, FatalError::Unknown { .. }), "{halt:?}");
-    let text = halt.to_string();
+    assert!(matches!(fatal, FatalError::Unknown { .. }), "{fatal:?}");
+    let text = fatal.to_string();
     let number = format!("{:016x}", number("take"));
     for part in ["update this member", &number] {
         assert!(text.contains(part), "`{part}` is not in: {text}");
@@ -142,7 +142,7 @@ fn a_version_that_does_not_know_a_command_stops_and_says_so() {
 }
 
 #[test]
-fn what_was_used_is_remembered_in_snapshots_and_where_it_panicked() {
+fn used_commands_survive_snapshot_and_panic() {
     let journal = Journal::default();
     let records = [
         journal.push(vec![open(), calls(0, &[("add", 5)])]),

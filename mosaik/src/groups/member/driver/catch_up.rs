@@ -28,11 +28,11 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Catches up with each charter that a member joins, and again after each loss of the leader.
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
-    asked: Option<Asked>,
+    asked: Option<CatchUpRequest>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct CatchUpRequest {
     /// Which member joined which charter.
     joined: (CharterId, MemberId),
     /// The number of entries committed at the time of the request. Set once they are applied.
@@ -40,7 +40,7 @@ struct Asked {
     tasks: Tasks,
 }
 
-impl Drop for Asked {
+impl Drop for CatchUpRequest {
     fn drop(&mut self) {
         self.tasks.cancel();
     }
@@ -77,9 +77,9 @@ impl CatchUp {
 
     fn ask(&mut self, joined: (CharterId, MemberId), shared: &Arc<GroupInner>, tasks: &Tasks) {
         let tasks = tasks.child();
-        let (told, committed) = watch::channel(None);
-        tasks.spawn(ask(shared.clone(), told));
-        self.asked = Some(Asked {
+        let (committed_tx, committed) = watch::channel(None);
+        tasks.spawn(ask(shared.clone(), committed_tx));
+        self.asked = Some(CatchUpRequest {
             joined,
             committed,
             tasks,
@@ -107,7 +107,7 @@ impl CatchUp {
 
 /// Requests the commit index, with retries. Publishes the entry count once this replica has applied
 /// that far.
-async fn ask(shared: Arc<GroupInner>, told: watch::Sender<Option<u64>>) {
+async fn ask(shared: Arc<GroupInner>, committed_tx: watch::Sender<Option<u64>>) {
     let count = loop {
         match ClientSession::catch_up(&shared).await {
             Ok(count) => break count,
@@ -123,7 +123,7 @@ async fn ask(shared: Arc<GroupInner>, told: watch::Sender<Option<u64>>) {
         }
         rt::sleep(rt::jitter(RETRY)).await;
     };
-    told.send_replace(Some(count));
+    committed_tx.send_replace(Some(count));
 }
 
 #[cfg(test)]
@@ -135,26 +135,26 @@ mod tests {
 
     fn catching_up(committed: Option<u64>) -> (CatchUp, watch::Sender<Option<u64>>) {
         let tasks = Tasks::new(tracing::Span::none());
-        let (told, receiver) = watch::channel(committed);
+        let (committed_tx, receiver) = watch::channel(committed);
         let member = MemberId {
             peer: PeerId::from_bytes([1; 32]),
             boot: 1,
         };
-        let asked = Asked {
+        let asked = CatchUpRequest {
             joined: (CharterId::from_bytes([1; 16]), member),
             committed: receiver,
             tasks,
         };
-        (CatchUp { asked: Some(asked) }, told)
+        (CatchUp { asked: Some(asked) }, committed_tx)
     }
 
     #[tokio::test]
-    async fn replica_is_caught_up_once_it_applied_what_was_committed() {
+    async fn replica_is_caught_up_at_commit_index() {
         assert!(!CatchUp::default().is_done(Some(7)), "nothing was joined");
-        let (mut catch_up, told) = catching_up(None);
+        let (mut catch_up, committed_tx) = catching_up(None);
         assert!(!catch_up.is_done(Some(7)), "no answer yet");
         assert!(catch_up.changed().now_or_never().is_none());
-        told.send_replace(Some(8));
+        committed_tx.send_replace(Some(8));
         assert!(catch_up.changed().now_or_never().is_some());
         for (applied, expected) in [
             (None, false),
@@ -165,7 +165,7 @@ mod tests {
             assert_eq!(catch_up.is_done(applied), expected, "{applied:?}");
         }
         // If the group has committed nothing, the replica is caught up at once.
-        told.send_replace(Some(0));
+        committed_tx.send_replace(Some(0));
         assert!(catch_up.is_done(None));
     }
 
@@ -175,7 +175,7 @@ mod tests {
         let shared = GroupInner::new("g", PeerId::from_bytes([1; 32]), Vec::new(), &tasks);
         // With a superseded charter, catching up completes without a leader.
         shared.end(CloseReason::Superseded);
-        let (mut catch_up, _told) = catching_up(Some(8));
+        let (mut catch_up, _committed_tx) = catching_up(Some(8));
         let joined = catch_up.asked.as_ref().unwrap().joined;
         catch_up.begin(joined, &shared, &tasks);
         assert!(catch_up.is_done(Some(7)) && !catch_up.is_done(Some(6)));

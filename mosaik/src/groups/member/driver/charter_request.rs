@@ -5,14 +5,14 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::{
-    run::{Driver, Ending},
+    run::{Driver, DriverExit},
     running::Running,
     split_brain::SplitBrain,
 };
 use crate::groups::{
     api::error::CharterError,
     machine::Item,
-    member::charter_requests::{CharterRequest, Ordered},
+    member::charter_requests::{CharterRequest, QueuedRequest},
 };
 
 /// How long a charter must lack a quorum before a member may discard its replica. Much longer than
@@ -20,7 +20,7 @@ use crate::groups::{
 const GIVES_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// The immediate action for an admin request.
-enum Outcome {
+enum RequestAction {
     /// Commit this item, then reply to the operator.
     Commits(Item),
     /// Discard this member's replica.
@@ -30,29 +30,29 @@ enum Outcome {
 }
 
 impl Driver {
-    pub(crate) async fn obey(&mut self) -> Result<(), Ending> {
-        while !self.conflicts.is_settling()
+    pub(crate) async fn handle_charter_requests(&mut self) -> Result<(), DriverExit> {
+        while !self.conflicts.is_committing()
             && let Some(ordered) = self.parts.shared.charter_orders().next()
         {
             let outcome = self.judge(&ordered);
-            let Ordered {
+            let QueuedRequest {
                 order,
                 charter,
                 operator,
             } = ordered;
             let done = match outcome {
-                Outcome::Commits(item) => {
+                RequestAction::Commits(item) => {
                     warn!(%charter, ?order, "proposing an operator's charter request");
                     self.commit(item, Some(operator));
                     continue;
                 }
-                Outcome::GivesUp => {
+                RequestAction::GivesUp => {
                     warn!(%charter, "discarding the replica at an operator's request");
                     self.conflicts = SplitBrain::default();
                     self.replace_boot(None).await?;
                     Ok(())
                 }
-                Outcome::Done(done) => done,
+                RequestAction::Done(done) => done,
             };
             // An operator that has disconnected can check the group's status later.
             let _ = operator.send(done);
@@ -60,8 +60,8 @@ impl Driver {
         Ok(())
     }
 
-    fn judge(&self, ordered: &Ordered) -> Outcome {
-        let refuse = |why| Outcome::Done(Err(why));
+    fn judge(&self, ordered: &QueuedRequest) -> RequestAction {
+        let refuse = |why| RequestAction::Done(Err(why));
         let running = self.running.as_ref();
         let runs = |running: &&Running| {
             running.charter().charter_id == ordered.charter && running.raft().is_some()
@@ -73,10 +73,10 @@ impl Driver {
         let ended = machine.superseded.is_some();
         let lacks_quorum = running.lacks_quorum_for();
         let item = match ordered.order {
-            CharterRequest::End if ended => return Outcome::Done(Ok(())),
-            CharterRequest::Resume if !ended => return Outcome::Done(Ok(())),
+            CharterRequest::End if ended => return RequestAction::Done(Ok(())),
+            CharterRequest::Resume if !ended => return RequestAction::Done(Ok(())),
             CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
-                return Outcome::GivesUp;
+                return RequestAction::GivesUp;
             }
             // The other members may be electing a leader.
             CharterRequest::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
@@ -88,16 +88,14 @@ impl Driver {
                 None => return refuse(CharterError::NoOther),
             },
             CharterRequest::Resume
-                if self
-                    .gives_way_to(ordered.charter, machine.commands)
-                    .is_some() =>
+                if self.yields_to(ordered.charter, machine.commands).is_some() =>
             {
                 return refuse(CharterError::EndsAgain);
             }
             CharterRequest::Resume => Item::Resume,
         };
         if self.leads() {
-            Outcome::Commits(item)
+            RequestAction::Commits(item)
         } else {
             let leader = self.leader().map(|leader| leader.peer);
             refuse(CharterError::NotLeader { leader })

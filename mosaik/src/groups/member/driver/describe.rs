@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// A replica that has caught up stays online while it lags by fewer entries than this.
-const NEARLY: u64 = 1024;
+const MAX_ONLINE_LAG: u64 = 1024;
 
 impl Driver {
     /// Publishes the group's status if it has changed.
@@ -50,11 +50,11 @@ impl Driver {
         let status = GroupStatus {
             me: Some(me),
             phase: self.phase(membership.as_ref()),
-            online: unavailable.is_none() && is_caught_up && behind < NEARLY && !superseded,
+            online: unavailable.is_none() && is_caught_up && behind < MAX_ONLINE_LAG && !superseded,
             leader,
             term: self.term(),
             unavailable,
-            behind: if is_caught_up && behind < NEARLY {
+            behind: if is_caught_up && behind < MAX_ONLINE_LAG {
                 0
             } else {
                 behind
@@ -75,7 +75,7 @@ impl Driver {
             unfenced: peers(self.recovery.unfenced()),
             rebuilds: self.all_rebuilds,
             rollbacks: self.rollbacks.clone(),
-            resting: self.is_resting(),
+            resting: self.is_quiesced(),
             clock: self.clock_trouble(),
             full: self
                 .running

@@ -37,7 +37,7 @@ impl Driver {
             let alone = !others;
             if listed && !alone && self.announced.is_some() {
                 let group = self.local_member.group();
-                self.parts.peer_table.tell_all(
+                self.parts.peer_table.broadcast(
                     group,
                     &Control::Leaving {
                         group,
@@ -64,7 +64,7 @@ impl Driver {
     }
 
     /// Notifies the peers that this member is gone. Raft must already be stopped.
-    pub(crate) async fn say_goodbye(&mut self, known: Option<(LastMembership, LogId)>) {
+    pub(crate) async fn announce_departure(&mut self, known: Option<(LastMembership, LogId)>) {
         let last_membership = match known {
             Some((known, last)) if !self.parts.settled.durable => {
                 self.last_membership(known, last).await
@@ -72,17 +72,17 @@ impl Driver {
             _ => None,
         };
         let group = self.local_member.group();
-        let farewell = match *self.parts.stop.borrow() {
+        let leave_reason = match *self.parts.stop.borrow() {
             Stop::Leave => LeaveReason::Left,
             Stop::No | Stop::Shutdown => LeaveReason::Shutdown,
         };
         let goodbye = Control::Absent {
             group,
             boot: self.local_member.me().boot,
-            farewell: Some(farewell),
+            leave_reason: Some(leave_reason),
             last_membership,
         };
-        self.parts.peer_table.tell_all(group, &goodbye);
+        self.parts.peer_table.broadcast(group, &goodbye);
     }
 
     /// Finds the last membership in the log, given that `known` is the last membership up to entry

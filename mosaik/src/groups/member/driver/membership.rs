@@ -96,24 +96,27 @@ impl MembershipChanges {
             self.last_hand_over = None;
         } else if self.members != members {
             self.members = members.clone();
-            self.hear(membership::Input::Members(members));
+            self.update_detector(membership::Input::Members(members));
         }
         for (member, at) in &status.heard {
             let at = self.millis(*at);
-            self.hear(membership::Input::Heard {
+            self.update_detector(membership::Input::Acked {
                 member: *member,
                 at,
             });
         }
         // A sole voter needs no confirmation.
-        if let Some(at) = status.confirmed.or(membership.one_votes().then_some(now)) {
+        if let Some(at) = status
+            .confirmed
+            .or(membership.has_single_voter().then_some(now))
+        {
             let at = self.millis(at);
-            self.hear(membership::Input::Confirmed { at });
+            self.update_detector(membership::Input::Confirmed { at });
         }
         true
     }
 
-    fn hear(&mut self, input: membership::Input) {
+    fn update_detector(&mut self, input: membership::Input) {
         if let Some(silence) = &mut self.silence {
             silence.handle(input);
         }
@@ -130,7 +133,7 @@ impl MembershipChanges {
 impl Driver {
     /// If this member leads, plans and starts the next membership change.
     pub(crate) fn plan(&mut self) {
-        if self.is_resting() {
+        if self.is_quiesced() {
             // The membership needed no change when the group quiesced, and nothing has happened
             // since.
             return;
@@ -208,12 +211,12 @@ impl Driver {
         let peer_table = self.local_member.peer_table().into_iter();
         let peer_table = peer_table
             .filter(|peer_session| members.contains(&peer_session.member) || !apart(peer_session));
-        let bonded: BTreeMap<MemberId, _> = peer_table
+        let connected: BTreeMap<MemberId, _> = peer_table
             .map(|peer_session| (peer_session.member, peer_session))
             .collect();
-        for member in members.iter().chain(bonded.keys()) {
-            let peer_session = bonded.get(member);
-            let (lost, death, left) = self.local_member.fate(member);
+        for member in members.iter().chain(connected.keys()) {
+            let peer_session = connected.get(member);
+            let (lost, death, left) = self.local_member.departure(member);
             let silent_for = match silence {
                 Some(silence) if members.contains(member) => silence.silent_for(member),
                 _ => lost.map_or(Duration::ZERO, |at| rt::now().duration_since(at)),
@@ -232,7 +235,7 @@ impl Driver {
                 leaving: left,
                 preference: peer_session
                     .map_or(Preference::Neutral, |peer_session| peer_session.preference),
-                program: programs.get(member).copied().unwrap_or(Program::Unheard),
+                program: programs.get(member).copied().unwrap_or(Program::NoResponse),
             };
             facts.insert(*member, known);
         }
@@ -288,14 +291,14 @@ impl Driver {
         // quorum.
         if quorum(&view.membership, &self.live()).reached() {
             for (member, line) in self.local_member.went_back() {
-                line.tell(removed(member));
+                line.send(removed(member));
             }
         }
         for peer_session in self.local_member.peer_table() {
             if peer_session.announces() == Some(charter_id)
                 && !members.contains(&peer_session.member)
             {
-                peer_session.line.tell(removed(peer_session.member));
+                peer_session.line.send(removed(peer_session.member));
             }
         }
     }

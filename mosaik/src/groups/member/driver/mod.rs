@@ -22,4 +22,4 @@ mod timing;
 mod types;
 mod versions;
 
-pub(crate) use run::{Driver, Ending, MakeMachine, Parts, Stop};
+pub(crate) use run::{Driver, DriverExit, DriverParts, MakeMachine, Stop};

@@ -25,7 +25,7 @@ use crate::{
 
 /// Idle heartbeats before a group quiesces when many groups are awake. The first heartbeat carries
 /// the commit index, and the second covers followers that missed it.
-const SOON: u32 = 2;
+const MIN_IDLE_HEARTBEATS: u32 = 2;
 
 /// The quiesce state of a replica that runs Raft.
 pub(in crate::groups) struct QuiesceState {
@@ -56,8 +56,8 @@ impl QuiesceState {
         }
     }
 
-    pub(crate) fn rests(&self) -> bool {
-        self.quiesce.rests()
+    pub(crate) fn is_quiesced(&self) -> bool {
+        self.quiesce.is_quiesced()
     }
 
     /// The time by which the protocol must be polled again.
@@ -68,20 +68,20 @@ impl QuiesceState {
 
     /// Updates the node's count of awake groups, and adapts the idle timeout to that count.
     fn count(&mut self, peer_table: &PeerTable) {
-        if self.rests() {
+        if self.is_quiesced() {
             self.awake = None;
             return;
         }
         let awake = self
             .awake
             .get_or_insert_with(|| peer_table.awake(self.heartbeat));
-        let soon = self.heartbeat.saturating_mul(SOON);
+        let soon = self.heartbeat.saturating_mul(MIN_IDLE_HEARTBEATS);
         let after = if awake.is_one_of_many() {
             self.after.min(soon)
         } else {
             self.after
         };
-        self.quiesce.rest_after(after);
+        self.quiesce.set_idle_time(after);
     }
 
     fn now(&self) -> u64 {
@@ -94,30 +94,35 @@ impl Driver {
     pub(crate) fn rest(&mut self) {
         let stops = *self.parts.stop.borrow() != Stop::No;
         let node = self.running.as_ref().and_then(|r| r.replica().node());
-        if self.is_resting() && (stops || node.is_some_and(Node::is_awake)) {
-            self.stir();
+        if self.is_quiesced() && (stops || node.is_some_and(Node::is_awake)) {
+            self.wake();
         } else {
-            self.quiesce(Event::Look);
+            self.quiesce(Event::Poll);
         }
     }
 
     /// Whether the group is quiesced, as far as this member knows.
-    pub(crate) fn is_resting(&self) -> bool {
+    pub(crate) fn is_quiesced(&self) -> bool {
         let running = self.running.as_ref();
-        running.is_some_and(|running| running.rest().rests())
+        running.is_some_and(|running| running.rest().is_quiesced())
     }
 
-    pub(crate) fn stir(&mut self) {
-        self.quiesce(Event::Stirred);
+    pub(crate) fn wake(&mut self) {
+        self.quiesce(Event::Activity);
     }
 
-    pub(crate) fn told_of_rest(&mut self, charter_id: CharterId, from: MemberId, message: Message) {
+    pub(crate) fn on_quiesce_message(
+        &mut self,
+        charter_id: CharterId,
+        from: MemberId,
+        message: Message,
+    ) {
         let ours = self
             .running
             .as_ref()
             .map(|running| running.charter().charter_id);
         if ours == Some(charter_id) {
-            self.quiesce(Event::Said(from, message));
+            self.quiesce(Event::Received(from, message));
         }
     }
 
@@ -134,14 +139,16 @@ impl Driver {
         let Some(running) = &mut self.running else {
             return;
         };
-        let rest = running.rest_mut();
+        let rest = running.quiesce_mut();
         let now = rest.now();
         let outputs = rest.quiesce.handle(now, &facts, event);
         rest.count(&self.parts.peer_table);
         for output in outputs {
             match output {
-                Output::Tell(member, message) => self.tell_of_rest(&replica, member, message),
-                Output::Still => {
+                Output::Send(member, message) => {
+                    self.send_quiesce_message(&replica, member, message)
+                }
+                Output::Pause => {
                     debug!("quiescing");
                     node.rest();
                 }
@@ -152,7 +159,7 @@ impl Driver {
                 Output::Run => node.run(),
             }
         }
-        self.show();
+        self.update_node_heartbeats();
     }
 
     fn facts(&self, status: &Status, node: &Node) -> Facts {
@@ -192,9 +199,9 @@ impl Driver {
             && others.iter().all(holds)
     }
 
-    fn tell_of_rest(&self, replica: &Arc<Replica>, to: MemberId, message: Message) {
+    fn send_quiesce_message(&self, replica: &Arc<Replica>, to: MemberId, message: Message) {
         if let Some(peer_session) = self.local_member.peer_session(&to) {
-            peer_session.line.tell(Control::Quiesce {
+            peer_session.line.send(Control::Quiesce {
                 group: self.local_member.group(),
                 charter_id: replica.charter_id(),
                 from: replica.me().boot,
@@ -205,12 +212,12 @@ impl Driver {
     }
 
     /// Updates the node heartbeats that replace Raft heartbeats while the group is quiesced.
-    fn show(&mut self) {
+    fn update_node_heartbeats(&mut self) {
         let Some(running) = &mut self.running else {
             return;
         };
         let timing = self.measured.timing(running.charter());
-        let rest = running.rest_mut();
+        let rest = running.quiesce_mut();
         let watch = rest.quiesce.watch();
         if watch == rest.watch {
             return;
@@ -218,11 +225,17 @@ impl Driver {
         let (min, max) = (timing.election_min, timing.election_max);
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
             local_member: self.local_member.clone(),
-            peers: watch.show.iter().map(|member| member.peer).collect(),
+            peers: watch
+                .show
+                .iter()
+                .map(|member| member.peer)
+                .collect(),
             every: timing.heartbeat,
             // Match the time that a follower waits before it campaigns: the leader lease plus an
             // election timeout.
-            limit: watch.hear.then(|| max + min + rt::jitter(max - min)),
+            limit: watch
+                .wake_on_silence
+                .then(|| max + min + rt::jitter(max - min)),
             since: rt::now(),
         });
         rest.watch = watch;

@@ -20,7 +20,7 @@ pub(crate) enum QuorumContact {
 impl QuorumContact {
     /// Returns the updated state. `known` is the quorum duration that other members claim, from
     /// which a restarted member continues counting.
-    pub(crate) fn look(self, now: Instant, reached: bool, known: Duration) -> Self {
+    pub(crate) fn refresh(self, now: Instant, reached: bool, known: Duration) -> Self {
         match (reached, self) {
             (false, Self::No(_)) => self,
             (false, Self::Yes(..)) => Self::No(now),
@@ -58,31 +58,31 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn restarted_member_goes_on_from_what_the_others_saw() {
+    async fn restarted_member_adopts_claimed_duration() {
         let began = rt::now();
         let started = QuorumContact::No(began);
         // Without claims from other members, counting starts now.
-        let alone = started.look(began, true, Duration::ZERO);
+        let alone = started.refresh(began, true, Duration::ZERO);
         assert_eq!(alone.duration(), JUST_NOW);
-        let alone = alone.look(began + MINUTE, true, Duration::ZERO);
+        let alone = alone.refresh(began + MINUTE, true, Duration::ZERO);
         assert_eq!(alone.duration(), MINUTE + JUST_NOW);
         // Another member claims more, then restarts as well, and claims less.
-        let told = alone.look(began + MINUTE, true, DAY);
-        assert_eq!(told.duration(), DAY);
-        let told = told.look(began + 2 * MINUTE, true, MINUTE);
-        assert_eq!(told.duration(), DAY + MINUTE);
+        let adopted = alone.refresh(began + MINUTE, true, DAY);
+        assert_eq!(adopted.duration(), DAY);
+        let adopted = adopted.refresh(began + 2 * MINUTE, true, MINUTE);
+        assert_eq!(adopted.duration(), DAY + MINUTE);
     }
 
     #[tokio::test]
-    async fn lack_of_a_quorum_lasts_from_its_loss_on() {
+    async fn missing_quorum_is_timed_from_loss() {
         let began = rt::now();
-        let served = QuorumContact::No(began).look(began, true, DAY);
+        let served = QuorumContact::No(began).refresh(began, true, DAY);
         assert_eq!(served.lacking(began + MINUTE), None);
-        let lost = served.look(began + MINUTE, false, DAY);
-        let lost = lost.look(began + 2 * MINUTE, false, DAY);
+        let lost = served.refresh(began + MINUTE, false, DAY);
+        let lost = lost.refresh(began + 2 * MINUTE, false, DAY);
         assert_eq!(lost.duration(), Duration::ZERO);
         assert_eq!(lost.lacking(began + 3 * MINUTE), Some(2 * MINUTE));
-        let back = lost.look(began + 3 * MINUTE, true, Duration::ZERO);
+        let back = lost.refresh(began + 3 * MINUTE, true, Duration::ZERO);
         assert_eq!(back.duration(), JUST_NOW);
     }
 }

@@ -26,7 +26,7 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
-    run::{Driver, Ending, founding_note, new_charter_id},
+    run::{Driver, DriverExit, founding_note, new_charter_id},
     split_brain::SplitBrain,
 };
 use crate::{
@@ -39,7 +39,7 @@ use crate::{
                 message::{Binding, Input, Record},
                 verdict::Rival,
             },
-            membership::{Loss, Membership, Options, Replica, Waiting, quorum, refound},
+            membership::{Loss, Membership, Options, RecoveryBlocked, Replica, quorum, refound},
         },
         storage::{GroupState, Op, log_metadata},
     },
@@ -64,7 +64,7 @@ const NAMED_FOR: Duration = Duration::from_secs(2);
 /// The driver's state for recovery from a lost quorum.
 #[derive(Debug, Default)]
 pub(in crate::groups) struct Recovery {
-    loss: Option<Lasting>,
+    loss: Option<OngoingLoss>,
     bound: Option<Bound>,
     /// The last report sent, and its time.
     reported: Option<(Instant, Report)>,
@@ -77,7 +77,7 @@ pub(in crate::groups) struct Recovery {
 
 /// An ongoing loss of quorum.
 #[derive(Debug)]
-struct Lasting {
+struct OngoingLoss {
     charter_id: CharterId,
     since: Instant,
     /// The named founder, and when it was first named.
@@ -88,7 +88,7 @@ struct Lasting {
 
 /// A charter that may take over from the charter that lost its quorum.
 #[derive(Debug, PartialEq, Eq)]
-enum Known {
+enum Successor {
     /// No known charter prevents this member from founding.
     None,
     /// This descendant replaces the local replica.
@@ -104,7 +104,7 @@ enum Known {
 /// Raft is stopped, so that another member can found.
 #[derive(Debug)]
 struct Bound {
-    lost: Lost,
+    lost: LostCharter,
     founder: MemberId,
     unfenced: BTreeSet<MemberId>,
     since: Instant,
@@ -112,7 +112,7 @@ struct Bound {
 
 /// A charter without a quorum, and this member's replica of it.
 #[derive(Clone, Debug)]
-struct Lost {
+struct LostCharter {
     charter: Charter,
     membership: Membership,
     replica: Replica,
@@ -120,7 +120,7 @@ struct Lost {
 
 /// The next recovery step.
 #[derive(Debug)]
-struct Step {
+struct RecoveryStep {
     /// The member that may found now.
     names: Option<MemberId>,
     /// The reason to wait. If `None`, this member founds or stops for the founder now.
@@ -131,7 +131,7 @@ impl Recovery {
     /// Restores the persisted part of the state after a restart.
     pub(super) fn restore(state: &GroupState) -> Self {
         Self {
-            yielded: log_metadata::yielded(&state.notes),
+            yielded: log_metadata::yielded(&state.metadata),
             ..Self::default()
         }
     }
@@ -190,12 +190,12 @@ impl Recovery {
     }
 
     /// Returns the ongoing loss of this charter, recording a new loss if there is none.
-    fn lasting(&mut self, charter_id: CharterId) -> &mut Lasting {
+    fn lasting(&mut self, charter_id: CharterId) -> &mut OngoingLoss {
         let lasting = self
             .loss
             .take()
             .filter(|loss| loss.charter_id == charter_id);
-        self.loss.insert(lasting.unwrap_or_else(|| Lasting {
+        self.loss.insert(lasting.unwrap_or_else(|| OngoingLoss {
             charter_id,
             since: rt::now(),
             names: None,
@@ -204,7 +204,7 @@ impl Recovery {
     }
 
     /// Records the named founder and returns how long it has been unchanged.
-    fn name(&mut self, lost: &Lost, names: Option<MemberId>) -> Duration {
+    fn name(&mut self, lost: &LostCharter, names: Option<MemberId>) -> Duration {
         let now = rt::now();
         let lasting = self.lasting(lost.charter.charter_id);
         let before = lasting.names.filter(|(name, _)| Some(*name) == names);
@@ -231,7 +231,7 @@ impl Recovery {
 
 impl Driver {
     /// Advances recovery if the quorum is lost.
-    pub(super) async fn recover(&mut self) -> Result<(), Ending> {
+    pub(super) async fn recover(&mut self) -> Result<(), DriverExit> {
         if self.recovery.is_bound() {
             return self.stay_bound().await;
         }
@@ -256,17 +256,19 @@ impl Driver {
         let reports = self.reports(&lost);
         let loss = self.loss(&lost, since, &reports);
         let step = match self.known(&lost.charter, &loss, stopped_for) {
-            Known::None => self.step(&lost, &loss, &reports),
-            Known::Joins(descendant) => return self.give_up(*descendant, loss.unfenced()).await,
-            Known::Waits(waits) => Step {
+            Successor::None => self.step(&lost, &loss, &reports),
+            Successor::Joins(descendant) => {
+                return self.give_up(*descendant, loss.unfenced()).await;
+            }
+            Successor::Waits(waits) => RecoveryStep {
                 names: None,
                 waits: Some(waits),
             },
-            Known::Yields(other) => {
+            Successor::Yields(other) => {
                 self.recovery.postpone();
                 self.remember_yield(Some((lost.charter.charter_id, other)))
                     .await?;
-                Step {
+                RecoveryStep {
                     names: None,
                     waits: Some(self.why_yields(lost.charter.charter_id, other)),
                 }
@@ -317,7 +319,7 @@ impl Driver {
     }
 
     /// Describes the charter that lost its quorum, or returns why recovery does not apply.
-    fn lost(&self) -> Result<Lost, RecoverError> {
+    fn lost(&self) -> Result<LostCharter, RecoverError> {
         let running = self.running.as_ref().ok_or(RecoverError::NotMember)?;
         let charter = running.charter();
         let status = running.raft().ok_or(RecoverError::NotMember)?;
@@ -343,7 +345,7 @@ impl Driver {
             durable,
             writer: true,
         };
-        Ok(Lost {
+        Ok(LostCharter {
             charter: charter.clone(),
             membership,
             replica,
@@ -351,7 +353,7 @@ impl Driver {
     }
 
     /// Returns the valid reports of the charter's other connected members.
-    fn reports(&self, lost: &Lost) -> BTreeMap<MemberId, Report> {
+    fn reports(&self, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
         let (now, members) = (rt::now(), lost.membership.members());
         let peer_table = self.local_member.peer_table();
         let reports = peer_table.iter().filter_map(|peer_session| {
@@ -364,7 +366,12 @@ impl Driver {
         reports.collect()
     }
 
-    fn loss(&self, lost: &Lost, since: Instant, reports: &BTreeMap<MemberId, Report>) -> Loss {
+    fn loss(
+        &self,
+        lost: &LostCharter,
+        since: Instant,
+        reports: &BTreeMap<MemberId, Report>,
+    ) -> Loss {
         let durable = lost.charter.terms.durable;
         let others = reports.iter().map(|(member, report)| {
             let replica = Replica {
@@ -376,7 +383,7 @@ impl Driver {
             (*member, replica)
         });
         let voters = lost.membership.configs().flatten();
-        let dead = voters.filter_map(|voter| Some((*voter, self.local_member.fate(voter).1?)));
+        let dead = voters.filter_map(|voter| Some((*voter, self.local_member.departure(voter).1?)));
         let dead: BTreeMap<MemberId, _> = dead.collect();
         let last_membership = |(member, _): (&MemberId, _)| {
             let last_membership = self.local_member.last_membership(member)?;
@@ -402,9 +409,14 @@ impl Driver {
     }
 
     /// Decides which member may found, and whether this member must act now.
-    fn step(&self, lost: &Lost, loss: &Loss, reports: &BTreeMap<MemberId, Report>) -> Step {
+    fn step(
+        &self,
+        lost: &LostCharter,
+        loss: &Loss,
+        reports: &BTreeMap<MemberId, Report>,
+    ) -> RecoveryStep {
         let me = self.local_member.me();
-        let wait = |names, waits| Step {
+        let wait = |names, waits| RecoveryStep {
             names,
             waits: Some(waits),
         };
@@ -413,7 +425,7 @@ impl Driver {
             Err(waiting) => {
                 // Defer to the member that knows a later membership.
                 let judge = match waiting {
-                    Waiting::LaterMembership { member, .. } => reports.get(&member),
+                    RecoveryBlocked::LaterMembership { member, .. } => reports.get(&member),
                     _ => None,
                 };
                 match judge.and_then(|judge| judge.names) {
@@ -436,13 +448,13 @@ impl Driver {
             let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
             match list(unbound.map(|(member, _)| member)) {
                 Some(list) => wait(Some(me), format!("these are to stop first: {list}")),
-                None => Step {
+                None => RecoveryStep {
                     names: Some(me),
                     waits: None,
                 },
             }
         } else if reports.get(&founder).is_some_and(ready) {
-            Step {
+            RecoveryStep {
                 names: Some(founder),
                 waits: None,
             }
@@ -455,7 +467,7 @@ impl Driver {
     }
 
     /// Sends this member's log position and intent to the other members.
-    fn report(&mut self, lost: &Lost, names: Option<MemberId>, bound: bool) {
+    fn report(&mut self, lost: &LostCharter, names: Option<MemberId>, bound: bool) {
         let (me, group, now) = (self.local_member.me(), self.local_member.group(), rt::now());
         let report = Report {
             charter_id: lost.charter.charter_id,
@@ -476,7 +488,7 @@ impl Driver {
         let members = lost.membership.members();
         for peer_session in self.local_member.peer_table() {
             if members.contains(&peer_session.member) {
-                peer_session.line.tell(Control::Survivor {
+                peer_session.line.send(Control::Survivor {
                     group,
                     from: me.boot,
                     to: peer_session.member.boot,
@@ -489,10 +501,10 @@ impl Driver {
     /// Stops Raft, so that `founder` can found.
     async fn bind(
         &mut self,
-        lost: Lost,
+        lost: LostCharter,
         founder: MemberId,
         unfenced: BTreeSet<MemberId>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), DriverExit> {
         self.stop_running().await;
         let (purged, last) = self.log.ends();
         if last.or(purged) != Some(lost.replica.last) {
@@ -512,7 +524,7 @@ impl Driver {
     }
 
     /// Waits for the descendant. Restarts Raft if no descendant appears in time.
-    async fn stay_bound(&mut self) -> Result<(), Ending> {
+    async fn stay_bound(&mut self) -> Result<(), DriverExit> {
         let Some(bound) = &self.recovery.bound else {
             return Ok(());
         };
@@ -538,33 +550,33 @@ impl Driver {
     /// If the group recovers after a timeout, this member joins a reachable descendant once it
     /// could found one itself. An unreachable descendant is then ignored, like the unreachable
     /// voters.
-    fn known(&self, of: &Charter, loss: &Loss, stopped_for: Option<MemberId>) -> Known {
+    fn known(&self, of: &Charter, loss: &Loss, stopped_for: Option<MemberId>) -> Successor {
         let any = loss.operator || loss.is_timed_out();
         if let Some(descendant) = self.descendant(of, stopped_for, any) {
-            return Known::Joins(Box::new(descendant));
+            return Successor::Joins(Box::new(descendant));
         }
         if !loss.operator && !self.is_unattended() {
             let durable = self.parts.settled.durable;
             let other = self.conflicts.prevails(of.charter_id, durable);
             let other = other.map(|other| other.charter.charter_id);
             if let Some(other) = other.or(self.recovery.yielded_to(of.charter_id)) {
-                return Known::Yields(other);
+                return Successor::Yields(other);
             }
         }
         let mut descendants = self.conflicts.descendants(of.charter_id);
         let counts =
             |c: &&Charter| !loss.ends_in_time() || self.local_member.is_announced(c.charter_id);
         match descendants.find(counts) {
-            None => Known::None,
+            None => Successor::None,
             Some(Charter { charter_id, .. }) if self.local_member.is_announced(*charter_id) => {
                 let how = "`recover()` gives the replica here up, and joins it";
-                Known::Waits(format!(
+                Successor::Waits(format!(
                     "a descendant of the charter lives on, {charter_id}: {how}"
                 ))
             }
             Some(Charter { charter_id, .. }) => {
                 let why = "and may live on where it cannot be reached";
-                Known::Waits(format!(
+                Successor::Waits(format!(
                     "a descendant of the charter was met, {charter_id}, {why}"
                 ))
             }
@@ -576,7 +588,7 @@ impl Driver {
     async fn remember_yield(
         &mut self,
         yielded: Option<(CharterId, CharterId)>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), DriverExit> {
         let before = std::mem::replace(&mut self.recovery.yielded, yielded);
         match yielded {
             _ if before == yielded => Ok(()),
@@ -627,7 +639,7 @@ impl Driver {
         &mut self,
         descendant: Charter,
         unfenced: BTreeSet<MemberId>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), DriverExit> {
         warn!(charter_id = %descendant.charter_id, "discarding the replica to join a descendant charter");
         self.recovery.succeed(unfenced);
         self.conflicts = SplitBrain::default();
@@ -637,7 +649,11 @@ impl Driver {
     }
 
     /// Founds a descendant from this replica.
-    async fn refound(&mut self, lost: Lost, unfenced: BTreeSet<MemberId>) -> Result<(), Ending> {
+    async fn refound(
+        &mut self,
+        lost: LostCharter,
+        unfenced: BTreeSet<MemberId>,
+    ) -> Result<(), DriverExit> {
         let me = self.local_member.me();
         let round = self.local_member.record().round.max(lost.charter.round);
         let charter_id = new_charter_id(lost.charter.terms.durable);
@@ -672,7 +688,7 @@ impl Driver {
         self.local_member.forgive();
         self.recovery.succeed(unfenced);
         self.conflicts = SplitBrain::default();
-        self.local_member.tell(Input::Refounded(charter));
+        self.local_member.send(Input::Refounded(charter));
         self.answer(None);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 
 use crate::{
     groups::{
-        member::follow::Followed,
+        member::follow::FollowStatus,
         raft::{MachineStatus, Status},
     },
     rt::{self, Instant, watch},
@@ -20,11 +20,11 @@ const PACE: Duration = Duration::from_millis(25);
 pub(crate) struct ReplicaEvents {
     raft: Option<Raft>,
     machine: watch::Receiver<MachineStatus>,
-    followed: watch::Receiver<Followed>,
+    followed: watch::Receiver<FollowStatus>,
     /// The statuses at the last event.
     known: (Status, MachineStatus),
     /// The earliest time of the next event for log positions.
-    look_again: Instant,
+    next_position_event: Instant,
 }
 
 struct Raft {
@@ -37,14 +37,14 @@ impl ReplicaEvents {
     pub(crate) fn new(
         raft: Option<(watch::Receiver<Status>, watch::Receiver<bool>)>,
         machine: watch::Receiver<MachineStatus>,
-        followed: watch::Receiver<Followed>,
+        followed: watch::Receiver<FollowStatus>,
     ) -> Self {
         Self {
             raft: raft.map(|(status, awake)| Raft { status, awake }),
             machine,
             followed,
             known: Default::default(),
-            look_again: rt::now(),
+            next_position_event: rt::now(),
         }
     }
 
@@ -56,31 +56,34 @@ impl ReplicaEvents {
         &self.machine
     }
 
-    pub(crate) fn followed(&self) -> &watch::Receiver<Followed> {
+    pub(crate) fn followed(&self) -> &watch::Receiver<FollowStatus> {
         &self.followed
     }
 
     /// Waits for the next event. This method is cancel safe.
     pub(crate) async fn next(&mut self) {
         // Use cloned receivers, which check the current value before they wait.
-        let (mut standing, mut facts) = (self.raft().cloned(), self.machine.clone());
+        let (mut raft_status, mut facts) = (self.raft().cloned(), self.machine.clone());
         let (known_raft, known_machine) = &self.known;
-        let standing = async {
-            match &mut standing {
-                Some(raft) => raft.wait_for(|now| is_more(known_raft, now)).await.is_ok(),
+        let raft_status = async {
+            match &mut raft_status {
+                Some(raft) => raft
+                    .wait_for(|now| raft_changed(known_raft, now))
+                    .await
+                    .is_ok(),
                 None => false,
             }
         };
         let facts = async {
-            let told = facts.wait_for(|now| tells_more(known_machine, now));
-            told.await.is_ok()
+            let fixture = facts.wait_for(|now| machine_changed(known_machine, now));
+            fixture.await.is_ok()
         };
         let (status, awake) = match &mut self.raft {
             Some(raft) => (Some(&mut raft.status), Some(&mut raft.awake)),
             None => (None, None),
         };
         let positions = async {
-            rt::sleep_until(self.look_again).await;
+            rt::sleep_until(self.next_position_event).await;
             tokio::select! {
                 biased;
                 true = changed(status) => {}
@@ -91,11 +94,11 @@ impl ReplicaEvents {
         // A dropped sender disables its branch.
         tokio::select! {
             biased;
-            true = standing => {}
+            true = raft_status => {}
             true = facts => {}
             true = changed(awake) => {}
             Ok(()) = self.followed.changed() => {}
-            () = positions => self.look_again = rt::now() + PACE,
+            () = positions => self.next_position_event = rt::now() + PACE,
             else => pending().await,
         }
         let raft = self.raft.as_ref().map(|raft| raft.status.borrow().clone());
@@ -112,7 +115,7 @@ async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) -> bool {
 }
 
 /// Whether the Raft status changed, ignoring log positions.
-fn is_more(before: &Status, now: &Status) -> bool {
+fn raft_changed(before: &Status, now: &Status) -> bool {
     (before.term, before.role, before.leader) != (now.term, now.role, now.leader)
         || before.membership != now.membership
         || before.stopped != now.stopped
@@ -120,7 +123,7 @@ fn is_more(before: &Status, now: &Status) -> bool {
 
 /// Whether the machine status changed, ignoring log positions. `commands` matters because it
 /// decides conflicts between charters.
-fn tells_more(before: &MachineStatus, now: &MachineStatus) -> bool {
+fn machine_changed(before: &MachineStatus, now: &MachineStatus) -> bool {
     before.is_established() != now.is_established()
         || before.commands != now.commands
         || before.membership != now.membership
@@ -145,20 +148,20 @@ mod tests {
         id::{MemberId, PeerId},
     };
 
-    struct Told {
+    struct Fixture {
         raft: watch::Sender<Status>,
         awake: watch::Sender<bool>,
         machine: watch::Sender<MachineStatus>,
-        followed: watch::Sender<Followed>,
+        followed: watch::Sender<FollowStatus>,
         news: ReplicaEvents,
     }
 
-    impl Told {
+    impl Fixture {
         fn new() -> Self {
             let (raft, status) = watch::channel(Status::default());
             let (awake, is_awake) = watch::channel(true);
             let (machine, applied) = watch::channel(MachineStatus::default());
-            let (followed, follows) = watch::channel(Followed::default());
+            let (followed, follows) = watch::channel(FollowStatus::default());
             Self {
                 raft,
                 awake,
@@ -168,7 +171,7 @@ mod tests {
             }
         }
 
-        fn is_news(&mut self) -> bool {
+        fn has_event(&mut self) -> bool {
             self.news.next().now_or_never().is_some()
         }
 
@@ -181,65 +184,76 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn positions_are_news_once_in_a_while_and_never_lost() {
-        let mut told = Told::new();
-        assert!(!told.is_news());
-        told.moves(1);
+    async fn position_events_are_paced_and_never_lost() {
+        let mut fixture = Fixture::new();
+        assert!(!fixture.has_event());
+        fixture.moves(1);
         // The first applied entry also establishes the charter, which is a separate event.
-        while told.is_news() {}
+        while fixture.has_event() {}
         let began = rt::now();
         let mut count = 0;
         for index in 2..1002 {
-            told.moves(index);
+            fixture.moves(index);
             rt::sleep(Duration::from_millis(1)).await;
-            count += u32::from(told.is_news());
+            count += u32::from(fixture.has_event());
         }
         let most = rt::now().duration_since(began).as_millis() / PACE.as_millis() + 1;
         assert!((30..=most).contains(&u128::from(count)), "{count}");
         // The last change is delivered even after cancelled waits.
-        told.moves(1002);
-        assert!(!told.is_news());
-        told.news.next().await;
-        let at = told.news.machine().borrow().applied;
+        fixture.moves(1002);
+        assert!(!fixture.has_event());
+        fixture.news.next().await;
+        let at = fixture.news.machine().borrow().applied;
         assert_eq!(at.map(|at| at.index), Some(1002));
         rt::sleep(PACE).await;
-        while told.is_news() {}
+        while fixture.has_event() {}
         rt::sleep(PACE).await;
-        assert!(!told.is_news());
+        assert!(!fixture.has_event());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn all_else_is_news_at_once_and_once() {
-        let mut told = Told::new();
-        told.moves(1);
-        while told.is_news() {}
-        let changes: [fn(&Told); 9] = [
-            |told| told.raft.send_modify(|raft| raft.term += 1),
-            |told| told.raft.send_modify(|raft| raft.role = Role::Leader),
-            |told| {
-                told.raft
+    async fn other_changes_fire_immediately_and_once() {
+        let mut fixture = Fixture::new();
+        fixture.moves(1);
+        while fixture.has_event() {}
+        let changes: [fn(&Fixture); 9] = [
+            |fixture| fixture.raft.send_modify(|raft| raft.term += 1),
+            |fixture| fixture.raft.send_modify(|raft| raft.role = Role::Leader),
+            |fixture| {
+                fixture
+                    .raft
                     .send_modify(|raft| raft.stopped = Some("it was stopped".into()))
             },
-            |told| told.raft.send_modify(|raft| raft.leader = Some(member())),
-            |told| told.machine.send_modify(|machine| machine.commands = true),
-            |told| {
-                told.machine
+            |fixture| {
+                fixture
+                    .raft
+                    .send_modify(|raft| raft.leader = Some(member()))
+            },
+            |fixture| {
+                fixture
+                    .machine
+                    .send_modify(|machine| machine.commands = true)
+            },
+            |fixture| {
+                fixture
+                    .machine
                     .send_modify(|machine| machine.full = Some("no room".into()))
             },
-            |told| {
+            |fixture| {
                 let membership = Some(Arc::new(membership()));
-                told.machine
+                fixture
+                    .machine
                     .send_modify(|machine| machine.membership = membership);
             },
-            |told| told.awake.send_modify(|awake| *awake = false),
-            |told| told.followed.send_modify(|_| {}),
+            |fixture| fixture.awake.send_modify(|awake| *awake = false),
+            |fixture| fixture.followed.send_modify(|_| {}),
         ];
         for (index, change) in (2..).zip(changes) {
-            told.moves(index);
-            assert!(!told.is_news(), "{index}");
-            change(&told);
-            assert!(told.is_news(), "{index}");
-            assert!(!told.is_news(), "{index}");
+            fixture.moves(index);
+            assert!(!fixture.has_event(), "{index}");
+            change(&fixture);
+            assert!(fixture.has_event(), "{index}");
+            assert!(!fixture.has_event(), "{index}");
         }
     }
 

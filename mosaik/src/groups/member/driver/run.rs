@@ -44,7 +44,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The tick interval while the group is quiesced.
 const QUIET_TICK: Duration = Duration::from_secs(10);
 /// The tick interval while the member is stopping or waits for peer discovery.
-const HURRY: Duration = Duration::from_millis(20);
+const FAST_TICK: Duration = Duration::from_millis(20);
 /// The delay that limits how often events run the loop.
 const PACE: Duration = Duration::from_millis(2);
 /// Maximum number of replica rebuilds without progress before the driver stops.
@@ -54,7 +54,7 @@ const MAX_REBUILDS: u32 = 3;
 pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
 
 /// The dependencies of a driver.
-pub(crate) struct Parts {
+pub(crate) struct DriverParts {
     pub(crate) shared: Arc<GroupInner>,
     pub(crate) settled: ResolvedOptions,
     pub(crate) writer: bool,
@@ -70,17 +70,17 @@ pub(crate) struct Parts {
     pub(crate) stop: watch::Receiver<Stop>,
 }
 
-impl Parts {
+impl DriverParts {
     /// Opens the group's log and reads the persisted founding record.
-    async fn open(&self) -> Result<(GroupLog, Option<Record>), Ending> {
+    async fn open(&self) -> Result<(GroupLog, Option<Record>), DriverExit> {
         let opened = self.storage.open_group(self.shared.id()).await;
-        let log = opened.map_err(|error| Ending::Storage(error.to_string()))?;
+        let log = opened.map_err(|error| DriverExit::Storage(error.to_string()))?;
         let state = log.state();
-        let record = state.notes.get(&log_metadata::FOUNDING_KEY);
+        let record = state.metadata.get(&log_metadata::FOUNDING_KEY);
         let record = record.map(|bytes| wire::decode::<Record>(bytes));
         let record = record.transpose().map_err(|error| {
             let why = format!("the founding record cannot be read: {error}");
-            Ending::Halted(why)
+            DriverExit::Halted(why)
         })?;
         Ok((log, record))
     }
@@ -109,7 +109,7 @@ pub(crate) enum Stop {
 
 /// Why a driver ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum DriverExit {
     /// A stop was requested.
     Asked,
     /// The storage failed. The caller should reopen it and restart the driver.
@@ -142,7 +142,7 @@ impl InMemory {
 
 /// Drives one group on one node.
 pub(crate) struct Driver {
-    pub(super) parts: Parts,
+    pub(super) parts: DriverParts,
     pub(super) local_member: Arc<LocalMember>,
     pub(super) log: GroupLog,
     pub(super) running: Option<Running>,
@@ -187,7 +187,7 @@ impl Driver {
     /// Opens the group's log and registers the local member.
     ///
     /// A reader does not touch the log that a member has left on the disk: the log may be the last copy of its charter.
-    pub(crate) async fn start(mut parts: Parts) -> Result<Self, Ending> {
+    pub(crate) async fn start(mut parts: DriverParts) -> Result<Self, DriverExit> {
         let (mut log, mut record) = parts.open().await?;
         if !parts.writer && record.as_ref().is_some_and(Record::is_bound) {
             info!("the disk holds the log of a member, so this reader keeps its own in memory");
@@ -200,7 +200,7 @@ impl Driver {
                 boot: rt::random_u64(),
             };
             let erased = log.write(vec![erase]).await;
-            erased.map_err(|error| Ending::Storage(error.to_string()))?;
+            erased.map_err(|error| DriverExit::Storage(error.to_string()))?;
             (log, _) = parts.open().await?;
         }
         let state = log.state();
@@ -240,7 +240,7 @@ impl Driver {
     }
 
     /// Drives the group until it ends.
-    pub(crate) async fn run(mut self) -> Ending {
+    pub(crate) async fn run(mut self) -> DriverExit {
         let ending = loop {
             if let Err(ending) = self.turn().await {
                 break ending;
@@ -249,8 +249,8 @@ impl Driver {
         self.withdraw();
         let known = self.known_members();
         self.stop_running().await;
-        if ending == Ending::Asked {
-            self.say_goodbye(known).await;
+        if ending == DriverExit::Asked {
+            self.announce_departure(known).await;
         }
         ending
     }
@@ -265,7 +265,7 @@ impl Driver {
         self.parts.shared.set_status(status);
     }
 
-    async fn turn(&mut self) -> Result<(), Ending> {
+    async fn turn(&mut self) -> Result<(), DriverExit> {
         while let Some(output) = self.local_member.next_output() {
             self.execute(output).await?;
         }
@@ -275,9 +275,9 @@ impl Driver {
         self.answer_awaited();
         // This must run before the handles learn of the leader.
         self.compare_versions().await?;
-        self.look().await?;
-        self.meet().await?;
-        self.obey().await?;
+        self.refresh().await?;
+        self.update_rivals().await?;
+        self.handle_charter_requests().await?;
         self.recover().await?;
         self.remeasure().await?;
         self.judge_clock();
@@ -286,24 +286,24 @@ impl Driver {
         self.rest();
         self.describe();
         if *self.parts.stop.borrow() != Stop::No && self.leave() {
-            return Err(Ending::Asked);
+            return Err(DriverExit::Asked);
         }
         self.wait().await
     }
 
     /// Waits for the next event or timer.
-    async fn wait(&mut self) -> Result<(), Ending> {
+    async fn wait(&mut self) -> Result<(), DriverExit> {
         let timer = self.timers.first_key_value().map(|(at, _)| at.0);
         let hurry = self.leaving.is_some() || !self.awaited.is_empty();
         let rest = self.running.as_ref().map(Running::rest);
         let tick = match rest {
-            _ if hurry => HURRY,
-            Some(rest) if rest.rests() && !self.recovery.is_lost() => QUIET_TICK,
+            _ if hurry => FAST_TICK,
+            Some(rest) if rest.is_quiesced() && !self.recovery.is_lost() => QUIET_TICK,
             _ => TICK,
         };
         let tick = rt::now() + tick;
-        let look = rest.and_then(QuiesceState::deadline);
-        let until = timer.into_iter().chain(look).fold(tick, Instant::min);
+        let refresh = rest.and_then(QuiesceState::deadline);
+        let until = timer.into_iter().chain(refresh).fold(tick, Instant::min);
         let mut failure = self.parts.storage.failure();
         let Self {
             local_member,
@@ -317,10 +317,10 @@ impl Driver {
         } = self;
         tokio::select! {
             biased;
-            reason = failed(&mut failure) => return Err(Ending::Storage(reason)),
+            reason = failed(&mut failure) => return Err(DriverExit::Storage(reason)),
             changed = parts.stop.changed() => {
                 if changed.is_err() {
-                    return Err(Ending::Asked);
+                    return Err(DriverExit::Asked);
                 }
             }
             // Poll these before the replica events, which would starve them in a busy group.
@@ -346,7 +346,7 @@ impl Driver {
             let timer = entry.remove();
             let charter_id = new_charter_id(self.parts.settled.durable);
             let timing = self.local_member.timing();
-            self.local_member.tell(Input::TimerFired {
+            self.local_member.send(Input::TimerFired {
                 timer,
                 charter_id,
                 timing,
@@ -355,7 +355,7 @@ impl Driver {
     }
 
     /// Executes an output of the founding protocol.
-    async fn execute(&mut self, output: Output) -> Result<(), Ending> {
+    async fn execute(&mut self, output: Output) -> Result<(), DriverExit> {
         match output {
             Output::SetTimer(delay, timer) => {
                 self.timers_set += 1;
@@ -364,11 +364,11 @@ impl Driver {
             }
             Output::Persist(record) => {
                 self.write(vec![founding_note(&record)?]).await?;
-                self.local_member.tell(Input::Persisted);
+                self.local_member.send(Input::Persisted);
             }
             Output::Send { to, message } => {
                 if let Some(peer_session) = self.local_member.peer_session(&to) {
-                    peer_session.line.tell(Control::Founding {
+                    peer_session.line.send(Control::Founding {
                         group: self.local_member.group(),
                         from: self.local_member.me().boot,
                         to: to.boot,
@@ -403,17 +403,17 @@ impl Driver {
         Ok(())
     }
 
-    async fn notice(&mut self, notice: Notice) -> Result<(), Ending> {
+    async fn notice(&mut self, notice: Notice) -> Result<(), DriverExit> {
         match notice {
-            Notice::Bonds => self.stir(),
+            Notice::PeersChanged => self.wake(),
             Notice::Quiesce {
                 charter_id,
                 from,
                 message,
-            } => self.told_of_rest(charter_id, from, message),
+            } => self.on_quiesce_message(charter_id, from, message),
             Notice::Silent => self.quiesce(Event::Silent),
             Notice::PeerConnected(member) => {
-                self.stir();
+                self.wake();
                 let node = self
                     .running
                     .as_ref()
@@ -463,7 +463,11 @@ impl Driver {
     }
 
     /// Joins an established charter as a new member. Data from a rolled-back disk is erased first.
-    pub(super) async fn join(&mut self, charter: Charter, fresh_boot: bool) -> Result<(), Ending> {
+    pub(super) async fn join(
+        &mut self,
+        charter: Charter,
+        fresh_boot: bool,
+    ) -> Result<(), DriverExit> {
         if fresh_boot || self.rolled_back.is_some() {
             return self.replace_boot(self.kept).await;
         }
@@ -477,12 +481,12 @@ impl Driver {
 
     /// The charter that the local log belongs to.
     fn held(&self) -> Option<CharterId> {
-        log_metadata::charter_id(&self.log.state().notes)
+        log_metadata::charter_id(&self.log.state().metadata)
     }
 
     /// Erases the log and becomes a new incarnation. The new member prefers to join the charter
     /// `kept` or a descendant of it.
-    pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), Ending> {
+    pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
         self.stop_running().await;
         let before = self.local_member.me();
         let me = MemberId {
@@ -498,12 +502,12 @@ impl Driver {
         self.kept = kept;
         self.local_member.begin(me, None, kept);
         let group = self.local_member.group();
-        self.parts.peer_table.tell_all(
+        self.parts.peer_table.broadcast(
             group,
             &Control::Absent {
                 group,
                 boot: before.boot,
-                farewell: Some(LeaveReason::Replaced),
+                leave_reason: Some(LeaveReason::Replaced),
                 last_membership: None,
             },
         );
@@ -512,7 +516,7 @@ impl Driver {
     }
 
     /// Erases the log but keeps the incarnation.
-    async fn erase_keeping_boot(&mut self) -> Result<(), Ending> {
+    async fn erase_keeping_boot(&mut self) -> Result<(), DriverExit> {
         let boot = self.local_member.me().boot;
         self.snapshots.clear();
         self.local_member.erased();
@@ -524,9 +528,9 @@ impl Driver {
         self.write(ops).await
     }
 
-    pub(super) async fn write(&mut self, ops: Vec<Op>) -> Result<(), Ending> {
+    pub(super) async fn write(&mut self, ops: Vec<Op>) -> Result<(), DriverExit> {
         let written = self.log.write(ops).await;
-        written.map_err(|error| Ending::Storage(error.to_string()))
+        written.map_err(|error| DriverExit::Storage(error.to_string()))
     }
 
     /// Notifies the founding protocol of peers and lookups that it no longer needs to wait for.
@@ -551,21 +555,21 @@ impl Driver {
         self.awaited.retain(|awaited| {
             let done = answered(awaited);
             if done {
-                local_member.tell(Input::Answered(awaited.clone()));
+                local_member.send(Input::Answered(awaited.clone()));
             }
             !done
         });
     }
 
     /// Rebuilds a failed replica, unless it keeps failing without progress.
-    pub(super) async fn rebuild(&mut self, reason: &str) -> Result<(), Ending> {
+    pub(super) async fn rebuild(&mut self, reason: &str) -> Result<(), DriverExit> {
         let applied = self.parts.shared.progress().get();
         self.all_rebuilds = self.all_rebuilds.saturating_add(1);
         let (count, at) = self.rebuilds;
         let count = if at == applied { count + 1 } else { 1 };
         self.rebuilds = (count, applied);
         if count > MAX_REBUILDS {
-            return Err(Ending::Halted(format!(
+            return Err(DriverExit::Halted(format!(
                 "failed {count} times without progress, the last time with: {reason}"
             )));
         }
@@ -578,7 +582,7 @@ impl Driver {
         };
         let charter = running.charter().clone();
         self.stop_running().await;
-        let failed = |error: WriteError| Ending::Storage(error.to_string());
+        let failed = |error: WriteError| DriverExit::Storage(error.to_string());
         let group = self.local_member.group();
         self.log = self.parts.storage.open_group(group).await.map_err(failed)?;
         self.start_raft(charter, None).await
@@ -604,8 +608,8 @@ async fn failed(failure: &mut watch::Receiver<Option<Failure>>) -> String {
     }
 }
 
-pub(super) fn founding_note(record: &Record) -> Result<Op, Ending> {
-    let bytes = wire::encode(record).map_err(|error| Ending::Halted(error.to_string()))?;
+pub(super) fn founding_note(record: &Record) -> Result<Op, DriverExit> {
+    let bytes = wire::encode(record).map_err(|error| DriverExit::Halted(error.to_string()))?;
     Ok(Op::SetMetadata(
         log_metadata::FOUNDING_KEY,
         Some(bytes.into()),
@@ -617,7 +621,7 @@ fn found(state: &GroupState) -> DiskState {
     let last = state.last.max(state.purged);
     DiskState {
         process: rt::random_u64(),
-        charter_id: log_metadata::charter_id(&state.notes),
+        charter_id: log_metadata::charter_id(&state.metadata),
         extent: Extent {
             term: state.vote.map_or(0, |vote| vote.term),
             entries: LogId::behind(last),
@@ -629,7 +633,7 @@ fn found(state: &GroupState) -> DiskState {
 /// Whether the log belongs to a charter that the founding record does not name.
 fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
     let state = log.state();
-    let Some(charter_id) = state.notes.get(&log_metadata::CHARTER_KEY) else {
+    let Some(charter_id) = state.metadata.get(&log_metadata::CHARTER_KEY) else {
         return state.last.is_some();
     };
     let named = |record: &Record| {

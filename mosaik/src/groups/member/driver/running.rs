@@ -8,7 +8,7 @@ use super::{
     quiesce::QuiesceState,
     quorum_contact::QuorumContact,
     replica_events::ReplicaEvents,
-    run::{Driver, Ending},
+    run::{Driver, DriverExit},
 };
 use crate::{
     groups::{
@@ -16,7 +16,7 @@ use crate::{
         leader::clock::Clock,
         machine::Superseded,
         member::{
-            follow::{self, Followed},
+            follow::{self, FollowStatus},
             local_member::LocalMember,
             peers::{GroupHeader, Kind},
             replica::{self, Replica},
@@ -32,7 +32,8 @@ use crate::{
             timing::Timing,
         },
         raft::{
-            Config, LineError, Lines, MachineStatus, Node, Purpose, RaftLog, RaftMachine, Status,
+            Config, MachineStatus, MemberConnections, Node, OpenStreamError, Purpose, RaftLog,
+            RaftMachine, Status,
         },
         snapshot::store::SnapshotStore,
         storage::{Op, log_metadata},
@@ -86,7 +87,7 @@ impl Running {
         &self.rest
     }
 
-    pub(super) fn rest_mut(&mut self) -> &mut QuiesceState {
+    pub(super) fn quiesce_mut(&mut self) -> &mut QuiesceState {
         &mut self.rest
     }
 
@@ -141,7 +142,7 @@ impl Running {
         Some(ended)
     }
 
-    pub(super) fn followed(&self) -> Followed {
+    pub(super) fn followed(&self) -> FollowStatus {
         self.news.followed().borrow().clone()
     }
 
@@ -171,7 +172,7 @@ impl Driver {
         &mut self,
         charter: Charter,
         recovers: Option<CharterId>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), DriverExit> {
         self.stop_running().await;
         if recovers.is_some() {
             self.descend(&charter, Vec::new()).await?;
@@ -189,32 +190,32 @@ impl Driver {
                 warn!(%error, "the log could not be founded");
             }
         }
-        let (_, followed) = watch::channel(Followed::default());
+        let (_, followed) = watch::channel(FollowStatus::default());
         self.runs(charter, parts, Some(node), followed, tasks);
         Ok(())
     }
 
     /// Follows the log of an established charter.
-    pub(super) async fn follow(&mut self, charter: Charter) -> Result<(), Ending> {
+    pub(super) async fn follow(&mut self, charter: Charter) -> Result<(), DriverExit> {
         info!(charter_id = %charter.charter_id, "joining the charter");
         self.stop_running().await;
         self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
         let (machine, parts) = self.open_machine(charter.charter_id).await?;
-        let (told, followed) = watch::channel(Followed::default());
+        let (status_tx, followed) = watch::channel(FollowStatus::default());
         let spawning = tasks.clone();
         let replica = self.runs(charter, parts, None, followed, tasks);
         spawning.spawn(follow::run(
             self.local_member.clone(),
             replica,
             machine,
-            told,
+            status_tx,
         ));
         Ok(())
     }
 
     /// Switches from following a charter to running Raft on the same log.
-    pub(super) async fn follow_to_raft(&mut self, charter: Charter) -> Result<(), Ending> {
+    pub(super) async fn follow_to_raft(&mut self, charter: Charter) -> Result<(), DriverExit> {
         info!(charter_id = %charter.charter_id, "becoming a member");
         self.start_raft(charter, None).await
     }
@@ -225,7 +226,7 @@ impl Driver {
         self.local_member.serving().send_replace(None);
         self.parts.shared.set_route(None);
         // Wake the quiesced members, which may have to elect another leader.
-        self.stir();
+        self.wake();
         let Some(running) = self.running.take() else {
             return;
         };
@@ -249,9 +250,9 @@ impl Driver {
         &mut self,
         charter: &Charter,
         mut also: Vec<Op>,
-    ) -> Result<(), Ending> {
-        let halted = |error: &dyn std::fmt::Display| Ending::Halted(error.to_string());
-        let Some(ancestor) = log_metadata::charter_id(&self.log.state().notes) else {
+    ) -> Result<(), DriverExit> {
+        let halted = |error: &dyn std::fmt::Display| DriverExit::Halted(error.to_string());
+        let Some(ancestor) = log_metadata::charter_id(&self.log.state().metadata) else {
             return Err(halted(&"the log does not say which charter it is of"));
         };
         if ancestor == charter.charter_id {
@@ -276,7 +277,7 @@ impl Driver {
         descended.map_err(|error| halted(&error))
     }
 
-    async fn name_log(&mut self, charter_id: CharterId) -> Result<(), Ending> {
+    async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
         self.write(vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))])
             .await
@@ -285,11 +286,11 @@ impl Driver {
     pub(super) async fn open_store(
         &mut self,
         charter_id: CharterId,
-    ) -> Result<SnapshotStore, Ending> {
+    ) -> Result<SnapshotStore, DriverExit> {
         match &self.parts.dir {
             Some(dir) => SnapshotStore::open(dir, charter_id, &self.log)
                 .await
-                .map_err(|error| Ending::Halted(error.to_string())),
+                .map_err(|error| DriverExit::Halted(error.to_string())),
             None => Ok(self
                 .snapshots
                 .in_memory(self.local_member.group(), charter_id)),
@@ -299,13 +300,13 @@ impl Driver {
     async fn open_machine(
         &mut self,
         charter_id: CharterId,
-    ) -> Result<(RaftMachine, replica::Parts), Ending> {
+    ) -> Result<(RaftMachine, replica::ReplicaParts), DriverExit> {
         let store = self.open_store(charter_id).await?;
         let progress = self.parts.shared.progress().clone();
         let machine = (self.parts.machine)();
         let opened = RaftMachine::new(machine, store.clone(), self.log.clone(), progress.clone());
-        let (machine, applied) = opened.map_err(|halt| Ending::Halted(halt.to_string()))?;
-        let parts = replica::Parts {
+        let (machine, applied) = opened.map_err(|halt| DriverExit::Halted(halt.to_string()))?;
+        let parts = replica::ReplicaParts {
             charter_id,
             me: self.local_member.me(),
             log: self.log.clone(),
@@ -322,15 +323,15 @@ impl Driver {
         &mut self,
         timing: Timing,
         machine: RaftMachine,
-        parts: &replica::Parts,
+        parts: &replica::ReplicaParts,
         tasks: &Tasks,
-    ) -> Result<Node, Ending> {
+    ) -> Result<Node, DriverExit> {
         let mut config = Config::new(parts.me, self.local_member.group(), parts.charter_id);
         config.timing = timing;
         let (local_member, charter_id) = (self.local_member.clone(), parts.charter_id);
         // The founding protocol is notified before the entry is acknowledged.
         let led = move || local_member.appended(charter_id);
-        let log = RaftLog::new(self.log.clone()).when_led(led);
+        let log = RaftLog::new(self.log.clone()).on_leader_append(led);
         let lines = Arc::new(PeerStreams {
             local_member: self.local_member.clone(),
             charter_id,
@@ -339,15 +340,15 @@ impl Driver {
         let slots = self.parts.slots.clone();
         let started = Node::start(config, log, machine, store, lines, slots, tasks);
         let node = tasks.scope(started).await;
-        node.map_err(|error| Ending::Halted(error.to_string()))
+        node.map_err(|error| DriverExit::Halted(error.to_string()))
     }
 
     fn runs(
         &mut self,
         charter: Charter,
-        parts: replica::Parts,
+        parts: replica::ReplicaParts,
         node: Option<Node>,
-        followed: watch::Receiver<Followed>,
+        followed: watch::Receiver<FollowStatus>,
         tasks: Tasks,
     ) -> Arc<Replica> {
         let timing = self.measured.timing(&charter);
@@ -381,7 +382,7 @@ impl Driver {
     }
 
     /// Reads the replica's status and passes changes to the founding protocol and the handles.
-    pub(super) async fn look(&mut self) -> Result<(), Ending> {
+    pub(super) async fn refresh(&mut self) -> Result<(), DriverExit> {
         let me = self.local_member.me();
         let served = self.served();
         let Some(running) = &mut self.running else {
@@ -392,7 +393,7 @@ impl Driver {
         };
         let (machine, raft) = (running.machine(), running.raft());
         if let Some(halt) = &machine.halted {
-            return Err(Ending::Halted(halt.to_string()));
+            return Err(DriverExit::Halted(halt.to_string()));
         }
         if let Some(reason) = raft.as_ref().and_then(|raft| raft.stopped.clone()) {
             return self.rebuild(&reason).await;
@@ -401,22 +402,22 @@ impl Driver {
         let listed = machine.lists(&me);
         if !running.committed && raft.is_some() && machine.is_established() && listed {
             running.committed = true;
-            self.local_member.tell(Input::Committed(charter_id));
+            self.local_member.send(Input::Committed(charter_id));
         }
         if let Some(Superseded { winner, commands }) = running.verdict() {
             let next = winner.charter_id;
             self.local_member
-                .tell(Input::VerdictCommitted { winner, commands });
+                .send(Input::VerdictCommitted { winner, commands });
             // The winner's announcements arrived earlier, so replay them.
             self.kept = None;
-            self.local_member.tell_of_charters(next);
+            self.local_member.replay_announcement(next);
         }
         let lives = machine.superseded.is_none();
         let is_shown = self.parts.shared.progress().get().is_some();
         if running.committed && lives && is_shown && self.local_member.is_superseded() {
             info!(%charter_id, "charter resumed");
             (running.verdict, running.ended) = (false, None);
-            self.local_member.tell(Input::Resumed);
+            self.local_member.send(Input::Resumed);
             self.parts.shared.resume();
         }
         // A newcomer does not join a charter that has ended if there is any other.
@@ -447,7 +448,7 @@ impl Driver {
             return Duration::ZERO;
         };
         let known = self.local_member.served(running.charter.charter_id);
-        running.served = running.served.look(rt::now(), reached, known);
+        running.served = running.served.refresh(rt::now(), reached, known);
         running.served.duration()
     }
 
@@ -465,9 +466,9 @@ impl Driver {
         }
         shared.set_route(reachable.map(|leader| {
             if leader == replica.me() {
-                LeaderRoute::Here(replica)
+                LeaderRoute::Local(replica)
             } else {
-                LeaderRoute::there(
+                LeaderRoute::peer_route(
                     self.local_member.clone(),
                     charter_id,
                     leader,
@@ -495,12 +496,12 @@ struct PeerStreams {
     charter_id: CharterId,
 }
 
-impl Lines for PeerStreams {
+impl MemberConnections for PeerStreams {
     fn open(
         &self,
         to: MemberId,
         purpose: Purpose,
-    ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), LineError>> {
+    ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         let local_member = self.local_member.clone();
         let header = GroupHeader {
             group: local_member.group(),
@@ -511,7 +512,7 @@ impl Lines for PeerStreams {
         };
         Box::pin(async move {
             if local_member.peer_session(&to).is_none() {
-                return Err(LineError::Down);
+                return Err(OpenStreamError::Down);
             }
             let (send, (recv, ahead)) = local_member.open(header).await?;
             debug_assert!(ahead.is_empty(), "nothing was read yet");

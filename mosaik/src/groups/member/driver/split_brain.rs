@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use super::run::{Driver, Ending};
+use super::run::{Driver, DriverExit};
 use crate::{
     groups::{
         api::{error::CharterError, status::OtherCharter},
@@ -48,7 +48,7 @@ pub(in crate::groups) struct SplitBrain {
 
 /// An in-flight proposal to end or resume the local charter.
 struct Committing {
-    fate: BoxFuture<'static, SubmitResult>,
+    proposal: BoxFuture<'static, SubmitResult>,
     operator: Option<Operator>,
 }
 
@@ -61,10 +61,13 @@ impl SplitBrain {
         let Some(committing) = &mut self.committing else {
             return pending().await;
         };
-        let result = (&mut committing.fate).await;
+        let result = (&mut committing.proposal).await;
         let operator = self.committing.take().and_then(|done| done.operator);
         let outcome = result.map(drop).map_err(|failed| {
-            info!(?failed, "ending or resuming the charter is not committed yet");
+            info!(
+                ?failed,
+                "ending or resuming the charter is not committed yet"
+            );
             CharterError::NotCommitted
         });
         if let Some(operator) = operator {
@@ -79,7 +82,7 @@ impl SplitBrain {
         since.is_some_and(|since| since.elapsed() >= CONFIRMED)
     }
 
-    pub(crate) fn is_settling(&self) -> bool {
+    pub(crate) fn is_committing(&self) -> bool {
         self.committing.is_some()
     }
 
@@ -121,7 +124,7 @@ impl SplitBrain {
     }
 
     /// Records which other charters are currently announced.
-    fn meet(&mut self, ours: CharterId, rivals: Vec<Rival>) {
+    fn update_rivals(&mut self, ours: CharterId, rivals: Vec<Rival>) {
         for Rival {
             charter, members, ..
         } in &rivals
@@ -152,7 +155,7 @@ impl SplitBrain {
 impl Driver {
     /// Updates the list of other charters. If this node is outside the membership, it switches to a
     /// more suitable charter, if any.
-    pub(crate) async fn meet(&mut self) -> Result<(), Ending> {
+    pub(crate) async fn update_rivals(&mut self) -> Result<(), DriverExit> {
         let running = self
             .running
             .as_ref()
@@ -161,11 +164,12 @@ impl Driver {
             self.conflicts.rivals.clear();
             self.conflicts.serving.clear();
             if self.membership_changes.refused.is_some() {
-                self.local_member.pass_over();
+                self.local_member.skip_incompatible_charter();
             }
             return Ok(());
         };
-        self.conflicts.meet(ours, self.local_member.rivals(ours));
+        self.conflicts
+            .update_rivals(ours, self.local_member.rivals(ours));
         let keeps = self.keeps_to(ours);
         let running = self.running.as_ref();
         let follows = running.filter(|running| running.is_following(ours));
@@ -190,7 +194,7 @@ impl Driver {
         }
         info!(charter_id = %claim.charter.charter_id, instead_of = %ours, "joining another charter");
         if self.local_member.writer() {
-            self.local_member.tell(Input::Prefers { from, claim });
+            self.local_member.send(Input::Prefers { from, claim });
             return Ok(());
         }
         self.observe(claim.charter).await
@@ -223,7 +227,7 @@ impl Driver {
     }
 
     /// Follows a charter as an observer.
-    pub(crate) async fn observe(&mut self, charter: Charter) -> Result<(), Ending> {
+    pub(crate) async fn observe(&mut self, charter: Charter) -> Result<(), DriverExit> {
         let before = self
             .running
             .as_ref()
@@ -240,7 +244,7 @@ impl Driver {
     /// Ends the local charter in favour of another charter, if this member leads and the rules
     /// require it.
     pub(crate) fn arbitrate(&mut self) {
-        if self.conflicts.rivals.is_empty() || self.conflicts.is_settling() {
+        if self.conflicts.rivals.is_empty() || self.conflicts.is_committing() {
             return;
         }
         let Some(ours) = self
@@ -253,7 +257,7 @@ impl Driver {
         if !self.leads() {
             return;
         }
-        let other = self.gives_way_to(ours.charter.charter_id, ours.commands);
+        let other = self.yields_to(ours.charter.charter_id, ours.commands);
         let other = other.filter(|other| self.conflicts.is_confirmed(other));
         let Some(winner) = other.map(|other| Box::new(other.charter.clone())) else {
             return;
@@ -264,7 +268,7 @@ impl Driver {
     }
 
     /// Returns the charter in whose favour `ours` ends automatically, if any.
-    pub(crate) fn gives_way_to(&self, ours: CharterId, commands: bool) -> Option<&Rival> {
+    pub(crate) fn yields_to(&self, ours: CharterId, commands: bool) -> Option<&Rival> {
         let unattended = self.is_unattended();
         let mut rivals = self.conflicts.rivals.iter();
         rivals.find(|other| ends_for(ours, commands, other, unattended) && self.may_join(other))
@@ -295,7 +299,7 @@ impl Driver {
         };
         let replica = running.replica().clone();
         self.conflicts.committing = Some(Committing {
-            fate: Box::pin(async move { replica.submit(item).await }),
+            proposal: Box::pin(async move { replica.submit(item).await }),
             operator,
         });
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tracing::info;
 
-use super::run::{Driver, Ending, Stop};
+use super::run::{Driver, DriverExit, Stop};
 use crate::{
     groups::{
         proto::{
@@ -48,7 +48,7 @@ impl Measured {
 
 impl Driver {
     /// Switches to a faster timing if round trips have been short for a while.
-    pub(super) async fn remeasure(&mut self) -> Result<(), Ending> {
+    pub(super) async fn remeasure(&mut self) -> Result<(), DriverExit> {
         let Some(timing) = self.faster_timing() else {
             return Ok(());
         };
@@ -65,7 +65,7 @@ impl Driver {
             node.beat_every(timing.heartbeat);
         }
         // Wake the group, so that the followers observe the faster heartbeats.
-        self.stir();
+        self.wake();
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf};
 
 use tracing::warn;
 
-use super::run::{Ending, Parts};
+use super::run::{DriverExit, DriverParts};
 use crate::{
     groups::{
         api::error::Refusal,
@@ -25,10 +25,10 @@ const READ_BYTES: usize = 1024 * 1024;
 /// # Errors
 /// Fails if stored values would be misread, or on a disk error.
 pub(super) async fn check(
-    parts: &Parts,
+    parts: &DriverParts,
     log: &GroupLog,
     record: Option<&Record>,
-) -> Result<(), Ending> {
+) -> Result<(), DriverExit> {
     let Some(dir) = parts.dir.clone() else {
         return Ok(());
     };
@@ -49,7 +49,7 @@ pub(super) async fn check(
         {
             // The snapshots are beside the logs.
             let dir = dir.parent().unwrap_or(&dir).to_path_buf();
-            return Err(Ending::Refused(Refusal::StoredTypes { dir, why }));
+            return Err(DriverExit::Refused(Refusal::StoredTypes { dir, why }));
         }
         if let Some(written) = written.clone() {
             types.remember(written);
@@ -59,20 +59,20 @@ pub(super) async fn check(
         return Ok(());
     }
     let bytes = types.encode();
-    let bytes = bytes.map_err(|error| Ending::Halted(error.to_string()))?;
+    let bytes = bytes.map_err(|error| DriverExit::Halted(error.to_string()))?;
     let stored = rt::blocking(move || fs::store(&dir, &path, &bytes)).await;
-    stored.map_err(|error| Ending::Storage(format!("the types of the state: {error}")))
+    stored.map_err(|error| DriverExit::Storage(format!("the types of the state: {error}")))
 }
 
 /// Returns `None` if the file is missing or cannot be decoded.
-async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
+async fn read(path: PathBuf) -> Result<Option<StoredTypes>, DriverExit> {
     let reading = path.clone();
     let bytes = match rt::blocking(move || fs::read(&reading)).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => {
             let path = path.display();
-            return Err(Ending::Storage(format!("{path}: {error}")));
+            return Err(DriverExit::Storage(format!("{path}: {error}")));
         }
     };
     let types = StoredTypes::decode(&bytes);
@@ -82,8 +82,12 @@ async fn read(path: PathBuf) -> Result<Option<StoredTypes>, Ending> {
 }
 
 /// Compares the program's fingerprint with the fingerprint in the log's charter.
-fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -> Option<String> {
-    let charter_id = log_metadata::charter_id(&log.state().notes)?;
+fn fingerprint_differs(
+    parts: &DriverParts,
+    log: &GroupLog,
+    record: Option<&Record>,
+) -> Option<String> {
+    let charter_id = log_metadata::charter_id(&log.state().metadata)?;
     let record = record?;
     let bound = record.bound.as_ref().map(|binding| &binding.charter);
     let mut charters = bound.into_iter().chain(&record.established);
@@ -100,15 +104,15 @@ fn fingerprint_differs(parts: &Parts, log: &GroupLog, record: Option<&Record>) -
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
-async fn holds_values(log: &GroupLog) -> Result<bool, Ending> {
+async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     let state = log.state();
-    if state.purged.is_some() || state.notes.contains_key(&log_metadata::SNAPSHOT_KEY) {
+    if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);
     }
     let mut next = state.first;
     loop {
         let records = log.read(next..state.next(), READ_BYTES).await;
-        let records = records.map_err(|error| Ending::Storage(error.to_string()))?;
+        let records = records.map_err(|error| DriverExit::Storage(error.to_string()))?;
         let Some(last) = records.last() else {
             return Ok(false);
         };

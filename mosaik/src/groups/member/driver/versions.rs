@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::{
     membership::Change,
-    run::{Driver, Ending},
+    run::{Driver, DriverExit},
 };
 use crate::{
     groups::{
@@ -19,7 +19,7 @@ use crate::{
         proto::{
             log_id::LogId,
             membership::{self, Membership, Program},
-            versions::{Gaps, Kept, MemberVersions},
+            versions::{Gaps, MemberVersions, StoredVersions},
         },
         raft::ChangeError,
         storage::{GroupState, Op, log_metadata},
@@ -41,7 +41,7 @@ pub(in crate::groups) struct Versions {
     /// The local member's announcement count at the last update.
     announcements: u64,
     /// The inputs of the last update of the supported commands.
-    seen: Option<Seen>,
+    seen: Option<GateInputs>,
     gaps: Gaps,
     /// Whether there was an update since the versions were last persisted.
     news: bool,
@@ -52,7 +52,7 @@ pub(in crate::groups) struct Versions {
 
 /// The inputs that determine the supported commands.
 #[derive(PartialEq, Eq)]
-struct Seen {
+struct GateInputs {
     /// The last membership in the log.
     membership: Option<LogId>,
     /// The members that are being promoted to voters.
@@ -63,15 +63,15 @@ struct Seen {
 impl Versions {
     /// Restores the versions from the log metadata.
     pub(super) fn restore(state: &GroupState) -> Self {
-        let kept = state.notes.get(&log_metadata::VERSIONS_KEY);
-        let kept = match kept.map(|bytes| wire::decode::<Kept>(bytes)) {
+        let kept = state.metadata.get(&log_metadata::VERSIONS_KEY);
+        let kept = match kept.map(|bytes| wire::decode::<StoredVersions>(bytes)) {
             Some(Ok(kept)) => kept,
             Some(Err(error)) => {
                 // Connected members announce their commands again.
                 warn!(%error, "cannot decode the stored member versions");
-                Kept::default()
+                StoredVersions::default()
             }
-            None => Kept::default(),
+            None => StoredVersions::default(),
         };
         Self {
             heard: kept.into(),
@@ -79,12 +79,16 @@ impl Versions {
         }
     }
 
-    fn hear(&mut self, peer_table: &[PeerSession], members: Option<&BTreeSet<MemberId>>) {
+    fn record_announcements(
+        &mut self,
+        peer_table: &[PeerSession],
+        members: Option<&BTreeSet<MemberId>>,
+    ) {
         let said = peer_table.iter();
         let said = said.map(|peer_session| (peer_session.member, &*peer_session.announced));
         match members {
-            Some(members) => self.heard.hear_members(said, members),
-            None => self.heard.hear_anybody(said),
+            Some(members) => self.heard.record_members(said, members),
+            None => self.heard.record_any(said),
         }
     }
 
@@ -100,7 +104,7 @@ impl Versions {
 fn judge(used: &UsedCommands, knows: Option<&Arc<[u64]>>) -> Program {
     match knows {
         Some(knows) if used.missing_in(knows).is_some() => Program::Outdated,
-        None if !used.is_empty() => Program::Unheard,
+        None if !used.is_empty() => Program::NoResponse,
         Some(_) | None => Program::Current,
     }
 }
@@ -113,14 +117,14 @@ fn covers(knows: Option<&Arc<[u64]>>, commands: &[u64]) -> bool {
 
 impl Driver {
     /// Updates the supported commands, and persists the members' versions if they have changed.
-    pub(super) async fn compare_versions(&mut self) -> Result<(), Ending> {
+    pub(super) async fn compare_versions(&mut self) -> Result<(), DriverExit> {
         self.set_gate();
         if !std::mem::take(&mut self.versions.news) {
             return Ok(());
         }
         let kept = wire::encode(&self.versions.heard.kept());
-        let kept = kept.map_err(|error| Ending::Halted(error.to_string()))?;
-        let held = self.log.state().notes;
+        let kept = kept.map_err(|error| DriverExit::Halted(error.to_string()))?;
+        let held = self.log.state().metadata;
         if held.get(&log_metadata::VERSIONS_KEY).map(|held| &held[..]) == Some(&kept[..]) {
             return Ok(());
         }
@@ -147,12 +151,12 @@ impl Driver {
             versions.announcements = announcements;
             versions.seen = None;
             // Record these even before a membership exists, because a founder may be gone by then.
-            versions.hear(&self.local_member.peer_table(), members().as_ref());
+            versions.record_announcements(&self.local_member.peer_table(), members().as_ref());
         }
         let Some((running, status)) = &running else {
             return;
         };
-        let seen = Seen {
+        let seen = GateInputs {
             membership: status.membership.as_ref().map(|known| known.log_id),
             promoted: self.membership_changes.promoted().clone(),
             used: running.machine().used,
@@ -161,7 +165,7 @@ impl Driver {
             return;
         }
         // Announcements from peers that have only now become members were discarded earlier.
-        versions.hear(&self.local_member.peer_table(), members().as_ref());
+        versions.record_announcements(&self.local_member.peer_table(), members().as_ref());
         let me = self.local_member.me();
         let mut voters: BTreeSet<MemberId> = match &status.membership {
             Some(membership) => {
@@ -366,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_lacks_a_command_by_now_makes_room_for_one_that_does_not() {
+    fn outdated_learner_is_replaced() {
         let world = World::new(1);
         world.run(async {
             let mut group = Mixed::new(&world).await;
@@ -389,7 +393,7 @@ mod tests {
     /// succeed.
     #[test]
     #[ignore = "long"]
-    fn nobody_becomes_a_voter_who_lacks_what_is_just_used() {
+    fn promotion_and_first_use_exclude_each_other() {
         let (mut used, mut voted) = (0, 0);
         for seed in 0..12 {
             let world = World::new(seed);

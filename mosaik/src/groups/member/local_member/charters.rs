@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Core, LocalMember};
+use super::{LocalMember, MemberState};
 use crate::{
     groups::{
         api::options::ResolvedOptions,
@@ -67,20 +67,20 @@ impl LocalMember {
 
     /// After the founding protocol has left its charter, passes it the announcement of the charter
     /// to join next.
-    pub(crate) fn tell_of_charters(&self, next: CharterId) {
-        self.core().tell_of_charters(&self.settled, Some(next));
+    pub(crate) fn replay_announcement(&self, next: CharterId) {
+        self.core().replay_announcement(&self.settled, Some(next));
         self.news.notify_one();
     }
 
     /// Redirects the founding protocol from an incompatible charter to the best compatible charter,
     /// if any.
-    pub(crate) fn pass_over(&self) {
+    pub(crate) fn skip_incompatible_charter(&self) {
         let mut core = self.core();
         let candidates = core.candidates(&self.settled);
         let best = joins_first(&candidates, None);
         let best = best.filter(|best| self.settled.joins(&best.charter.terms).is_ok());
         if let Some((from, claim)) = best.and_then(Rival::claim) {
-            core.tell(Input::Prefers { from, claim });
+            core.send(Input::Prefers { from, claim });
             drop(core);
             self.news.notify_one();
         }
@@ -93,7 +93,7 @@ impl LocalMember {
     }
 }
 
-impl Core {
+impl MemberState {
     fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
         let claims = self.peer_table.values().filter_map(|peer_session| {
             let said = peer_session.claim.as_deref()?;
@@ -113,11 +113,15 @@ impl Core {
 
     /// Passes the announcement of the best charter to a restarted founding protocol, preferring
     /// `kept`.
-    pub(super) fn tell_of_charters(&mut self, settled: &ResolvedOptions, kept: Option<CharterId>) {
+    pub(super) fn replay_announcement(
+        &mut self,
+        settled: &ResolvedOptions,
+        kept: Option<CharterId>,
+    ) {
         let candidates = self.candidates(settled);
         if let Some((from, claim)) = joins_first(&candidates, kept).and_then(Rival::claim) {
             let message = Message::Established(claim);
-            self.tell(Input::Received { from, message });
+            self.send(Input::Received { from, message });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use super::{Claimed, Core, LocalMember, MAX_REMEMBERED, Notice, PeerSession};
+use super::{Claimed, LocalMember, MAX_REMEMBERED, MemberState, Notice, PeerSession};
 use crate::{
     groups::{
         api::error::Refusal,
@@ -29,10 +29,10 @@ impl LocalMember {
             Control::Present(presence) => self.present(line, &presence),
             Control::Absent {
                 boot,
-                farewell,
+                leave_reason,
                 last_membership,
                 ..
-            } => self.absent(peer, boot, farewell, last_membership),
+            } => self.absent(peer, boot, leave_reason, last_membership),
             Control::Refused { why, .. } => self.refused(peer, why),
             Control::Admitted { to, .. } => self.admitted(line, to),
             Control::Founding {
@@ -64,20 +64,25 @@ impl LocalMember {
         let peer = line.connection.peer();
         if let Err(why) = self.compare(line, presence) {
             self.core().remember_refusal(peer, why.clone());
-            line.tell(Control::Refused {
+            line.send(Control::Refused {
                 group: self.group(),
                 why,
             });
         } else if self.is_open() {
-            self.take_in(&mut self.core(), line, presence);
+            self.open_session(&mut self.core(), line, presence);
         } else {
-            self.apply(line, presence);
+            self.request_join(line, presence);
         }
         self.news.notify_one();
     }
 
     /// Opens a session with an admitted peer, unless the peer's disk was rolled back.
-    pub(super) fn take_in(&self, core: &mut Core, line: &PeerConnection, presence: &Presence) {
+    pub(super) fn open_session(
+        &self,
+        core: &mut MemberState,
+        line: &PeerConnection,
+        presence: &Presence,
+    ) {
         let member = MemberId {
             peer: line.connection.peer(),
             boot: presence.boot,
@@ -85,14 +90,14 @@ impl LocalMember {
         core.refusals.remove(&member.peer);
         if presence.rolled_back {
             // The peer already knows of its rollback.
-            core.shut_out(member, line.clone());
+            core.exclude_rolled_back(member, line.clone());
             return;
         }
         let found = presence.found;
         if let Some(Err(rollback)) = found.map(|found| core.promises.found(member, found)) {
-            core.shut_out(member, line.clone());
+            core.exclude_rolled_back(member, line.clone());
             warn!(%member, %rollback, "a member is not let in");
-            line.tell(Control::RolledBack {
+            line.send(Control::RolledBack {
                 group: self.group(),
                 to: member.boot,
                 rollback,
@@ -113,7 +118,7 @@ impl LocalMember {
         if let Some(before) = core.peer_table.insert(member.peer, peer_session)
             && before.member != member
         {
-            core.tell(Input::PeerDisconnected(before.member));
+            core.send(Input::PeerDisconnected(before.member));
             core.died(before.member, Death::Superseded);
         }
         core.announcements += 1;
@@ -121,7 +126,7 @@ impl LocalMember {
         if core.latest.len() < MAX_REMEMBERED || core.latest.contains_key(&member.peer) {
             core.latest.insert(member.peer, member.boot);
         }
-        core.bonded(member, self.writer, self.settled.durable);
+        core.connected(member, self.writer, self.settled.durable);
         core.notices.push_back(Notice::PeerConnected(member));
     }
 
@@ -139,16 +144,16 @@ impl LocalMember {
         &self,
         peer: PeerId,
         boot: u64,
-        farewell: Option<LeaveReason>,
+        leave_reason: Option<LeaveReason>,
         last_membership: Option<LastMembership>,
     ) {
         let member = MemberId { peer, boot };
         let mut core = self.core();
-        core.withdraw_application(peer, boot);
+        core.remove_join_request(peer, boot);
         let went_back = core.went_back.get(&peer);
         if went_back.is_some_and(|(known, _)| *known == member) {
             core.went_back.remove(&peer);
-            if farewell == Some(LeaveReason::Left) {
+            if leave_reason == Some(LeaveReason::Left) {
                 core.left.insert(member);
             }
         }
@@ -162,8 +167,8 @@ impl LocalMember {
                 .remove(&peer)
                 .is_some_and(|peer_session| peer_session.durable);
             core.lose(member);
-            core.bury(member, last_membership);
-            match farewell {
+            core.record_last_membership(member, last_membership);
+            match leave_reason {
                 None => {}
                 // A durable member keeps its log and can return.
                 Some(LeaveReason::Shutdown) if durable => {}
@@ -183,7 +188,7 @@ impl LocalMember {
     fn refused(&self, peer: PeerId, why: Refusal) {
         let mut core = self.core();
         core.refused_by(peer, why);
-        core.notices.push_back(Notice::Bonds);
+        core.notices.push_back(Notice::PeersChanged);
         drop(core);
         self.news.notify_one();
     }
@@ -196,7 +201,8 @@ impl LocalMember {
         if core.went_back.get(&peer).is_some_and(|(_, line)| on(line)) {
             core.went_back.remove(&peer);
         }
-        core.applicants.retain(|_, applicant| !on(&applicant.line));
+        core.join_requests
+            .retain(|_, join_request| !on(&join_request.line));
         if core
             .peer_table
             .get(&peer)
@@ -224,7 +230,7 @@ impl LocalMember {
                 core.notices.push_back(Notice::Announced(charter));
             }
         }
-        core.tell(Input::Received { from, message });
+        core.send(Input::Received { from, message });
         if core.spoken.len() < MAX_REMEMBERED {
             core.spoken.insert(peer);
         }
@@ -241,8 +247,8 @@ impl LocalMember {
         {
             peer_session.claim = None;
         }
-        core.tell(Input::Withdrawn(member));
-        core.notices.push_back(Notice::Bonds);
+        core.send(Input::Withdrawn(member));
+        core.notices.push_back(Notice::PeersChanged);
         drop(core);
         self.news.notify_one();
     }
@@ -257,7 +263,7 @@ impl LocalMember {
             .is_some_and(|peer_session| peer_session.member == member)
         {
             core.left.insert(member);
-            core.notices.push_back(Notice::Bonds);
+            core.notices.push_back(Notice::PeersChanged);
         }
         drop(core);
         self.news.notify_one();

@@ -7,7 +7,7 @@
 
 use std::time::SystemTime;
 
-use super::{Core, LocalMember, Notice};
+use super::{LocalMember, MemberState, Notice};
 use crate::{
     groups::{
         api::error::Refusal,
@@ -39,12 +39,12 @@ impl LocalMember {
     }
 
     /// Records the join request of a peer whose presence is compatible, and checks its tickets.
-    pub(crate) fn apply(&self, line: &PeerConnection, presence: &Presence) {
+    pub(crate) fn request_join(&self, line: &PeerConnection, presence: &Presence) {
         let mut core = self.core();
         let peer = line.connection.peer();
-        let before = core.applicants.remove(&peer);
+        let before = core.join_requests.remove(&peer);
         let before = before.filter(|before| before.line.is_on(&line.connection));
-        let applicant = JoinRequest {
+        let join_request = JoinRequest {
             line: line.clone(),
             presence: presence.clone(),
             admitted: false,
@@ -52,7 +52,7 @@ impl LocalMember {
             refused: None,
             admits: before.and_then(|before| before.admits),
         };
-        core.applicants.insert(peer, applicant);
+        core.join_requests.insert(peer, join_request);
         // If the peer is still unknown or has no valid tickets, the next review checks it again.
         self.examine(&mut core, peer);
     }
@@ -64,7 +64,7 @@ impl LocalMember {
             return None;
         }
         let mut core = self.core();
-        let waiting = core.applicants.iter().filter(|(_, a)| !a.admitted);
+        let waiting = core.join_requests.iter().filter(|(_, a)| !a.admitted);
         let waiting: Vec<PeerId> = waiting.map(|(peer, _)| *peer).collect();
         if waiting.is_empty() {
             return None;
@@ -78,15 +78,15 @@ impl LocalMember {
     }
 
     /// Checks a peer's tickets and sends it the result. Returns when to check again.
-    fn examine(&self, core: &mut Core, peer: PeerId) -> Option<SystemTime> {
+    fn examine(&self, core: &mut MemberState, peer: PeerId) -> Option<SystemTime> {
         let group = self.group();
-        let applicant = core.applicants.get_mut(&peer)?;
-        match applicant.line.admissions.admit(group, self.tickets()) {
+        let join_request = core.join_requests.get_mut(&peer)?;
+        match join_request.line.admissions.admit(group, self.tickets()) {
             Ok(()) => {
-                applicant.admitted = true;
-                applicant.denial = None;
-                let to = applicant.presence.boot;
-                applicant.line.tell(Control::Admitted { group, to });
+                join_request.admitted = true;
+                join_request.denial = None;
+                let to = join_request.presence.boot;
+                join_request.line.send(Control::Admitted { group, to });
                 core.show_refusal(peer);
                 self.welcome(core, peer);
                 None
@@ -94,12 +94,12 @@ impl LocalMember {
             Err(NotAdmitted::Unknown) => None,
             Err(NotAdmitted::Denied(denial)) => {
                 let again = denial.again;
-                if applicant.denial.as_ref() != Some(&denial) {
+                if join_request.denial.as_ref() != Some(&denial) {
                     let why = Refusal::from(denial.clone());
-                    applicant.denial = Some(denial);
-                    applicant.line.tell(Control::Refused { group, why });
+                    join_request.denial = Some(denial);
+                    join_request.line.send(Control::Refused { group, why });
                     core.show_refusal(peer);
-                    core.notices.push_back(Notice::Bonds);
+                    core.notices.push_back(Notice::PeersChanged);
                 }
                 again
             }
@@ -108,11 +108,11 @@ impl LocalMember {
 
     /// Opens the peer session if both sides have admitted each other and the session is not open
     /// yet.
-    fn welcome(&self, core: &mut Core, peer: PeerId) {
+    fn welcome(&self, core: &mut MemberState, peer: PeerId) {
         let me = core.me.boot;
-        let applicant = core.applicants.get(&peer);
-        let applicant = applicant.filter(|a| a.admitted && a.admits == Some(me));
-        let Some(JoinRequest { line, presence, .. }) = applicant else {
+        let join_request = core.join_requests.get(&peer);
+        let join_request = join_request.filter(|a| a.admitted && a.admits == Some(me));
+        let Some(JoinRequest { line, presence, .. }) = join_request else {
             return;
         };
         let peer_session = core.peer_table.get(&peer);
@@ -120,18 +120,18 @@ impl LocalMember {
             return;
         }
         let (line, presence) = (line.clone(), presence.clone());
-        self.take_in(core, &line, &presence);
+        self.open_session(core, &line, &presence);
     }
 
     /// Records that a peer has admitted the local incarnation `to`.
     pub(crate) fn admitted(&self, line: &PeerConnection, to: u64) {
         let mut core = self.core();
         let peer = line.connection.peer();
-        if let Some(applicant) = core.applicants.get_mut(&peer)
-            && applicant.line.is_on(&line.connection)
+        if let Some(join_request) = core.join_requests.get_mut(&peer)
+            && join_request.line.is_on(&line.connection)
         {
-            applicant.admits = Some(to);
-            applicant.refused = None;
+            join_request.admits = Some(to);
+            join_request.refused = None;
             core.show_refusal(peer);
             self.welcome(&mut core, peer);
         }
@@ -140,11 +140,11 @@ impl LocalMember {
     }
 }
 
-impl Core {
+impl MemberState {
     pub(crate) fn refused_by(&mut self, peer: PeerId, why: Refusal) {
-        match self.applicants.get_mut(&peer) {
-            Some(applicant) => {
-                applicant.refused = Some(why);
+        match self.join_requests.get_mut(&peer) {
+            Some(join_request) => {
+                join_request.refused = Some(why);
                 self.show_refusal(peer);
             }
             None => self.remember_refusal(peer, why),
@@ -154,20 +154,23 @@ impl Core {
     /// Updates the refusal that the status shows for a peer. A local denial takes precedence over
     /// the peer's refusal.
     fn show_refusal(&mut self, peer: PeerId) {
-        let applicant = self.applicants.get(&peer);
-        let own = applicant.and_then(|a| a.denial.clone().map(Refusal::from));
-        match own.or_else(|| applicant.and_then(|a| a.refused.clone())) {
+        let join_request = self.join_requests.get(&peer);
+        let own = join_request.and_then(|a| a.denial.clone().map(Refusal::from));
+        match own.or_else(|| join_request.and_then(|a| a.refused.clone())) {
             Some(why) => self.remember_refusal(peer, why),
             None => drop(self.refusals.remove(&peer)),
         }
     }
 
-    pub(crate) fn withdraw_application(&mut self, peer: PeerId, boot: u64) {
-        let applicant = self.applicants.get(&peer);
-        let Some(applicant) = applicant.filter(|a| a.presence.boot == boot) else {
+    pub(crate) fn remove_join_request(&mut self, peer: PeerId, boot: u64) {
+        let join_request = self.join_requests.get(&peer);
+        let Some(join_request) = join_request.filter(|a| a.presence.boot == boot) else {
             return;
         };
-        applicant.line.admissions.forget(&applicant.presence.group);
-        self.applicants.remove(&peer);
+        join_request
+            .line
+            .admissions
+            .forget(&join_request.presence.group);
+        self.join_requests.remove(&peer);
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     groups::api::error::Refusal,
     id::{GroupId, PeerId},
     rt::lock,
-    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, look_at},
+    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, sleep_until_recheck},
     transport::CloseCode,
 };
 
@@ -126,14 +126,14 @@ pub(super) async fn run(peer_table: PeerTable) {
                 }
             }
             () = peer_table.admitted() => {}
-            () = look_at(next) => {}
+            () = sleep_until_recheck(next) => {}
         }
     }
 }
 
 fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
     let mut next = None;
-    for line in peer_table.lines() {
+    for line in peer_table.peer_connections() {
         match line.admissions.review(catalog) {
             Ok(end) => next = next.into_iter().chain(end).min(),
             Err(denial) => {

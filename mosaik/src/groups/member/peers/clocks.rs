@@ -53,16 +53,16 @@ pub(crate) enum Message {
 /// The clock readings of other nodes. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clocks {
-    known: Arc<Mutex<BTreeMap<PeerId, Known>>>,
+    known: Arc<Mutex<BTreeMap<PeerId, PeerClock>>>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct PeerClock {
     /// The sequence number of the last probe, which was sent at `asked`.
     question: u64,
     asked: Instant,
     /// The last reading and its arrival time.
-    told: Option<(Reading, Instant)>,
+    last_reading: Option<(Reading, Instant)>,
     /// The shortest round trip on the current connection.
     round_trip: Option<Duration>,
     /// The number of immediate retries left.
@@ -90,10 +90,10 @@ impl Clocks {
             }
         }
         let asked = rt::now();
-        let known = all.entry(peer).or_insert(Known {
+        let known = all.entry(peer).or_insert(PeerClock {
             question: 0,
             asked,
-            told: None,
+            last_reading: None,
             round_trip: None,
             tries: 0,
         });
@@ -119,7 +119,7 @@ impl Clocks {
                     return None;
                 }
                 let took = arrived.duration_since(known.asked);
-                known.told = Some((Reading::new(now, took), arrived));
+                known.last_reading = Some((Reading::new(now, took), arrived));
                 let fastest = known.round_trip.map_or(took, |known| known.min(took));
                 known.round_trip = Some(fastest);
                 // Ignore duplicate replies.
@@ -150,7 +150,7 @@ impl Clocks {
         let now = rt::now();
         let all = lock(&self.known);
         let offset = |peer: PeerId| {
-            let (reading, at) = all.get(&peer)?.told?;
+            let (reading, at) = all.get(&peer)?.last_reading?;
             Some(reading.ahead_of(mine, now.duration_since(at)))
         };
         peers.into_iter().map(offset).collect()
@@ -162,7 +162,7 @@ pub(super) async fn run(peer_table: PeerTable) {
     loop {
         rt::sleep(EVERY).await;
         for line in peer_table.writers() {
-            line.tell(peer_table.clocks().ask(line.connection.peer()));
+            line.send(peer_table.clocks().ask(line.connection.peer()));
         }
     }
 }
@@ -189,30 +189,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_answer_to_the_last_question_counts_and_once() {
+    async fn stale_and_duplicate_replies_are_ignored() {
         let clocks = Clocks::default();
-        let tell = |question, now| {
+        let send = |question, now| {
             let answer = clocks.received(peer(1), Message::Tell { question, now });
             assert_eq!(answer, None);
         };
-        tell(1, 9000);
+        send(1, 9000);
         assert_eq!(offset(&clocks), None, "unsolicited reply");
         let first = question(&clocks.ask(peer(1)));
         let second = question(&clocks.ask(peer(1)));
-        tell(first, 9000);
+        send(first, 9000);
         assert_eq!(offset(&clocks), None, "stale reply");
         tokio::time::advance(Duration::from_millis(100)).await;
-        tell(second, 3000);
+        send(second, 3000);
         assert_eq!(offset(&clocks), Some((1998, 2102)));
-        tell(second, 9000);
+        send(second, 9000);
         assert_eq!(offset(&clocks), Some((1998, 2102)), "duplicate reply");
         tokio::time::advance(Duration::from_secs(10)).await;
-        assert_eq!(offset(&clocks), Some((11_988, 12_112)), "the clock advances");
+        assert_eq!(
+            offset(&clocks),
+            Some((11_988, 12_112)),
+            "the clock advances"
+        );
         assert_eq!(clocks.offsets([peer(2)], 0), [None]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn peer_that_seems_far_is_asked_again_and_its_fastest_answer_counts() {
+    async fn distant_peer_is_reprobed_for_fastest_reply() {
         let clocks = Clocks::default();
         // Each case: the reply delays and their minimum, in milliseconds.
         for (answers, fastest) in [
@@ -235,7 +239,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_is_answered_by_its_number() {
+    async fn reply_echoes_probe_number() {
         let clocks = Clocks::default();
         let before = rt::unix_millis();
         let answer = clocks.received(peer(1), Message::Ask { question: 7 });
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_number_of_peers_is_bounded() {
+    async fn peer_count_is_bounded() {
         let clocks = Clocks::default();
         for n in 0..=MAX_PEERS {
             let mut bytes = [0; 32];

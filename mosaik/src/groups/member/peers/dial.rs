@@ -123,7 +123,7 @@ impl PeerTable {
     ) -> Result<(PeerConnection, Halves), OpenError> {
         let entry = self.catalog().get(&peer).ok_or(OpenError::Unknown)?;
         let connection = self.pool().connect(entry.addr()).await?;
-        let line = self.line_of(&connection).await?.in_use();
+        let line = self.wait_for_control_stream(&connection).await?.in_use();
         let mut link = Link::<Header, ()>::open(&connection, MAX_HEADER).await?;
         link.tx.send(header).await?;
         Ok((line, link.into_halves()))

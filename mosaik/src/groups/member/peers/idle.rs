@@ -17,7 +17,7 @@ use super::PeerTable;
 use crate::{id::PeerId, rt, transport::CloseCode};
 
 /// The interval between sweeps. A connection that is unused between two sweeps is closed.
-const LOOK: Duration = Duration::from_secs(30);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Counts the uses of a connection by clients and operators. Clones share the counts.
 #[derive(Clone, Debug, Default)]
@@ -59,17 +59,20 @@ impl Drop for Use {
 pub(super) async fn run(peer_table: PeerTable) {
     let mut before = BTreeMap::new();
     loop {
-        rt::sleep(LOOK).await;
-        before = look(&peer_table, &before);
+        rt::sleep(SWEEP_INTERVAL).await;
+        before = sweep(&peer_table, &before);
     }
 }
 
 /// A connection's stable id and its total number of uses.
-type Seen = (u64, u64);
+type UseCount = (u64, u64);
 
 /// Closes the connections that were unused since the previous sweep. Returns the remaining idle
 /// connections.
-fn look(peer_table: &PeerTable, before: &BTreeMap<PeerId, Seen>) -> BTreeMap<PeerId, Seen> {
+fn sweep(
+    peer_table: &PeerTable,
+    before: &BTreeMap<PeerId, UseCount>,
+) -> BTreeMap<PeerId, UseCount> {
     let mut idle = BTreeMap::new();
     for line in peer_table.unshared() {
         let peer = line.connection.peer();
@@ -101,24 +104,24 @@ mod tests {
         network.unwrap().unwrap()
     }
 
-    fn lines(network: &Network) -> usize {
-        network.groups().peer_table().lines().len()
+    fn peer_connections(network: &Network) -> usize {
+        network.groups().peer_table().peer_connections().len()
     }
 
     /// Sweeps often enough to close all idle connections. Returns the number of remaining
     /// connections.
-    async fn looked(world: &World, network: &Network) -> usize {
+    async fn count_after_sweeps(world: &World, network: &Network) -> usize {
         let peer_table = network.groups().peer_table();
         let mut before = BTreeMap::new();
         for _ in 0..5 {
-            before = look(peer_table, &before);
+            before = sweep(peer_table, &before);
             world.sleep(Duration::from_secs(1)).await;
         }
-        peer_table.lines().len()
+        peer_table.peer_connections().len()
     }
 
     #[test]
-    fn a_connection_of_clients_ends_after_the_last_of_them() {
+    fn connection_closes_after_last_client() {
         let world = World::new(1);
         world.run(async {
             let hosts = world.make_hosts(3);
@@ -133,31 +136,35 @@ mod tests {
                 let client = clients.groups().connect::<Nothing>("g");
                 client.execute(()).await.unwrap();
                 // An inactive client keeps its connection.
-                assert_eq!(looked(&world, &clients).await, 1);
+                assert_eq!(count_after_sweeps(&world, &clients).await, 1);
                 let second = clients.groups().connect::<Nothing>("g");
                 second.execute(()).await.unwrap();
                 drop(client);
-                assert_eq!(looked(&world, &clients).await, 1);
+                assert_eq!(count_after_sweeps(&world, &clients).await, 1);
                 drop(second);
-                assert_eq!(looked(&world, &clients).await, 0);
+                assert_eq!(count_after_sweeps(&world, &clients).await, 0);
             }
             // An operator's connections are closed too.
             clients.groups().report("g").await.unwrap();
-            assert_eq!(lines(&clients), 2);
-            assert_eq!(looked(&world, &member).await, 2, "only the dialer closes");
-            assert_eq!(looked(&world, &clients).await, 0);
+            assert_eq!(peer_connections(&clients), 2);
+            assert_eq!(
+                count_after_sweeps(&world, &member).await,
+                2,
+                "only the dialer closes"
+            );
+            assert_eq!(count_after_sweeps(&world, &clients).await, 0);
             // Members keep their connections, including a client that becomes a member.
-            assert_eq!(looked(&world, &member).await, 1);
-            assert_eq!(looked(&world, &other).await, 1);
+            assert_eq!(count_after_sweeps(&world, &member).await, 1);
+            assert_eq!(count_after_sweeps(&world, &other).await, 1);
             clients.groups().report("g").await.unwrap();
             let third = clients.groups().observe::<Nothing>("g");
             third.when().online().await;
-            assert_eq!(looked(&world, &clients).await, 2);
+            assert_eq!(count_after_sweeps(&world, &clients).await, 2);
         });
     }
 
     #[test]
-    fn by_itself_it_takes_a_minute_at_most() {
+    fn idle_connection_closes_within_a_minute() {
         let world = World::new(1);
         world.run(async {
             let hosts = world.make_hosts(2);
@@ -166,9 +173,14 @@ mod tests {
             let group = member.groups().join::<Nothing>("g");
             group.when().online().await;
             operator.groups().report("g").await.unwrap();
-            assert_eq!(lines(&operator), 1);
-            world.sleep(LOOK * 2 + Duration::from_secs(1)).await;
-            assert_eq!([lines(&operator), lines(&member)], [0, 0]);
+            assert_eq!(peer_connections(&operator), 1);
+            world
+                .sleep(SWEEP_INTERVAL * 2 + Duration::from_secs(1))
+                .await;
+            assert_eq!(
+                [peer_connections(&operator), peer_connections(&member)],
+                [0, 0]
+            );
         });
     }
 }

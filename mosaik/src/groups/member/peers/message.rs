@@ -32,17 +32,11 @@ pub(crate) enum Header {
     /// A stream of a group.
     Group(GroupHeader),
     /// Commands and queries of a client, which has no peer session.
-    Client {
-        group: GroupId,
-    },
+    Client { group: GroupId },
     /// A request for a group's status report.
-    Report {
-        group: GroupId,
-    },
+    Report { group: GroupId },
     /// An admin request from an operator that knows the group's key.
-    Order {
-        group: GroupId,
-    },
+    Order { group: GroupId },
 }
 
 /// The header of a group stream. The receiver refuses the stream unless it is exactly `to` and
@@ -80,16 +74,13 @@ pub(crate) enum Control {
         /// The departing incarnation.
         boot: u64,
         /// The reason, if this incarnation has ended.
-        farewell: Option<LeaveReason>,
+        leave_reason: Option<LeaveReason>,
         /// Set if the sender's log is lost when it stops. The survivors may need this to recover
         /// from a lost quorum.
         last_membership: Option<LastMembership>,
     },
     /// The sender refuses a peer session with the receiver.
-    Refused {
-        group: GroupId,
-        why: Refusal,
-    },
+    Refused { group: GroupId, why: Refusal },
     /// The sender accepts the receiver's tickets.
     Admitted {
         group: GroupId,
@@ -289,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_presence_says_so_much_and_no_more() {
+    fn presence_size_is_bounded() {
         let most = Methods::new(&methods(MAX_METHODS).into_iter().collect()).unwrap();
         let digest = Digest([0xff; 32]);
         let presence = Presence {

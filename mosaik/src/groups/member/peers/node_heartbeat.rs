@@ -27,7 +27,7 @@ use crate::{
 
 /// Above this number of heartbeats per second on a node, groups quiesce as soon as possible.
 /// Corresponds to twelve groups on one site.
-const MANY: u64 = 200;
+const BUSY_HEARTBEAT_RATE: u64 = 200;
 
 /// The node heartbeats that one quiesced group needs.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ pub(crate) struct Awake {
 impl Awake {
     /// Whether the node's heartbeat rate is high enough that this group should quiesce early.
     pub(crate) fn is_one_of_many(&self) -> bool {
-        self.all.load(Ordering::Relaxed) > MANY
+        self.all.load(Ordering::Relaxed) > BUSY_HEARTBEAT_RATE
     }
 }
 
@@ -144,10 +144,10 @@ pub(crate) async fn run(peer_table: PeerTable) {
         };
         let peers = beats.peers();
         let mut heard = BTreeMap::new();
-        for line in peer_table.lines() {
+        for line in peer_table.peer_connections() {
             let peer = line.connection.peer();
             if peers.contains(&peer) {
-                line.tell(Control::Beat);
+                line.send(Control::Beat);
                 heard.insert(peer, line.heard());
             }
         }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_rests_early_only_next_to_many_that_are_awake() {
+    fn group_quiesces_early_only_if_many_are_awake() {
         let beats = NodeHeartbeats::default();
         let heartbeat = Duration::from_millis(60);
         let mut awake: Vec<Awake> = (0..12).map(|_| beats.awake(heartbeat)).collect();

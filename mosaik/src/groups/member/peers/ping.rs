@@ -40,8 +40,12 @@ impl PeerTable {
     /// Waits up to `limit` until every peer has received all earlier messages or has disconnected.
     /// Messages arrive in order, so a ping reply confirms all earlier messages.
     pub(crate) async fn flush(&self, limit: Duration) {
-        let lines = self.lines();
-        let flushed = rt::timeout(limit, join_all(lines.iter().map(PeerConnection::flush))).await;
+        let peer_connections = self.peer_connections();
+        let flushed = rt::timeout(
+            limit,
+            join_all(peer_connections.iter().map(PeerConnection::flush)),
+        )
+        .await;
         if flushed.is_err() {
             tracing::debug!("timed out flushing control messages");
         }
@@ -51,9 +55,9 @@ impl PeerTable {
 impl PeerConnection {
     /// Waits until the peer has received all earlier messages or has disconnected.
     pub(crate) async fn flush(&self) {
-        let question = self.echoes.ask();
-        let mut heard = self.echoes.heard.subscribe();
-        self.tell(Control::Echo { question });
+        let question = self.pings.ask();
+        let mut heard = self.pings.heard.subscribe();
+        self.send(Control::Echo { question });
         tokio::select! {
             biased;
             // `self` owns the sender, so this cannot fail.

@@ -127,13 +127,13 @@ mod tests {
         Control::Absent {
             group: group(n),
             boot: 1,
-            farewell: None,
+            leave_reason: None,
             last_membership: None,
         }
     }
 
     #[test]
-    fn many_groups_of_one_program_are_remembered_and_hold_it_once() {
+    fn presences_are_bounded_and_share_program() {
         let mut presences = Presences::default();
         for n in 0..MAX_PRESENCES {
             presences.remember(&present(n, 1), false);
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_of_groups_of_others_are_few_and_make_room() {
+    fn foreign_programs_are_bounded_and_reclaimed() {
         let mut presences = Presences::default();
         for n in 0..MAX_PROGRAMS {
             presences.remember(&present(n, n), false);

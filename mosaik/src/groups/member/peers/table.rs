@@ -81,7 +81,7 @@ pub(crate) struct PeerConnection {
     clocks: Clocks,
     /// When the last control message arrived.
     heard: Arc<Mutex<Instant>>,
-    pub(super) echoes: PingTracker,
+    pub(super) pings: PingTracker,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
     pub(super) uses: Uses,
@@ -113,12 +113,12 @@ impl PeerConnection {
         *lock(&self.heard)
     }
 
-    fn hear(&self) {
+    fn record_contact(&self) {
         *lock(&self.heard) = rt::now();
     }
 
     /// Queues a control message. Closes the connection if the queue is full.
-    pub(crate) fn tell(&self, message: Control) {
+    pub(crate) fn send(&self, message: Control) {
         if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
             debug!(peer = %self.connection.peer().short(), "control message queue is full");
             let reason = "control messages were not taken";
@@ -210,7 +210,7 @@ impl PeerTable {
     }
 
     /// Returns the connections that have an open control stream.
-    pub(super) fn lines(&self) -> Vec<PeerConnection> {
+    pub(super) fn peer_connections(&self) -> Vec<PeerConnection> {
         let state = self.state();
         state.links.values().map(|link| link.line.clone()).collect()
     }
@@ -250,7 +250,7 @@ impl PeerTable {
     }
 
     /// Waits for the control stream of a connection. The dialer opens that stream first.
-    pub(super) async fn line_of(
+    pub(super) async fn wait_for_control_stream(
         &self,
         connection: &Connection,
     ) -> Result<PeerConnection, LinkError> {
@@ -298,7 +298,7 @@ impl PeerTable {
             .insert(local_member.group(), local_member.clone());
         for link in state.links.values_mut() {
             link.line
-                .tell(Control::Present(link.own_presence(local_member)));
+                .send(Control::Present(link.own_presence(local_member)));
             if let Some(presence) = link.presences.get_mut(&local_member.group()) {
                 local_member
                     .shared()
@@ -333,7 +333,7 @@ impl PeerTable {
     pub(crate) fn present_again(&self, local_member: &LocalMember) {
         for link in self.state().links.values() {
             link.line
-                .tell(Control::Present(link.own_presence(local_member)));
+                .send(Control::Present(link.own_presence(local_member)));
         }
     }
 
@@ -381,11 +381,11 @@ impl PeerTable {
     }
 
     /// Sends a message to all connected peers in a group.
-    pub(crate) fn tell_all(&self, group: GroupId, message: &Control) {
+    pub(crate) fn broadcast(&self, group: GroupId, message: &Control) {
         let state = self.state();
         let links = state.links.values();
         for link in links.filter(|link| link.presences.has(&group)) {
-            link.line.tell(message.clone());
+            link.line.send(message.clone());
         }
     }
 
@@ -405,7 +405,7 @@ impl PeerTable {
             control,
             clocks: inner.clocks.clone(),
             heard: Arc::new(Mutex::new(rt::now())),
-            echoes: PingTracker::default(),
+            pings: PingTracker::default(),
             admissions: Arc::new(admissions),
             uses: Uses::default(),
             in_use: None,
@@ -415,10 +415,10 @@ impl PeerTable {
             presences: Presences::default(),
         };
         // Send the clock probe first, so that the peer's clock is known for its sessions.
-        line.tell(self.inner.clocks.meet(line.connection.peer()));
+        line.send(self.inner.clocks.meet(line.connection.peer()));
         let mut state = self.state();
         for local_member in state.local_members.values() {
-            line.tell(Control::Present(link.own_presence(local_member)));
+            line.send(Control::Present(link.own_presence(local_member)));
         }
         let before = state.links.insert(line.connection.peer(), link);
         for local_member in state.local_members.values() {
@@ -467,16 +467,16 @@ impl PeerTable {
             .group()
             .is_some_and(|group| local_members.contains_key(&group));
         link.presences.remember(&message, takes_part);
-        line.hear();
+        line.record_contact();
         match message {
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(line.connection.peer(), message);
                 if let Some(answer) = answer {
-                    line.tell(answer);
+                    line.send(answer);
                 }
             }
-            Control::Echo { question } => line.tell(Control::Echoed { question }),
-            Control::Echoed { question } => line.echoes.heard(question),
+            Control::Echo { question } => line.send(Control::Echoed { question }),
+            Control::Echoed { question } => line.pings.heard(question),
             message => {
                 if let Some(local_member) =
                     message.group().and_then(|group| local_members.get(&group))

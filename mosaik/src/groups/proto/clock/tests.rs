@@ -23,7 +23,7 @@ fn ahead(others: &[Option<Offset>]) -> i64 {
 }
 
 #[test]
-fn a_majority_of_all_voters_has_to_be_against_a_clock() {
+fn wrong_clock_needs_majority_of_all_voters() {
     let hour = exactly(-3_600_000);
     let later = exactly(60_000);
     let same = exactly(100);
@@ -55,7 +55,7 @@ fn a_majority_of_all_voters_has_to_be_against_a_clock() {
 }
 
 #[test]
-fn doubt_speaks_for_the_member() {
+fn uncertainty_favours_judged_clock() {
     let case = |least, most| ahead(&[between(least, most), between(least, most)]);
     assert_eq!(case(-20_000, -15_000), 15_000);
     assert_eq!(case(-20_000, 5), 0);
@@ -67,7 +67,7 @@ fn doubt_speaks_for_the_member() {
 }
 
 #[test]
-fn another_is_judged_by_what_is_known_of_it() {
+fn remote_clock_is_judged_by_its_interval() {
     let voters = [Some(Offset::OWN), exactly(200), between(15_000, 19_000)];
     let third = voters[2].unwrap();
     assert_eq!(third.ahead_of_median(&voters), 14_800);
@@ -75,7 +75,7 @@ fn another_is_judged_by_what_is_known_of_it() {
 }
 
 #[test]
-fn a_clock_that_was_wrong_has_to_come_close() {
+fn verdict_has_hysteresis() {
     let mut judge = Judge::default();
     let steps = [
         (0, true),
@@ -115,7 +115,7 @@ fn wrong_clock_is_corrected_to_the_median() {
 }
 
 #[test]
-fn a_reading_is_as_wide_as_the_round_trip_and_widens() {
+fn reading_spans_round_trip_and_widens_with_age() {
     let reading = Reading::new(50_000, Duration::from_millis(40));
     let at = |mine, age| reading.ahead_of(mine, Duration::from_secs(age));
     let expected = |least, most| Offset { least, most };
@@ -134,38 +134,38 @@ fn a_reading_is_as_wide_as_the_round_trip_and_widens() {
 }
 
 #[test]
-fn it_is_said_in_words() {
-    let said = |ahead| Verdict::Wrong { ahead }.to_string();
+fn verdict_display_shows_offset() {
+    let display = |ahead| Verdict::Wrong { ahead }.to_string();
     let ahead = "this member's clock is 3600 s ahead of the voters' median";
-    assert_eq!(said(3_599_988), ahead);
+    assert_eq!(display(3_599_988), ahead);
     let behind = "this member's clock is 11 s behind the voters' median";
-    assert_eq!(said(-11_020), behind);
+    assert_eq!(display(-11_020), behind);
     let sound = "this member's clock agrees with the voters'";
     assert_eq!(Verdict::Sound.to_string(), sound);
 }
 
 /// The offsets as member `me` measures them: for each clock, an interval that contains the true
 /// offset, or `None`.
-fn seen(clocks: &[i64], me: usize, doubts: &[Option<(i64, i64)>]) -> Vec<Option<Offset>> {
+fn seen(clocks: &[i64], me: usize, uncertainties: &[Option<(i64, i64)>]) -> Vec<Option<Offset>> {
     let one = |(other, &clock): (usize, &i64)| {
         if other == me {
             return Some(Offset::OWN);
         }
-        let (below, above) = doubts[other % doubts.len()]?;
+        let (below, above) = uncertainties[other % uncertainties.len()]?;
         let offset = clock - clocks[me];
         between(offset - below, offset + above)
     };
     clocks.iter().enumerate().map(one).collect()
 }
 
-fn judged(clocks: &[i64], me: usize, doubts: &[Option<(i64, i64)>]) -> i64 {
-    Offset::OWN.ahead_of_median(&seen(clocks, me, doubts))
+fn judged(clocks: &[i64], me: usize, uncertainties: &[Option<(i64, i64)>]) -> i64 {
+    Offset::OWN.ahead_of_median(&seen(clocks, me, uncertainties))
 }
 
 /// Uncertainties of up to `most` milliseconds on either side, or `None` for unmeasured clocks.
-fn doubts(most: i64) -> impl Strategy<Value = Vec<Option<(i64, i64)>>> {
-    let doubt = (0..=most, 0..=most);
-    prop::collection::vec(prop::option::weighted(0.8, doubt), 9)
+fn uncertainties(most: i64) -> impl Strategy<Value = Vec<Option<(i64, i64)>>> {
+    let uncertainty = (0..=most, 0..=most);
+    prop::collection::vec(prop::option::weighted(0.8, uncertainty), 9)
 }
 
 /// Roughly correct clocks and arbitrary clocks.
@@ -177,48 +177,48 @@ fn clocks(right: i64) -> impl Strategy<Value = (Vec<i64>, Vec<i64>)> {
 
 proptest! {
     #[test]
-    fn a_minority_never_disqualifies_who_is_right(
+    fn wrong_minority_never_flags_correct_clock(
         (right, mut wrong) in clocks(5_000),
-        doubts in doubts(60_000),
+        uncertainties in uncertainties(60_000),
     ) {
         wrong.truncate(right.len() - 1);
         let all = [&right[..], &wrong[..]].concat();
         for me in 0..right.len() {
-            let ahead = judged(&all, me, &doubts);
+            let ahead = judged(&all, me, &uncertainties);
             prop_assert!(Judge::default().judge(ahead).is_sound(), "{ahead}");
         }
     }
 
     #[test]
-    fn a_majority_that_is_right_finds_who_is_wrong(
+    fn correct_majority_detects_wrong_clocks(
         (right, mut wrong) in clocks(1_000),
         round_trip in 0..=1_000_i64,
     ) {
         wrong.truncate(right.len() - 1);
         wrong.retain(|clock| clock.abs() > 13_000);
         let all = [&right[..], &wrong[..]].concat();
-        let doubts = [Some((0, round_trip))];
+        let uncertainties = [Some((0, round_trip))];
         for me in 0..all.len() {
-            let sound = Judge::default().judge(judged(&all, me, &doubts)).is_sound();
+            let sound = Judge::default().judge(judged(&all, me, &uncertainties)).is_sound();
             prop_assert_eq!(sound, me < right.len());
         }
     }
 
     #[test]
-    fn somebody_is_always_right(
+    fn at_least_one_clock_is_sound(
         (some, others) in clocks(100_000_000),
-        doubts in doubts(60_000),
+        uncertainties in uncertainties(60_000),
     ) {
         let all = [some, others].concat();
         // Holds even if all clocks were judged wrong before.
-        let sound = |me: usize| judged(&all, me, &doubts).unsigned_abs() <= CLOSE;
+        let sound = |me: usize| judged(&all, me, &uncertainties).unsigned_abs() <= CLOSE;
         prop_assert!((0..all.len()).any(sound));
     }
 
     #[test]
-    fn nobody_is_further_off_than_it_is(
+    fn offset_is_never_overstated(
         (some, others) in clocks(100_000),
-        doubts in doubts(60_000),
+        uncertainties in uncertainties(60_000),
     ) {
         let all = [some, others].concat();
         let mut sorted = all.clone();
@@ -226,7 +226,7 @@ proptest! {
         let middle = [sorted[(all.len() - 1) / 2], sorted[all.len() / 2]];
         for me in 0..all.len() {
             let distance = middle.map(|clock| (all[me] - clock).abs()).into_iter().min();
-            prop_assert!(judged(&all, me, &doubts).abs() <= distance.unwrap());
+            prop_assert!(judged(&all, me, &uncertainties).abs() <= distance.unwrap());
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Founding {
     /// The highest round that this member has accepted or pledged against.
     pub(super) round: u64,
     pub(super) bound: Option<AcceptedCharter>,
-    pub(super) heard: Option<AnnouncedCharter>,
+    pub(super) announced: Option<AnnouncedCharter>,
     /// The charter that this member is listed in and holds the state of.
     pub(super) established: Option<Charter>,
     /// The charter that won over the established one.
@@ -106,7 +106,7 @@ impl Founding {
             bound: record
                 .bound
                 .map(|binding| AcceptedCharter::restored(binding, me)),
-            heard: None,
+            announced: None,
             established: record.established,
             superseded: record.superseded,
             gathering: Gathering::default(),
@@ -178,7 +178,7 @@ impl Founding {
         };
         let holds = |c: &Charter| c.charter_id == charter_id;
         self.bound.as_ref().is_some_and(runs)
-            || self.heard.as_ref().is_some_and(joins)
+            || self.announced.as_ref().is_some_and(joins)
             || self.established.as_ref().is_some_and(holds)
     }
 
@@ -199,7 +199,7 @@ impl Founding {
 
     /// Whether this member knows no established charter and is bound to no charter.
     pub(super) fn is_free(&self) -> bool {
-        self.bound.is_none() && self.heard.is_none() && self.established.is_none()
+        self.bound.is_none() && self.announced.is_none() && self.established.is_none()
     }
 
     /// The eligible members and their rounds, including this member if it is free.
@@ -226,7 +226,10 @@ impl Founding {
             return;
         }
         let founders = self.bound.iter().flat_map(|b| &b.charter.founders);
-        let announcers = self.heard.iter().flat_map(|heard| &heard.announcers);
+        let announcers = self
+            .announced
+            .iter()
+            .flat_map(|announced| &announced.announcers);
         let earlier = founders
             .chain(announcers)
             .copied()
@@ -240,7 +243,7 @@ impl Founding {
         let boot = member.boot;
         self.peers.insert(member.peer, Peer { boot, free: None });
         if self.unpersisted == 0 {
-            self.speak(member, out);
+            self.send_state(member, out);
         } else {
             self.changed = true;
         }
@@ -386,18 +389,19 @@ impl Founding {
                 bound.pledge(me);
             }
         }
-        match &mut self.heard {
-            Some(heard) if heard.claim.charter.charter_id == charter_id => {
-                heard.claim = claim;
-                if heard.announcers.len() < MAX_ANNOUNCERS {
-                    heard.announcers.insert(from);
+        match &mut self.announced {
+            Some(announced) if announced.claim.charter.charter_id == charter_id => {
+                announced.claim = claim;
+                if announced.announcers.len() < MAX_ANNOUNCERS {
+                    announced.announcers.insert(from);
                 }
             }
             // The driver knows all announced charters, so it decides whether to switch. The
             // announcers of the current charter may be only briefly unreachable.
-            Some(heard)
-                if (heard.joining || !heard.announcers.is_empty()) && !heard.yields_to(&claim) => {}
-            _ => self.hear(from, claim, out),
+            Some(announced)
+                if (announced.joining || !announced.announcers.is_empty())
+                    && !announced.yields_to(&claim) => {}
+            _ => self.select_announced(from, claim, out),
         }
         self.release(out);
     }
@@ -405,20 +409,20 @@ impl Founding {
     /// Switches to the charter that the driver prefers, if this member is joining a different one.
     fn on_preferred(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
         let joined = self
-            .heard
+            .announced
             .as_ref()
-            .map(|heard| heard.claim.charter.charter_id);
+            .map(|announced| announced.claim.charter.charter_id);
         let other = joined.is_some_and(|joined| joined != claim.charter.charter_id);
         if other && self.established.is_none() && self.bound.as_ref().is_none_or(|b| !b.sealed) {
-            self.hear(from, claim, out);
+            self.select_announced(from, claim, out);
         }
     }
 
     /// Selects the charter to join, and abandons any previous choice.
-    fn hear(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
+    fn select_announced(&mut self, from: MemberId, claim: Claim, out: &mut Vec<Output>) {
         let fresh_boot = claim.charter.founders.contains(&self.config.me);
-        self.leave_heard(out);
-        self.heard = Some(AnnouncedCharter {
+        self.leave_announced(out);
+        self.announced = Some(AnnouncedCharter {
             claim,
             announcers: BTreeSet::from([from]),
             joining: false,
@@ -426,18 +430,18 @@ impl Founding {
         });
     }
 
-    fn leave_heard(&mut self, out: &mut Vec<Output>) {
-        if let Some(heard) = self.heard.take()
-            && heard.joining
+    fn leave_announced(&mut self, out: &mut Vec<Output>) {
+        if let Some(announced) = self.announced.take()
+            && announced.joining
         {
-            out.push(Output::Leave(heard.claim.charter.charter_id));
+            out.push(Output::Leave(announced.claim.charter.charter_id));
         }
     }
 
     fn on_withdrawn(&mut self, member: MemberId, out: &mut Vec<Output>) {
-        if let Some(heard) = &mut self.heard
-            && heard.announcers.remove(&member)
-            && heard.announcers.is_empty()
+        if let Some(announced) = &mut self.announced
+            && announced.announcers.remove(&member)
+            && announced.announcers.is_empty()
         {
             out.push(Output::SetTimer(
                 self.config.founding_timeout,
@@ -469,12 +473,12 @@ impl Founding {
     fn on_committed(&mut self, charter_id: CharterId) {
         if let Some(bound) = self.running(charter_id) {
             self.established = Some(bound.charter.clone());
-        } else if let Some(heard) = &self.heard
-            && heard.claim.charter.charter_id == charter_id
-            && heard.joining
-            && !heard.fresh_boot
+        } else if let Some(announced) = &self.announced
+            && announced.claim.charter.charter_id == charter_id
+            && announced.joining
+            && !announced.fresh_boot
         {
-            self.established = Some(heard.claim.charter.clone());
+            self.established = Some(announced.claim.charter.clone());
         } else {
             return;
         }
@@ -484,7 +488,7 @@ impl Founding {
         {
             self.stopping = Some(bound.charter.charter_id);
         }
-        self.heard = None;
+        self.announced = None;
         self.changed = true;
     }
 
@@ -501,7 +505,7 @@ impl Founding {
         self.established = None;
         self.stopping = ours;
         let fresh_boot = winner.founders.contains(&self.config.me);
-        self.heard = Some(AnnouncedCharter {
+        self.announced = Some(AnnouncedCharter {
             claim: Claim {
                 charter: winner,
                 commands: false,
@@ -548,9 +552,12 @@ impl Founding {
                 self.changed |= self.bound.is_some();
             }
             Timer::Forget => {
-                let forgotten = self.heard.as_ref().is_some_and(|h| h.announcers.is_empty());
+                let forgotten = self
+                    .announced
+                    .as_ref()
+                    .is_some_and(|h| h.announcers.is_empty());
                 if forgotten {
-                    self.leave_heard(out);
+                    self.leave_announced(out);
                     self.changed = true;
                 }
             }
@@ -616,16 +623,16 @@ impl Founding {
         let holds = self.established.as_ref().map(|charter| charter.charter_id);
         let bound = self.bound.as_ref().filter(|bound| bound.started);
         let runs = bound.map(|bound| bound.charter.charter_id);
-        let heard = self.heard.as_ref();
-        let heard = heard.filter(|heard| heard.joining && !heard.fresh_boot);
-        let joins = heard.map(|heard| heard.claim.charter.charter_id);
+        let announced = self.announced.as_ref();
+        let announced = announced.filter(|announced| announced.joining && !announced.fresh_boot);
+        let joins = announced.map(|announced| announced.claim.charter.charter_id);
         let of_ours = parent.is_some() && [holds, runs, joins].contains(&parent);
         let sound = charter.is_sound(self.config.group, 1) && charter.founders.contains(&me);
         if !of_ours || !sound || charter.round <= self.round || self.superseded.is_some() {
             return;
         }
         self.established = None;
-        self.heard = None;
+        self.announced = None;
         self.found_alone(charter, out);
         self.changed = true;
     }
@@ -724,14 +731,14 @@ impl Founding {
         }
         if std::mem::take(&mut self.changed) {
             let peers = self.peers.iter();
-            let bonded: Vec<MemberId> = peers
+            let connected: Vec<MemberId> = peers
                 .map(|(peer, state)| MemberId {
                     peer: *peer,
                     boot: state.boot,
                 })
                 .collect();
-            for member in bonded {
-                self.speak(member, out);
+            for member in connected {
+                self.send_state(member, out);
             }
         }
         for (to, charter) in std::mem::take(&mut self.owed) {
@@ -748,19 +755,19 @@ impl Founding {
             });
         }
         let running = self.bound.as_ref().is_some_and(|bound| bound.sealed);
-        if let Some(heard) = &mut self.heard
+        if let Some(announced) = &mut self.announced
             && !running
-            && !std::mem::replace(&mut heard.joining, true)
+            && !std::mem::replace(&mut announced.joining, true)
         {
             out.push(Output::Join {
-                charter: heard.claim.charter.clone(),
-                fresh_boot: heard.fresh_boot,
+                charter: announced.claim.charter.clone(),
+                fresh_boot: announced.fresh_boot,
             });
         }
     }
 
     /// Sends this member's founding state to a connected member.
-    fn speak(&self, to: MemberId, out: &mut Vec<Output>) {
+    fn send_state(&self, to: MemberId, out: &mut Vec<Output>) {
         let message = match &self.bound {
             _ if self.established.is_some() => {
                 out.push(Output::Announce { to });

@@ -69,9 +69,7 @@ pub(crate) enum Timer {
     /// The wait for the `Awaited` sources has timed out.
     Patience,
     /// The wait for acceptances of this round's charter has timed out.
-    Acceptances {
-        round: u64,
-    },
+    Acceptances { round: u64 },
     /// A bound member should resend its state.
     Resend,
     /// The charter being joined has had no announcer for the founding timeout.

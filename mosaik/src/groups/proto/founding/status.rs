@@ -26,13 +26,9 @@ pub(crate) enum Status {
     /// Enough members are eligible, but the settle time has not passed.
     Settling,
     /// Enough members are eligible, but some awaited sources have not answered.
-    LookingFirst {
-        unanswered: Vec<Awaited>,
-    },
+    LookingFirst { unanswered: Vec<Awaited> },
     /// Another member is expected to propose a charter.
-    WaitingForProposal {
-        by: MemberId,
-    },
+    WaitingForProposal { by: MemberId },
     /// This member has accepted a charter and waits for the other founders to accept.
     Bound {
         charter: CharterId,
@@ -56,18 +52,14 @@ pub(crate) enum Status {
         unreachable: Vec<MemberId>,
     },
     /// This member is the last that can hold an entry of the charter, and founds a descendant.
-    Recovering {
-        charter: CharterId,
-    },
+    Recovering { charter: CharterId },
     /// This member is joining an announced, established charter.
     Joining {
         charter: CharterId,
         announcers: Vec<MemberId>,
     },
     /// The charter is established, and this member is in it.
-    Established {
-        charter: CharterId,
-    },
+    Established { charter: CharterId },
     /// Another charter won over this member's charter. The state is read-only.
     Superseded {
         charter: CharterId,
@@ -88,9 +80,9 @@ impl Founding {
                 None => Status::Established { charter },
             };
         }
-        match (&self.bound, &self.heard) {
+        match (&self.bound, &self.announced) {
             (Some(bound), _) if bound.sealed => self.sealed(bound),
-            (_, Some(heard)) => joining(heard),
+            (_, Some(announced)) => joining(announced),
             (Some(bound), None) => unsealed(bound),
             (None, None) => self.gathering_status(),
         }
@@ -134,10 +126,10 @@ impl Founding {
     }
 }
 
-fn joining(heard: &AnnouncedCharter) -> Status {
+fn joining(announced: &AnnouncedCharter) -> Status {
     Status::Joining {
-        charter: heard.claim.charter.charter_id,
-        announcers: heard.announcers.iter().copied().collect(),
+        charter: announced.claim.charter.charter_id,
+        announcers: announced.announcers.iter().copied().collect(),
     }
 }
 

@@ -23,16 +23,14 @@ pub(crate) enum Input {
     /// forgotten.
     Members(BTreeSet<MemberId>),
     /// A member acknowledged a message.
-    Heard {
+    Acked {
         member: MemberId,
         /// When the acknowledged message was sent.
         at: u64,
     },
     /// A majority acknowledged messages sent at `at` or later, so this member was still leader at
     /// that time.
-    Confirmed {
-        at: u64,
-    },
+    Confirmed { at: u64 },
 }
 
 /// How long each member has been silent towards this leader in this term.
@@ -43,12 +41,12 @@ pub(crate) struct FailureDetector {
     confirmed_at: u64,
     /// Milliseconds counted so far.
     counted: u64,
-    members: BTreeMap<MemberId, Mark>,
+    members: BTreeMap<MemberId, LastAck>,
 }
 
 /// The time of a member's latest acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Mark {
+struct LastAck {
     at: u64,
     /// `at` converted to counted time. May be ahead of the time counted so far.
     counted: u64,
@@ -58,14 +56,14 @@ impl FailureDetector {
     /// Creates the detector for a leader elected at `at`. `gap` is the longest interval between
     /// confirmations that still counts; use the leader's lease.
     pub(crate) fn new(at: u64, gap: Duration, members: BTreeSet<MemberId>) -> Self {
-        let mut silence = Self {
+        let mut detector = Self {
             gap: u64::try_from(gap.as_millis()).unwrap_or(u64::MAX),
             confirmed_at: at,
             counted: 0,
             members: BTreeMap::new(),
         };
-        silence.handle(Input::Members(members));
-        silence
+        detector.handle(Input::Members(members));
+        detector
     }
 
     pub(crate) fn handle(&mut self, input: Input) {
@@ -74,18 +72,18 @@ impl FailureDetector {
                 let (at, counted) = (self.confirmed_at, self.counted);
                 self.members.retain(|member, _| members.contains(member));
                 for member in members {
-                    let mark = Mark { at, counted };
-                    self.members.entry(member).or_insert(mark);
+                    let last_ack = LastAck { at, counted };
+                    self.members.entry(member).or_insert(last_ack);
                 }
             }
-            Input::Heard { member, at } => {
+            Input::Acked { member, at } => {
                 let ahead = at.saturating_sub(self.confirmed_at).min(self.gap);
                 let counted = self.counted.saturating_add(ahead);
                 // The same acknowledgement may be reported many times, so only a later one counts.
-                if let Some(mark) = self.members.get_mut(&member)
-                    && mark.at < at
+                if let Some(last_ack) = self.members.get_mut(&member)
+                    && last_ack.at < at
                 {
-                    *mark = Mark { at, counted };
+                    *last_ack = LastAck { at, counted };
                 }
             }
             Input::Confirmed { at } => {
@@ -100,8 +98,8 @@ impl FailureDetector {
 
     /// How long a member has been silent; zero if it is not in the membership.
     pub(crate) fn silent_for(&self, member: &MemberId) -> Duration {
-        let mark = self.members.get(member);
-        let silent = mark.map_or(0, |mark| self.counted.saturating_sub(mark.counted));
+        let last_ack = self.members.get(member);
+        let silent = last_ack.map_or(0, |last_ack| self.counted.saturating_sub(last_ack.counted));
         Duration::from_millis(silent)
     }
 

@@ -28,13 +28,13 @@ pub(crate) use failure_detector::{FailureDetector, Input};
 pub(crate) use plan::{Change, Step, explain, plan};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
-pub(crate) use recover::{Loss, Replica, Waiting, refound};
+pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use view::{Facts, Membership, Options, Preference, Program, Role, View};
 #[cfg(test)]
 use {
     quorum::{Quorum, majority, provably_dead},
     recover::Cause,
-    view::{Fate, LogId},
+    view::{LogId, MemberHealth},
 };
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use std::{
 use super::{
     quorum::{Quorum, quorum},
     reason::Reason,
-    view::{Fate, HAND_OVER_PAUSE, HAND_OVER_TIME, LogId, Program, Role, SPARES, View},
+    view::{HAND_OVER_PAUSE, HAND_OVER_TIME, LogId, MemberHealth, Program, Role, SPARES, View},
 };
 use crate::id::{MemberId, PeerId};
 
@@ -100,7 +100,7 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     if membership.leaving.is_some() {
         return Some(Step::FinishJoint);
     }
-    let goes = is_to_go(view);
+    let goes = leader_is_leaving(view);
     if goes
         && view
             .last_hand_over
@@ -108,24 +108,24 @@ fn step(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     {
         return None;
     }
-    let abdicate = if goes { abdicate(view, reasons) } else { None };
-    abdicate
+    let step_down = if goes { step_down(view, reasons) } else { None };
+    step_down
         .or_else(|| change_voters(view, reasons))
         .or_else(|| drop_learners(view))
         .or_else(|| add_learners(view, reasons))
-        .or_else(|| yield_leadership(view, reasons))
+        .or_else(|| transfer_leadership(view, reasons))
 }
 
 /// Whether the leader is about to be removed or to shut down.
-fn is_to_go(view: &View) -> bool {
+fn leader_is_leaving(view: &View) -> bool {
     view.facts.get(&view.leader).is_some_and(|facts| {
-        let goes = facts.departed || view.fate(&view.leader) != Fate::Live;
+        let goes = facts.departed || view.health(&view.leader) != MemberHealth::Live;
         goes || !view.membership.votes(&view.leader)
     })
 }
 
 /// Transfers leadership away from a leader that is leaving.
-fn abdicate(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
+fn step_down(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let successor = successor(view);
     if successor.is_none() {
         reasons.push(Reason::NoSuccessor);
@@ -137,12 +137,12 @@ fn abdicate(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
 fn successor(view: &View) -> Option<MemberId> {
     let voters = view.membership.voters.iter().copied();
     voters
-        .filter(|m| *m != view.leader && view.fate(m) == Fate::Live && view.caught_up(m))
+        .filter(|m| *m != view.leader && view.health(m) == MemberHealth::Live && view.caught_up(m))
         .min_by_key(|m| (Reverse(view.preference(m)), *m))
 }
 
 /// Transfers leadership to a voter that declared a higher preference than the leader.
-fn yield_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
+fn transfer_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let to = successor(view)?;
     if view.preference(&to) <= view.preference(&view.leader) {
         return None;
@@ -170,14 +170,14 @@ struct RemovableVoters {
 
 impl RemovableVoters {
     fn of(view: &View, reasons: &mut Vec<Reason>) -> Self {
-        let with = |fate: Fate| {
+        let with = |health: MemberHealth| {
             let voters = view.membership.voters.iter().copied();
-            let doomed = voters.filter(|m| *m != view.leader && view.fate(m) == fate);
-            doomed.collect::<Vec<_>>()
+            let removable = voters.filter(|m| *m != view.leader && view.health(m) == health);
+            removable.collect::<Vec<_>>()
         };
-        let mut silent = with(Fate::Silent);
+        let mut silent = with(MemberHealth::Silent);
         silent.sort_by_key(|m| (Reverse(silent_for(view, m)), *m));
-        for member in with(Fate::Quiet) {
+        for member in with(MemberHealth::Quiet) {
             let silent_for = silent_for(view, &member);
             reasons.push(if view.facts.get(&member).is_some_and(|f| f.departed) {
                 Reason::ShutDown(member)
@@ -202,8 +202,8 @@ impl RemovableVoters {
             silent.clear();
         }
         Self {
-            superseded: with(Fate::Superseded),
-            left: with(Fate::Left),
+            superseded: with(MemberHealth::Superseded),
+            left: with(MemberHealth::Left),
             silent,
         }
     }
@@ -224,16 +224,16 @@ impl Draft {
 }
 
 fn change_voters(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
-    let mut doomed = RemovableVoters::of(view, reasons);
+    let mut removable = RemovableVoters::of(view, reasons);
     let mut draft = Draft::default();
-    let mut ready = ready(view, &doomed, reasons);
-    replace(&mut doomed, &mut ready, &mut draft);
+    let mut ready = ready(view, &removable, reasons);
+    replace(&mut removable, &mut ready, &mut draft);
     let replaced = draft.clone();
     let excess = draft.size(view).saturating_sub(view.options.target());
     if excess > 0 {
         lower(view, excess, &mut draft);
     } else if ready.is_empty() {
-        shrink(view, &doomed, &mut draft, reasons);
+        shrink(view, &removable, &mut draft, reasons);
     } else {
         grow(view, &ready, &mut draft, reasons);
     }
@@ -265,14 +265,14 @@ fn without_quorum(view: &View, draft: &Draft) -> Option<Quorum> {
 }
 
 /// Learners that could vote at once, best first.
-fn ready(view: &View, doomed: &RemovableVoters, reasons: &mut Vec<Reason>) -> Vec<MemberId> {
-    let dead = doomed.superseded.iter().chain(&doomed.left);
+fn ready(view: &View, removable: &RemovableVoters, reasons: &mut Vec<Reason>) -> Vec<MemberId> {
+    let dead = removable.superseded.iter().chain(&removable.left);
     let dead = dead.copied().collect::<BTreeSet<_>>();
     let taken = boots(view.membership.voters.difference(&dead));
     let mut ready = Vec::new();
     for &member in &view.membership.learners {
         let silent_for = silent_for(view, &member);
-        if view.fate(&member) > Fate::Silent || !view.is_writer(&member) {
+        if view.health(&member) > MemberHealth::Silent || !view.is_writer(&member) {
             continue;
         }
         if !view.electable(&member) {
@@ -281,9 +281,9 @@ fn ready(view: &View, doomed: &RemovableVoters, reasons: &mut Vec<Reason>) -> Ve
             reasons.push(Reason::OutdatedProgram(member));
         } else if let Some(&boot) = taken.get(&member.peer) {
             reasons.push(Reason::OtherBoot { member, boot });
-        } else if view.fate(&member) != Fate::Live {
-            reasons.push(Reason::Unheard { member, silent_for });
-        } else if view.program(&member) == Program::Unheard {
+        } else if view.health(&member) != MemberHealth::Live {
+            reasons.push(Reason::NoResponse { member, silent_for });
+        } else if view.program(&member) == Program::NoResponse {
             reasons.push(Reason::UnknownProgram(member));
         } else if !view.caught_up(&member) {
             reasons.push(match view.lag(&member) {
@@ -303,7 +303,7 @@ fn ready(view: &View, doomed: &RemovableVoters, reasons: &mut Vec<Reason>) -> Ve
 ///
 /// Newer incarnations first replace their own peer's voter. If they replaced a different voter, one
 /// peer would have two votes.
-fn replace(doomed: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut Draft) {
+fn replace(removable: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut Draft) {
     let mut replace = |from: &mut Vec<MemberId>, most: usize, same_peer: bool| {
         let mut replaced = 0;
         from.retain(|member| {
@@ -321,11 +321,11 @@ fn replace(doomed: &mut RemovableVoters, ready: &mut Vec<MemberId>, draft: &mut 
         replaced
     };
     for same_peer in [true, false] {
-        replace(&mut doomed.superseded, usize::MAX, same_peer);
-        replace(&mut doomed.left, usize::MAX, same_peer);
+        replace(&mut removable.superseded, usize::MAX, same_peer);
+        replace(&mut removable.left, usize::MAX, same_peer);
     }
-    let silent = doomed.silent.first().copied();
-    if replace(&mut doomed.silent, 1, false) > 0 {
+    let silent = removable.silent.first().copied();
+    if replace(&mut removable.silent, 1, false) > 0 {
         draft.evicted.extend(silent);
     }
 }
@@ -357,10 +357,10 @@ pub(super) fn useful(available: usize, target: usize) -> usize {
 }
 
 /// Removes voters that have no replacement, down to the minimum voter count.
-fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mut Vec<Reason>) {
+fn shrink(view: &View, removable: &RemovableVoters, draft: &mut Draft, reasons: &mut Vec<Reason>) {
     let voters = view.membership.voters.len();
     let floor = view.floor();
-    for &member in &doomed.left {
+    for &member in &removable.left {
         if draft.size(view) > floor.max(1) {
             draft.remove.insert(member);
         } else {
@@ -368,8 +368,8 @@ fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mu
         }
     }
     let fewest = view.options.fewest();
-    let evictable = evictable(view, doomed, draft);
-    let dead = doomed.superseded.iter().chain(&evictable);
+    let evictable = evictable(view, removable, draft);
+    let dead = removable.superseded.iter().chain(&evictable);
     let dead = dead.copied().collect::<Vec<_>>();
     let size = draft.size(view);
     let odd = |gone: &usize| {
@@ -379,11 +379,11 @@ fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mu
     let gone = (1..=dead.len()).rev().find(odd).unwrap_or(0);
     for member in &dead[..gone] {
         draft.remove.insert(*member);
-        if !doomed.superseded.contains(member) {
+        if !removable.superseded.contains(member) {
             draft.evicted.insert(*member);
         }
     }
-    let rest = doomed.superseded.iter().chain(&doomed.silent);
+    let rest = removable.superseded.iter().chain(&removable.silent);
     for &member in rest.filter(|m| !draft.remove.contains(m)) {
         reasons.push(Reason::NoReplacement {
             member,
@@ -398,12 +398,12 @@ fn shrink(view: &View, doomed: &RemovableVoters, draft: &mut Draft, reasons: &mu
 /// Normally this is one voter. Keeping the count odd may require two, which is allowed once both
 /// have been silent for twice `evict_after`. A voter that shut down with its data is expected back,
 /// so it is only ever replaced.
-fn evictable(view: &View, doomed: &RemovableVoters, draft: &Draft) -> Vec<MemberId> {
+fn evictable(view: &View, removable: &RemovableVoters, draft: &Draft) -> Vec<MemberId> {
     if !draft.evicted.is_empty() {
         return Vec::new();
     }
     let shut_down = |m: &MemberId| view.facts.get(m).is_some_and(|facts| facts.departed);
-    let silent = doomed.silent.iter().copied().filter(|m| !shut_down(m));
+    let silent = removable.silent.iter().copied().filter(|m| !shut_down(m));
     let two_turns = view.options.evict_after.saturating_mul(2);
     let mut first = silent.take(2).collect::<Vec<_>>();
     if first.iter().any(|m| silent_for(view, m) < two_turns) {
@@ -419,12 +419,12 @@ fn lower(view: &View, excess: usize, draft: &mut Draft) {
     let voters = view.membership.voters.iter().filter(stay);
     let mut voters = voters.copied().collect::<Vec<_>>();
     voters.sort_by_key(|m| {
-        let gone = Reverse(view.fate(m));
+        let gone = Reverse(view.health(m));
         (gone, view.preference(m), Reverse(*m))
     });
     let removed = voters.into_iter().take(excess);
     draft.remove.extend(removed);
-    let silent = |m: &&MemberId| view.fate(m) == Fate::Silent;
+    let silent = |m: &&MemberId| view.health(m) == MemberHealth::Silent;
     let evicted = draft.remove.iter().filter(silent);
     draft.evicted = evicted.copied().collect();
 }
@@ -434,7 +434,7 @@ fn lower(view: &View, excess: usize, draft: &mut Draft) {
 fn drop_learners(view: &View) -> Option<Step> {
     let learners = view.membership.learners.iter().copied();
     let outdated = |m: &MemberId| view.program(m) == Program::Outdated;
-    let gone = learners.filter(|m| view.fate(m) >= Fate::Silent || outdated(m));
+    let gone = learners.filter(|m| view.health(m) >= MemberHealth::Silent || outdated(m));
     let gone = gone.collect::<BTreeSet<_>>();
     (!gone.is_empty()).then_some(Step::DropLearners(gone))
 }
@@ -443,16 +443,16 @@ fn drop_learners(view: &View) -> Option<Step> {
 /// never vote gets only an unused spare slot. A writer that lacks a used command is not added.
 fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let membership = &view.membership;
-    let stays = |m: &&MemberId| view.fate(m) < Fate::Silent;
+    let stays = |m: &&MemberId| view.health(m) < MemberHealth::Silent;
     let staying = membership.voters.iter().filter(stays).count();
     let slots = view.options.target().saturating_sub(staying) + SPARES;
     let members = membership.members();
-    let gone = |m: &&MemberId| view.fate(m) <= Fate::Silent;
+    let gone = |m: &&MemberId| view.health(m) <= MemberHealth::Silent;
     let taken = boots(members.iter().filter(gone));
     let mut candidates = Vec::new();
     for &member in view.facts.keys().filter(|m| !members.contains(m)) {
         let outdated = view.program(&member) == Program::Outdated;
-        if !view.is_writer(&member) || view.fate(&member) != Fate::Live || outdated {
+        if !view.is_writer(&member) || view.health(&member) != MemberHealth::Live || outdated {
             continue;
         }
         match taken.get(&member.peer) {
@@ -470,22 +470,16 @@ fn add_learners(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     for electable in [true, false] {
         let learners = membership.learners.iter();
         let counts = |m: &&MemberId| !electable || view.electable(m);
-        let seated = learners.chain(&add).filter(counts).count();
-        let slots = if electable {
-            slots
-        } else {
-            SPARES
-        };
+        let admitted = learners.chain(&add).filter(counts).count();
+        let slots = if electable { slots } else { SPARES };
         let of_kind = candidates.iter();
         let of_kind = of_kind.filter(|m| view.electable(m) == electable);
-        let seated = of_kind
-            .take(slots.saturating_sub(seated))
-            .copied();
-        add.extend(seated.collect::<Vec<_>>());
+        let admitted = of_kind.take(slots.saturating_sub(admitted)).copied();
+        add.extend(admitted.collect::<Vec<_>>());
     }
     let writers = candidates.len() - add.len();
     if writers > 0 {
-        reasons.push(Reason::NoSeat { writers });
+        reasons.push(Reason::NoSlot { writers });
     }
     (!add.is_empty()).then_some(Step::AddLearners(add))
 }

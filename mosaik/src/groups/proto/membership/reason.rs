@@ -30,7 +30,7 @@ pub(crate) enum Reason {
     NothingReplicated(MemberId),
     /// A learner has not responded recently.
     #[error("{member} has not been heard from for {}", Whole(*silent_for))]
-    Unheard {
+    NoResponse {
         member: MemberId,
         silent_for: Duration,
     },
@@ -120,9 +120,7 @@ pub(crate) enum Reason {
     },
     /// All voter and learner slots are taken, so some writers follow from outside the membership.
     #[error("writers that follow from outside, all seats being taken: {writers}")]
-    NoSeat {
-        writers: usize,
-    },
+    NoSlot { writers: usize },
 }
 
 /// Prints elapsed time in whole seconds, rounded down.

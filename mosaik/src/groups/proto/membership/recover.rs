@@ -106,7 +106,7 @@ pub(crate) struct Descendant {
 /// Why no descendant is founded, or not yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub(crate) enum Waiting {
+pub(crate) enum RecoveryBlocked {
     /// No reachable member holds the state.
     #[error("no member that holds the state is reachable")]
     NoReplica,
@@ -182,7 +182,7 @@ impl Loss {
 
     /// The timeout, if any, after which the group re-forms without proof, and its cause. A declared
     /// timeout overrides the default, whether it is shorter or longer.
-    fn in_time(&self) -> Option<(Duration, Cause)> {
+    fn recovery_timeout(&self) -> Option<(Duration, Cause)> {
         let declared = self.recover_after.map(|after| (after, Cause::Declared));
         let development = !self.options.durable && self.options.founders == 1;
         declared.or(development.then_some((DEVELOPMENT, Cause::Development)))
@@ -190,12 +190,12 @@ impl Loss {
 
     /// Whether the group re-forms by itself after a timeout.
     pub(crate) fn ends_in_time(&self) -> bool {
-        self.in_time().is_some()
+        self.recovery_timeout().is_some()
     }
 
     /// Whether the recovery timeout has expired.
     pub(crate) fn is_timed_out(&self) -> bool {
-        self.in_time()
+        self.recovery_timeout()
             .is_some_and(|(after, _)| self.lost_for >= after)
     }
 }
@@ -211,17 +211,17 @@ impl Cause {
 }
 
 /// Returns the descendant to found now, or the reason to wait.
-pub(crate) fn refound(loss: &Loss) -> Result<Descendant, Waiting> {
-    let (founder, replica) = best(&loss.survivors).ok_or(Waiting::NoReplica)?;
+pub(crate) fn refound(loss: &Loss) -> Result<Descendant, RecoveryBlocked> {
+    let (founder, replica) = best(&loss.survivors).ok_or(RecoveryBlocked::NoReplica)?;
     let known = loss.membership.log_id;
     if let Some((&member, replica)) = loss.survivors.iter().find(|(_, r)| r.membership > known) {
         let log_id = replica.membership;
-        return Err(Waiting::LaterMembership { member, log_id });
+        return Err(RecoveryBlocked::LaterMembership { member, log_id });
     }
     let reachable = loss.survivors.keys().copied().collect();
     let left = quorum(&loss.membership, &reachable);
     if left.reached() {
-        return Err(Waiting::QuorumReachable(left));
+        return Err(RecoveryBlocked::QuorumReachable(left));
     }
     let cause = cause(loss)?;
     Ok(Descendant {
@@ -242,7 +242,7 @@ fn best(survivors: &BTreeMap<MemberId, Replica>) -> Option<(MemberId, Replica)> 
 }
 
 /// Returns the justification for founding a descendant now, or the reason to wait.
-fn cause(loss: &Loss) -> Result<Cause, Waiting> {
+fn cause(loss: &Loss) -> Result<Cause, RecoveryBlocked> {
     if loss.operator {
         return Ok(Cause::Operator);
     }
@@ -250,10 +250,10 @@ fn cause(loss: &Loss) -> Result<Cause, Waiting> {
         Ok(()) => return Ok(Cause::Proof),
         Err(unproven) => unproven,
     };
-    match loss.in_time() {
+    match loss.recovery_timeout() {
         None => Err(unproven),
         Some((after, cause)) if loss.lost_for >= after => Ok(cause),
-        Some((after, cause)) => Err(Waiting::After {
+        Some((after, cause)) => Err(RecoveryBlocked::After {
             next_in: after - loss.lost_for,
             cause,
         }),
@@ -261,15 +261,15 @@ fn cause(loss: &Loss) -> Result<Cause, Waiting> {
 }
 
 /// Checks that no majority of this or any later membership can exist apart from the survivors.
-fn proven(loss: &Loss) -> Result<(), Waiting> {
+fn proven(loss: &Loss) -> Result<(), RecoveryBlocked> {
     let missing = loss.unfenced();
     let known = loss.membership.log_id;
     if loss.options.durable {
-        return Err(Waiting::Durable { missing });
+        return Err(RecoveryBlocked::Durable { missing });
     }
     let reachable = loss.survivors.keys().copied().collect();
     if !provably_dead(true, &loss.membership, &reachable, &loss.evidence) {
-        return Err(Waiting::MayReturn { missing });
+        return Err(RecoveryBlocked::MayReturn { missing });
     }
     let unaware = best(&loss.survivors).filter(|(_, replica)| replica.membership < known);
     let left = loss.membership.leaving.as_ref();
@@ -277,15 +277,15 @@ fn proven(loss: &Loss) -> Result<(), Waiting> {
         && left.intersection(&reachable).count() >= majority(left.len())
     {
         let change = known;
-        return Err(Waiting::Undecided { member, change });
+        return Err(RecoveryBlocked::Undecided { member, change });
     }
     // A member attests if its log never had a membership later than this one, and never will.
     let attests = |member: &&MemberId| {
-        let buried = loss.evidence.contains_key(member);
+        let is_dead = loss.evidence.contains_key(member);
         let last_membership = loss
             .last_memberships
             .get(member)
-            .filter(|_| buried)
+            .filter(|_| is_dead)
             .copied();
         let survivor = loss.survivors.get(member).map(|replica| replica.membership);
         last_membership
@@ -299,7 +299,7 @@ fn proven(loss: &Loss) -> Result<(), Waiting> {
         let attested = config.iter().filter(attests).count();
         let need = config.len() + 1 - majority(config.len());
         if attested < need {
-            return Err(Waiting::MayHaveMovedOn { attested, need });
+            return Err(RecoveryBlocked::MayHaveMovedOn { attested, need });
         }
     }
     Ok(())

@@ -53,7 +53,7 @@ impl Membership {
     }
 
     /// Whether there is a single voter, which needs no confirmation from other members.
-    pub(crate) fn one_votes(&self) -> bool {
+    pub(crate) fn has_single_voter(&self) -> bool {
         self.leaving.is_none() && self.voters.len() == 1
     }
 
@@ -93,7 +93,7 @@ pub(crate) enum Program {
     /// The program supports all used commands.
     Current,
     /// The member has not announced its commands.
-    Unheard,
+    NoResponse,
     /// The program lacks a used command, and stops applying the log at that command.
     Outdated,
 }
@@ -190,7 +190,7 @@ pub(crate) enum OptionsError {
 
 /// The leader's assessment of a member, ordered from live to certainly gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Fate {
+pub(crate) enum MemberHealth {
     /// Responded recently.
     Live,
     /// Has not responded recently, or shut down with its data. Not yet removable.
@@ -228,24 +228,24 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub(crate) fn fate(&self, member: &MemberId) -> Fate {
+    pub(crate) fn health(&self, member: &MemberId) -> MemberHealth {
         let Some(facts) = self.facts.get(member) else {
-            return Fate::Quiet;
+            return MemberHealth::Quiet;
         };
         let volatile = !(self.options.durable && facts.durable);
         let leaving = facts.leaving || facts.role == Role::Observer;
         if facts.superseded {
-            Fate::Superseded
+            MemberHealth::Superseded
         } else if leaving || (facts.departed && volatile) {
-            Fate::Left
+            MemberHealth::Left
         } else if *member == self.leader {
-            Fate::Live
+            MemberHealth::Live
         } else if facts.silent_for >= self.options.evict_after {
-            Fate::Silent
+            MemberHealth::Silent
         } else if facts.departed || facts.silent_for >= self.options.live_within {
-            Fate::Quiet
+            MemberHealth::Quiet
         } else {
-            Fate::Live
+            MemberHealth::Live
         }
     }
 
@@ -266,7 +266,7 @@ impl View {
 
     pub(crate) fn program(&self, member: &MemberId) -> Program {
         let facts = self.facts.get(member);
-        facts.map_or(Program::Unheard, |facts| facts.program)
+        facts.map_or(Program::NoResponse, |facts| facts.program)
     }
 
     /// Number of entries by which a member lags the commit index; `None` before its first
@@ -291,7 +291,8 @@ impl View {
     pub(crate) fn floor(&self) -> usize {
         let most = FEWEST.min(self.options.target());
         let able = |m: &MemberId| self.membership.votes(m) || self.program(m) != Program::Outdated;
-        let live = |m: &&MemberId| self.fate(m) == Fate::Live && self.electable(m) && able(m);
+        let live =
+            |m: &&MemberId| self.health(m) == MemberHealth::Live && self.electable(m) && able(m);
         self.facts.keys().filter(live).take(most).count()
     }
 

@@ -14,7 +14,7 @@ pub(super) const LONGEST: Duration = Duration::from_secs(120);
 /// The Raft state that all quiesced members share. A member wakes if its own state changes from
 /// this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct Pact {
+pub(crate) struct QuiescePoint {
     pub(crate) term: u64,
     /// The last log entry, which is committed.
     pub(crate) last: LogId,
@@ -24,11 +24,11 @@ pub(crate) struct Pact {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// The leader asks a member to quiesce.
-    Rest(Pact),
+    Request(QuiescePoint),
     /// The member confirms that it has quiesced.
-    Resting(Pact),
+    Quiesced(QuiescePoint),
     /// Wakes the receiver, or declines a request to quiesce.
-    Stir,
+    WakeUp,
 }
 
 /// The local member's current Raft state.
@@ -50,9 +50,9 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    fn pact(&self) -> Option<Pact> {
+    fn point(&self) -> Option<QuiescePoint> {
         let last = self.last.filter(|_| self.last == self.committed)?;
-        Some(Pact {
+        Some(QuiescePoint {
             term: self.term,
             last,
         })
@@ -67,11 +67,11 @@ impl Facts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Event {
     /// Time may have passed, or the facts may have changed.
-    Look,
+    Poll,
     /// A message arrived from a member.
-    Said(MemberId, Message),
+    Received(MemberId, Message),
     /// The group has work to do, or a member has connected or disconnected.
-    Stirred,
+    Activity,
     /// The node heartbeats of a watched member have stopped.
     Silent,
 }
@@ -79,9 +79,9 @@ pub(crate) enum Event {
 /// An action for the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Output {
-    Tell(MemberId, Message),
+    Send(MemberId, Message),
     /// Pause Raft's timers and heartbeats.
-    Still,
+    Pause,
     /// Resume heartbeats if this member leads. Raft's timers stay paused.
     Wake,
     /// Resume Raft's timers.
@@ -103,7 +103,7 @@ pub(crate) struct Watch {
     /// The members that must receive this node's heartbeats.
     pub(crate) show: BTreeSet<MemberId>,
     /// Whether to wake if one of these members falls silent.
-    pub(crate) hear: bool,
+    pub(crate) wake_on_silence: bool,
 }
 
 /// One member's quiescence state. Times are milliseconds on one monotonic clock.
@@ -117,18 +117,18 @@ pub(crate) struct Quiesce {
 enum State {
     /// Raft is running. An idle leader records when it became idle, with its Raft state and request
     /// count at that time.
-    Awake(Option<(u64, Pact, u64)>),
+    Awake(Option<(u64, QuiescePoint, u64)>),
     /// The leader waits for all other members to quiesce.
     Asking {
-        pact: Pact,
+        point: QuiescePoint,
         since: u64,
         asked: u64,
         others: BTreeSet<MemberId>,
-        resting: BTreeSet<MemberId>,
+        quiesced: BTreeSet<MemberId>,
     },
     /// This member is quiesced together with the members in `with`.
-    Resting {
-        pact: Pact,
+    Quiesced {
+        point: QuiescePoint,
         since: u64,
         leader: MemberId,
         with: BTreeSet<MemberId>,
@@ -145,13 +145,13 @@ impl Quiesce {
     }
 
     /// Sets how long the group must be idle before it quiesces.
-    pub(crate) fn rest_after(&mut self, idle: Duration) {
+    pub(crate) fn set_idle_time(&mut self, idle: Duration) {
         self.timing.after = idle;
     }
 
     /// Whether this member is quiesced.
-    pub(crate) fn rests(&self) -> bool {
-        matches!(self.state, State::Resting { .. })
+    pub(crate) fn is_quiesced(&self) -> bool {
+        matches!(self.state, State::Quiesced { .. })
     }
 
     /// The node heartbeats that the current state requires.
@@ -160,11 +160,11 @@ impl Quiesce {
             State::Awake(_) | State::Waking { .. } => Watch::default(),
             State::Asking { others, .. } => Watch {
                 show: others.clone(),
-                hear: false,
+                wake_on_silence: false,
             },
-            State::Resting { with, .. } => Watch {
+            State::Quiesced { with, .. } => Watch {
                 show: with.clone(),
-                hear: true,
+                wake_on_silence: true,
             },
         }
     }
@@ -174,7 +174,7 @@ impl Quiesce {
         match &self.state {
             State::Awake(quiet) => quiet.map(|(since, ..)| after(since, self.timing.after)),
             State::Asking { since, .. } => Some(after(*since, self.timing.patience)),
-            State::Resting { since, .. } => Some(after(*since, LONGEST)),
+            State::Quiesced { since, .. } => Some(after(*since, LONGEST)),
             State::Waking { until } => Some(*until),
         }
     }
@@ -183,27 +183,31 @@ impl Quiesce {
     pub(crate) fn handle(&mut self, now: u64, facts: &Facts, event: Event) -> Vec<Output> {
         let mut out = Vec::new();
         match event {
-            Event::Look => {}
-            Event::Stirred => self.stir(now, facts, true, &mut out),
+            Event::Poll => {}
+            Event::Activity => self.unquiesce(now, facts, true, &mut out),
             // A follower notifies no one: the remaining members find a leader by themselves.
-            Event::Silent => self.stir(now, facts, facts.leads(), &mut out),
-            Event::Said(from, Message::Rest(pact)) => self.asked(now, facts, from, pact, &mut out),
-            Event::Said(from, Message::Resting(pact)) => {
+            Event::Silent => self.unquiesce(now, facts, facts.leads(), &mut out),
+            Event::Received(from, Message::Request(point)) => {
+                self.asked(now, facts, from, point, &mut out)
+            }
+            Event::Received(from, Message::Quiesced(point)) => {
                 if let State::Asking {
-                    pact: ours,
-                    resting,
+                    point: ours,
+                    quiesced,
                     others,
                     ..
                 } = &mut self.state
-                    && *ours == pact
+                    && *ours == point
                     && others.contains(&from)
                 {
-                    resting.insert(from);
+                    quiesced.insert(from);
                 }
             }
-            Event::Said(_, Message::Stir) => self.stir(now, facts, facts.leads(), &mut out),
+            Event::Received(_, Message::WakeUp) => {
+                self.unquiesce(now, facts, facts.leads(), &mut out)
+            }
         }
-        self.look(now, facts, &mut out);
+        self.poll(now, facts, &mut out);
         if event == Event::Silent && matches!(self.state, State::Waking { .. }) {
             // Detecting the silence already took long enough, so skip the grace period.
             self.run(&mut out);
@@ -211,48 +215,48 @@ impl Quiesce {
         out
     }
 
-    fn look(&mut self, now: u64, facts: &Facts, out: &mut Vec<Output>) {
+    fn poll(&mut self, now: u64, facts: &Facts, out: &mut Vec<Output>) {
         match &mut self.state {
             State::Awake(quiet) => {
-                let pact = facts.pact().filter(|_| facts.leads() && facts.settled);
-                let Some(pact) = pact else {
+                let point = facts.point().filter(|_| facts.leads() && facts.settled);
+                let Some(point) = point else {
                     *quiet = None;
                     return;
                 };
                 match quiet {
-                    Some((since, known, asked)) if (*known, *asked) == (pact, facts.asked) => {
+                    Some((since, known, asked)) if (*known, *asked) == (point, facts.asked) => {
                         if now >= after(*since, self.timing.after) {
-                            self.ask(now, facts, pact, out);
+                            self.ask(now, facts, point, out);
                         }
                     }
-                    _ => *quiet = Some((now, pact, facts.asked)),
+                    _ => *quiet = Some((now, point, facts.asked)),
                 }
             }
             State::Asking {
-                pact,
+                point,
                 since,
                 asked,
                 others,
-                resting,
+                quiesced,
             } => {
                 let same = facts.leads()
                     && facts.settled
-                    && (facts.pact(), facts.asked) == (Some(*pact), *asked)
+                    && (facts.point(), facts.asked) == (Some(*point), *asked)
                     && facts.others == *others;
                 if !same || now >= after(*since, self.timing.patience) {
-                    self.stir(now, facts, true, out);
-                } else if *resting == facts.others {
-                    let pact = *pact;
-                    self.rest(now, facts, pact, facts.others.clone(), out);
+                    self.unquiesce(now, facts, true, out);
+                } else if *quiesced == facts.others {
+                    let point = *point;
+                    self.quiesce(now, facts, point, facts.others.clone(), out);
                 }
             }
-            State::Resting {
-                pact,
+            State::Quiesced {
+                point,
                 since,
                 leader,
                 with,
             } => {
-                let same = facts.pact() == Some(*pact) && facts.leader == Some(*leader);
+                let same = facts.point() == Some(*point) && facts.leader == Some(*leader);
                 let leads = facts.leads();
                 if !same {
                     // Raft has just received the change from another member, so its timers are
@@ -261,7 +265,7 @@ impl Quiesce {
                     self.wake(with.into_iter().filter(|_| leads), out);
                     self.run(out);
                 } else if leads && (*with != facts.others || now >= after(*since, LONGEST)) {
-                    self.stir(now, facts, true, out);
+                    self.unquiesce(now, facts, true, out);
                 }
             }
             State::Waking { until } => {
@@ -273,18 +277,18 @@ impl Quiesce {
     }
 
     /// Asks all other members to quiesce. Called on the leader.
-    fn ask(&mut self, now: u64, facts: &Facts, pact: Pact, out: &mut Vec<Output>) {
+    fn ask(&mut self, now: u64, facts: &Facts, point: QuiescePoint, out: &mut Vec<Output>) {
         if facts.others.is_empty() {
-            return self.rest(now, facts, pact, BTreeSet::new(), out);
+            return self.quiesce(now, facts, point, BTreeSet::new(), out);
         }
-        let rest = |member: &MemberId| Output::Tell(*member, Message::Rest(pact));
-        out.extend(facts.others.iter().map(rest));
+        let quiesce = |member: &MemberId| Output::Send(*member, Message::Request(point));
+        out.extend(facts.others.iter().map(quiesce));
         self.state = State::Asking {
-            pact,
+            point,
             since: now,
             asked: facts.asked,
             others: facts.others.clone(),
-            resting: BTreeSet::new(),
+            quiesced: BTreeSet::new(),
         };
     }
 
@@ -294,32 +298,32 @@ impl Quiesce {
         now: u64,
         facts: &Facts,
         from: MemberId,
-        pact: Pact,
+        point: QuiescePoint,
         out: &mut Vec<Output>,
     ) {
-        let agrees = facts.leader == Some(from) && !facts.leads() && facts.pact() == Some(pact);
+        let agrees = facts.leader == Some(from) && !facts.leads() && facts.point() == Some(point);
         let answer = if agrees {
-            Message::Resting(pact)
+            Message::Quiesced(point)
         } else {
-            Message::Stir
+            Message::WakeUp
         };
-        out.push(Output::Tell(from, answer));
-        if agrees && !self.rests() {
-            self.rest(now, facts, pact, BTreeSet::from([from]), out);
+        out.push(Output::Send(from, answer));
+        if agrees && !self.is_quiesced() {
+            self.quiesce(now, facts, point, BTreeSet::from([from]), out);
         }
     }
 
-    fn rest(
+    fn quiesce(
         &mut self,
         now: u64,
         facts: &Facts,
-        pact: Pact,
+        point: QuiescePoint,
         with: BTreeSet<MemberId>,
         out: &mut Vec<Output>,
     ) {
-        out.push(Output::Still);
-        self.state = State::Resting {
-            pact,
+        out.push(Output::Pause);
+        self.state = State::Quiesced {
+            point,
             since: now,
             leader: facts.leader.unwrap_or(facts.me),
             with,
@@ -327,7 +331,7 @@ impl Quiesce {
     }
 
     /// Wakes this member. If `notify` is true, also wakes the members that it quiesced with.
-    fn stir(&mut self, now: u64, facts: &Facts, tell: bool, out: &mut Vec<Output>) {
+    fn unquiesce(&mut self, now: u64, facts: &Facts, notify: bool, out: &mut Vec<Output>) {
         match &mut self.state {
             State::Awake(quiet) => *quiet = None,
             State::Waking { .. } => {}
@@ -337,13 +341,13 @@ impl Quiesce {
                 out.extend(
                     others
                         .into_iter()
-                        .map(|member| Output::Tell(member, Message::Stir)),
+                        .map(|member| Output::Send(member, Message::WakeUp)),
                 );
                 self.state = State::Awake(None);
             }
-            State::Resting { with, .. } => {
+            State::Quiesced { with, .. } => {
                 let with = std::mem::take(with);
-                self.wake(with.into_iter().filter(|_| tell), out);
+                self.wake(with.into_iter().filter(|_| notify), out);
                 if facts.leads() {
                     self.run(out);
                 } else {
@@ -354,9 +358,9 @@ impl Quiesce {
         }
     }
 
-    fn wake(&mut self, tell: impl Iterator<Item = MemberId>, out: &mut Vec<Output>) {
+    fn wake(&mut self, notify: impl Iterator<Item = MemberId>, out: &mut Vec<Output>) {
         out.push(Output::Wake);
-        out.extend(tell.map(|member| Output::Tell(member, Message::Stir)));
+        out.extend(notify.map(|member| Output::Send(member, Message::WakeUp)));
     }
 
     fn run(&mut self, out: &mut Vec<Output>) {

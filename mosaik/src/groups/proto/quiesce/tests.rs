@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     super::log_id::LogId,
-    machine::{Event, Facts, LONGEST, Message, Output, Pact, Quiesce, Timing},
+    machine::{Event, Facts, LONGEST, Message, Output, Quiesce, QuiescePoint, Timing},
 };
 use crate::id::{MemberId, PeerId};
 
@@ -23,8 +23,8 @@ fn entry(index: u64) -> LogId {
     LogId { term: 2, index }
 }
 
-fn pact(index: u64) -> Pact {
-    Pact {
+fn point(index: u64) -> QuiescePoint {
+    QuiescePoint {
         term: 2,
         last: entry(index),
     }
@@ -34,7 +34,7 @@ fn pact(index: u64) -> Pact {
 struct Member {
     quiesce: Quiesce,
     facts: Facts,
-    still: bool,
+    paused: bool,
     runs: bool,
 }
 
@@ -43,7 +43,7 @@ struct Group {
     now: u64,
     members: BTreeMap<MemberId, Member>,
     /// Messages to these members are dropped.
-    deaf: BTreeSet<MemberId>,
+    unreachable: BTreeSet<MemberId>,
 }
 
 impl Group {
@@ -69,7 +69,7 @@ impl Group {
             let one = Member {
                 quiesce: Quiesce::new(timing),
                 facts,
-                still: false,
+                paused: false,
                 runs: true,
             };
             (*me, one)
@@ -77,7 +77,7 @@ impl Group {
         Self {
             now: 0,
             members: all.iter().map(one).collect(),
-            deaf: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
         }
     }
 
@@ -86,7 +86,7 @@ impl Group {
     }
 
     /// Delivers an event to member `n`, followed by all resulting messages.
-    fn happens(&mut self, n: u8, event: Event) {
+    fn deliver(&mut self, n: u8, event: Event) {
         let mut queue = vec![(member(n), event)];
         while !queue.is_empty() {
             let (me, event) = queue.remove(0);
@@ -94,41 +94,41 @@ impl Group {
             let one = self.members.get_mut(&me).unwrap();
             for output in one.quiesce.handle(now, &one.facts, event) {
                 match output {
-                    Output::Tell(to, message) => {
-                        if !self.deaf.contains(&to) {
-                            queue.push((to, Event::Said(me, message)));
+                    Output::Send(to, message) => {
+                        if !self.unreachable.contains(&to) {
+                            queue.push((to, Event::Received(me, message)));
                         }
                     }
-                    Output::Still => (one.still, one.runs) = (true, false),
-                    Output::Wake => one.still = false,
+                    Output::Pause => (one.paused, one.runs) = (true, false),
+                    Output::Wake => one.paused = false,
                     Output::Run => one.runs = true,
                 }
             }
         }
     }
 
-    fn look(&mut self) {
+    fn poll(&mut self) {
         for n in 1..=u8::try_from(self.members.len()).unwrap() {
-            self.happens(n, Event::Look);
+            self.deliver(n, Event::Poll);
         }
     }
 
     fn pass(&mut self, millis: u64) {
         self.now += millis;
-        self.look();
+        self.poll();
     }
 
     /// Polls all members and lets the idle time pass.
     fn idle(&mut self) {
-        self.look();
+        self.poll();
         self.pass(AFTER);
-        self.look();
+        self.poll();
     }
 
-    fn resting(&self) -> Vec<bool> {
+    fn quiesced(&self) -> Vec<bool> {
         self.members
             .values()
-            .map(|one| one.quiesce.rests())
+            .map(|one| one.quiesce.is_quiesced())
             .collect()
     }
 
@@ -138,46 +138,46 @@ impl Group {
 }
 
 #[test]
-fn all_rest_once_nothing_happened_for_long() {
+fn idle_group_quiesces() {
     let mut group = Group::new(3);
-    group.look();
+    group.poll();
     group.pass(AFTER - 1);
-    assert_eq!(group.resting(), [false; 3]);
+    assert_eq!(group.quiesced(), [false; 3]);
     group.pass(1);
-    group.look();
-    assert_eq!(group.resting(), [true; 3]);
+    group.poll();
+    assert_eq!(group.quiesced(), [true; 3]);
     assert_eq!(group.running(), [false; 3]);
     let leader = group.of(1).quiesce.watch();
-    assert!(leader.hear && leader.show == [member(2), member(3)].into());
+    assert!(leader.wake_on_silence && leader.show == [member(2), member(3)].into());
     let follower = group.of(2).quiesce.watch();
-    assert!(follower.hear && follower.show == [member(1)].into());
+    assert!(follower.wake_on_silence && follower.show == [member(1)].into());
 }
 
 #[test]
-fn one_alone_asks_nobody() {
+fn single_member_quiesces_alone() {
     let mut group = Group::new(1);
     group.idle();
-    assert_eq!(group.resting(), [true]);
+    assert_eq!(group.quiesced(), [true]);
 }
 
 #[test]
-fn whatever_happens_begins_the_wait_anew() {
+fn activity_restarts_idle_timer() {
     for change in [
         |facts: &mut Facts| facts.asked += 1,
         |facts: &mut Facts| (facts.last, facts.committed) = (Some(entry(8)), Some(entry(8))),
     ] {
         let mut group = Group::new(3);
-        group.look();
+        group.poll();
         group.pass(AFTER - 1);
         for one in group.members.values_mut() {
             change(&mut one.facts);
         }
         group.pass(1);
         group.pass(AFTER - 1);
-        assert_eq!(group.resting(), [false; 3]);
+        assert_eq!(group.quiesced(), [false; 3]);
         group.pass(1);
-        group.look();
-        assert_eq!(group.resting(), [true; 3]);
+        group.poll();
+        assert_eq!(group.quiesced(), [true; 3]);
     }
     for unfit in [
         |facts: &mut Facts| facts.settled = false,
@@ -186,12 +186,12 @@ fn whatever_happens_begins_the_wait_anew() {
         let mut group = Group::new(3);
         unfit(&mut group.of(1).facts);
         group.idle();
-        assert_eq!(group.resting(), [false; 3]);
+        assert_eq!(group.quiesced(), [false; 3]);
     }
 }
 
 #[test]
-fn who_stands_otherwise_keeps_all_awake() {
+fn follower_with_other_state_keeps_group_awake() {
     for change in [
         |facts: &mut Facts| facts.term = 3,
         |facts: &mut Facts| facts.leader = None,
@@ -202,7 +202,7 @@ fn who_stands_otherwise_keeps_all_awake() {
         let mut group = Group::new(3);
         change(&mut group.of(3).facts);
         group.idle();
-        assert_eq!(group.resting(), [false; 3]);
+        assert_eq!(group.quiesced(), [false; 3]);
         // The follower that had agreed resumes once the leader has had time to send a heartbeat.
         group.pass(PATIENCE);
         assert_eq!(group.running(), [true; 3]);
@@ -210,47 +210,47 @@ fn who_stands_otherwise_keeps_all_awake() {
 }
 
 #[test]
-fn who_does_not_answer_keeps_all_awake() {
+fn unresponsive_follower_keeps_group_awake() {
     let mut group = Group::new(3);
-    group.deaf.insert(member(3));
+    group.unreachable.insert(member(3));
     group.idle();
     // The leader keeps running while it waits. Member 2 is already quiesced and watches the leader.
-    assert_eq!(group.resting(), [false, true, false]);
-    assert!(!group.of(1).quiesce.watch().hear);
+    assert_eq!(group.quiesced(), [false, true, false]);
+    assert!(!group.of(1).quiesce.watch().wake_on_silence);
     assert!(group.of(1).quiesce.watch().show.contains(&member(2)));
     group.pass(PATIENCE);
     group.pass(PATIENCE);
-    assert_eq!(group.resting(), [false; 3]);
+    assert_eq!(group.quiesced(), [false; 3]);
     assert_eq!(group.running(), [true; 3]);
 }
 
 #[test]
-fn whoever_has_something_to_do_wakes_all() {
+fn activity_on_any_member_wakes_group() {
     for n in 1..=3 {
         let mut group = Group::new(3);
         group.idle();
-        group.happens(n, Event::Stirred);
-        assert_eq!(group.resting(), [false; 3], "woken by {n}");
+        group.deliver(n, Event::Activity);
+        assert_eq!(group.quiesced(), [false; 3], "woken by {n}");
         // A follower does not campaign before the leader has had time to send a heartbeat.
         assert_eq!(group.running(), [true, false, false], "woken by {n}");
-        assert!(group.members.values().all(|one| !one.still));
+        assert!(group.members.values().all(|one| !one.paused));
         group.pass(PATIENCE - 1);
         assert_eq!(group.running(), [true, false, false]);
         group.pass(1);
         assert_eq!(group.running(), [true; 3]);
         // The group quiesces again.
         group.idle();
-        assert_eq!(group.resting(), [true; 3]);
+        assert_eq!(group.quiesced(), [true; 3]);
     }
 }
 
 #[test]
-fn what_the_leader_replicates_wakes_all() {
+fn new_entry_on_leader_wakes_group() {
     let mut group = Group::new(3);
     group.idle();
     group.of(1).facts.last = Some(entry(8));
-    group.happens(1, Event::Look);
-    assert_eq!(group.resting(), [false; 3]);
+    group.deliver(1, Event::Poll);
+    assert_eq!(group.quiesced(), [false; 3]);
     assert!(group.of(1).runs);
 }
 
@@ -258,62 +258,62 @@ fn what_the_leader_replicates_wakes_all() {
 fn another_term_wakes_at_once() {
     let mut group = Group::new(3);
     group.idle();
-    group.deaf = [member(1), member(3)].into();
+    group.unreachable = [member(1), member(3)].into();
     group.of(2).facts.term = 3;
     group.of(2).facts.leader = None;
-    group.happens(2, Event::Look);
-    assert_eq!(group.resting(), [true, false, true]);
+    group.deliver(2, Event::Poll);
+    assert_eq!(group.quiesced(), [true, false, true]);
     assert!(group.of(2).runs);
 }
 
 #[test]
-fn followers_of_a_leader_that_fell_silent_run_at_once() {
+fn silent_leader_resumes_followers_at_once() {
     let mut group = Group::new(3);
     group.idle();
-    group.deaf.insert(member(1));
-    group.happens(2, Event::Silent);
-    assert!(group.of(2).runs && !group.of(2).still);
+    group.unreachable.insert(member(1));
+    group.deliver(2, Event::Silent);
+    assert!(group.of(2).runs && !group.of(2).paused);
     // Followers do not wake each other. Each detects the silence by itself.
-    assert_eq!(group.resting(), [true, false, true]);
-    group.happens(3, Event::Silent);
+    assert_eq!(group.quiesced(), [true, false, true]);
+    group.deliver(3, Event::Silent);
     assert!(group.of(3).runs);
 }
 
 #[test]
-fn a_leader_that_misses_a_follower_wakes_the_others() {
+fn silent_follower_makes_leader_wake_group() {
     let mut group = Group::new(3);
     group.idle();
-    group.deaf.insert(member(3));
-    group.happens(1, Event::Silent);
-    assert_eq!(group.resting(), [false, false, true]);
+    group.unreachable.insert(member(3));
+    group.deliver(1, Event::Silent);
+    assert_eq!(group.quiesced(), [false, false, true]);
     assert!(group.of(1).runs);
 }
 
 #[test]
-fn no_rest_is_for_ever() {
+fn quiescence_ends_after_time_limit() {
     let mut group = Group::new(3);
     group.idle();
     let longest = u64::try_from(LONGEST.as_millis()).unwrap();
     group.pass(longest - AFTER);
-    assert_eq!(group.resting(), [true; 3]);
+    assert_eq!(group.quiesced(), [true; 3]);
     group.pass(AFTER);
-    assert_eq!(group.resting(), [false; 3]);
+    assert_eq!(group.quiesced(), [false; 3]);
     group.pass(PATIENCE);
     assert_eq!(group.running(), [true; 3]);
 }
 
 #[test]
-fn an_answer_to_an_older_question_does_not_count() {
+fn stale_confirmation_is_ignored() {
     let mut group = Group::new(3);
-    group.deaf = [member(2), member(3)].into();
+    group.unreachable = [member(2), member(3)].into();
     group.idle();
     for n in [2, 3] {
-        group.happens(1, Event::Said(member(n), Message::Resting(pact(6))));
+        group.deliver(1, Event::Received(member(n), Message::Quiesced(point(6))));
     }
-    group.happens(1, Event::Said(member(9), Message::Resting(pact(7))));
-    assert!(!group.of(1).quiesce.rests());
+    group.deliver(1, Event::Received(member(9), Message::Quiesced(point(7))));
+    assert!(!group.of(1).quiesce.is_quiesced());
     for n in [2, 3] {
-        group.happens(1, Event::Said(member(n), Message::Resting(pact(7))));
+        group.deliver(1, Event::Received(member(n), Message::Quiesced(point(7))));
     }
-    assert!(group.of(1).quiesce.rests());
+    assert!(group.of(1).quiesce.is_quiesced());
 }

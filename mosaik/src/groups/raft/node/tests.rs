@@ -28,7 +28,7 @@ use super::*;
 use crate::{
     groups::{
         machine::StateImage,
-        raft::{LineError, Purpose, Slots, serve},
+        raft::{OpenStreamError, Purpose, Slots, serve},
         storage::{GroupLog, Storage},
     },
     id::{NetworkId, PeerAddr, PeerId, SecretKey},
@@ -101,7 +101,7 @@ struct Host {
     node: Node,
     machine: Recorder,
     log: GroupLog,
-    lines: Arc<PoolLines>,
+    connections: Arc<PoolConnections>,
     tasks: Tasks,
 }
 
@@ -140,7 +140,7 @@ impl World {
             .clone();
         lock(&self.book).insert(me.peer, addr);
         let (pool, mut fresh) = Pool::new(endpoint.clone(), Alpn::Streams, tasks.clone());
-        let lines = Arc::new(PoolLines {
+        let connections = Arc::new(PoolConnections {
             me,
             pool: pool.clone(),
             book: self.book.clone(),
@@ -156,7 +156,7 @@ impl World {
             RaftLog::new(log.clone()),
             machine.clone(),
             SnapshotStore::memory(GroupId::from_name(GROUP), CHARTER_ID),
-            lines.clone(),
+            connections.clone(),
             Slots::default(),
             &tasks,
         );
@@ -181,7 +181,7 @@ impl World {
             node,
             machine,
             log,
-            lines,
+            connections,
             tasks,
         }
     }
@@ -222,11 +222,11 @@ impl Host {
         let reached = rt::timeout(DEADLINE, status.wait_for(wanted)).await;
         match reached {
             Ok(status) => status.unwrap().clone(),
-            Err(_) => panic!("{}", self.standing()),
+            Err(_) => panic!("{}", self.debug_status()),
         }
     }
 
-    fn standing(&self) -> String {
+    fn debug_status(&self) -> String {
         format!("{:?}: {:?}", self.me, *self.node.status().borrow())
     }
 
@@ -242,14 +242,14 @@ impl Host {
         let reached = rt::timeout(DEADLINE, applied.wait_for(|applied| *applied >= count));
         if reached.await.is_err() {
             let applied = self.machine.payloads().len();
-            panic!("{applied} of {count} applied, {}", self.standing());
+            panic!("{applied} of {count} applied, {}", self.debug_status());
         }
         self.machine.payloads()
     }
 
     /// Opens a raw stream from this member to `to`.
     async fn open(&self, to: MemberId, purpose: Purpose) -> (SendHalf, RecvHalf) {
-        self.lines.open(to, purpose).await.unwrap()
+        self.connections.open(to, purpose).await.unwrap()
     }
 }
 
@@ -275,8 +275,8 @@ async fn leader(hosts: &[Host]) -> &Host {
     };
     let led = rt::timeout(DEADLINE, led).await;
     led.unwrap_or_else(|_| {
-        let standing: Vec<_> = hosts.iter().map(Host::standing).collect();
-        panic!("{standing:#?}")
+        let debug_status: Vec<_> = hosts.iter().map(Host::debug_status).collect();
+        panic!("{debug_status:#?}")
     })
 }
 
@@ -310,7 +310,7 @@ async fn answer(
 
 /// Opens streams over the connections of a pool.
 #[derive(Debug)]
-struct PoolLines {
+struct PoolConnections {
     me: MemberId,
     pool: Pool,
     book: Book,
@@ -318,25 +318,28 @@ struct PoolLines {
     shown: Arc<AtomicBool>,
 }
 
-impl PoolLines {
+impl PoolConnections {
     /// The number of streams opened so far.
     fn opened(&self) -> usize {
         self.opened.load(Ordering::Relaxed)
     }
 }
 
-impl Lines for PoolLines {
+impl MemberConnections for PoolConnections {
     fn open(
         &self,
         to: MemberId,
         purpose: Purpose,
-    ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), LineError>> {
+    ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         self.opened.fetch_add(1, Ordering::Relaxed);
         let (pool, from) = (self.pool.clone(), self.me);
         let addr = lock(&self.book).get(&to.peer).cloned();
         Box::pin(async move {
-            let addr = addr.ok_or(LineError::Down)?;
-            let connection = pool.connect(&addr).await.map_err(|_| LineError::Down)?;
+            let addr = addr.ok_or(OpenStreamError::Down)?;
+            let connection = pool
+                .connect(&addr)
+                .await
+                .map_err(|_| OpenStreamError::Down)?;
             let (mut send, recv) = connection.open_bi().await?;
             let header = StreamHeader { from, to, purpose };
             let header = wire::encode_frame(&header, HEADER).unwrap();

@@ -18,7 +18,7 @@ use crate::{
     wire::MAX_FRAME,
 };
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const LATENCY: Duration = Duration::from_millis(1);
 
 const LEADER: MemberId = MemberId {
@@ -33,7 +33,7 @@ const FOLLOWER: MemberId = MemberId {
 
 /// Both ends of a replication stream, and the resources that keep it open.
 struct Pair {
-    line: Line,
+    append_stream: AppendStream,
     far: Link<Answer, ()>,
     _kept: (Connection, Connection, Tasks),
 }
@@ -72,7 +72,11 @@ impl Pair {
         far.rx.recv_frame().await.unwrap().unwrap();
         let (recv, _) = hello.rx.into_half();
         Self {
-            line: Line::new((hello.tx.into_half(), recv), FOLLOWER, Arc::default()),
+            append_stream: AppendStream::new(
+                (hello.tx.into_half(), recv),
+                FOLLOWER,
+                Arc::default(),
+            ),
             far,
             _kept: (out, back, tasks),
         }
@@ -112,7 +116,7 @@ fn leads(voters: &[MemberId]) -> RaftServerMetrics<Types> {
 }
 
 /// A commit notification for all entries up to `index`.
-fn note(index: u64) -> AppendEntriesRequest<Types> {
+fn commit_notice(index: u64) -> AppendEntriesRequest<Types> {
     let upto = Some(types::raft_log_id(id(index)));
     AppendEntriesRequest {
         prev_log_id: upto,
@@ -155,35 +159,36 @@ fn matched(index: u64) -> StreamAppendResult<Types> {
 /// Collects frames until the stream is idle.
 async fn frames(far: &mut Link<Answer, ()>) -> Vec<Append> {
     let mut frames = Vec::new();
-    while let Ok(frame) = rt::timeout(PATIENCE / 2, far.rx.recv_frame()).await {
+    while let Ok(frame) = rt::timeout(IDLE_TIMEOUT / 2, far.rx.recv_frame()).await {
         frames.push(Append::decode(&frame.unwrap().unwrap()).unwrap());
     }
     frames
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_follower_is_sent_so_much_and_given_up() {
+async fn silent_follower_fills_window_and_times_out() {
     for (bytes, expected) in [(100, MAX_IN_FLIGHT), (1024 * 1024, 16)] {
         let mut pair = Pair::new().await;
         let began = rt::now();
-        let mut session = session(&mut pair.line, requests(1000, bytes), PATIENCE);
+        let mut session = session(&mut pair.append_stream, requests(1000, bytes), IDLE_TIMEOUT);
         let (answer, arrived) = tokio::join!(session.next(), frames(&mut pair.far));
-        assert_eq!(answer, Some(Err(CallError::Late(PATIENCE))));
+        assert_eq!(answer, Some(Err(CallError::Late(IDLE_TIMEOUT))));
         assert_eq!(arrived.len(), expected);
         let took = rt::now() - began;
-        let expected = PATIENCE..PATIENCE + Duration::from_secs(3);
+        let expected = IDLE_TIMEOUT..IDLE_TIMEOUT + Duration::from_secs(3);
         assert!(expected.contains(&took), "{took:?}");
         assert_eq!(session.next().await, None);
         drop(session);
-        assert!(!pair.line.is_reusable());
+        assert!(!pair.append_stream.is_reusable());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_is_used_again_once_all_is_answered() {
+async fn stream_is_reusable_once_fully_answered() {
     let mut pair = Pair::new().await;
     for _ in 0..3 {
-        let answered = session(&mut pair.line, requests(200, 10), PATIENCE).collect::<Vec<_>>();
+        let answered =
+            session(&mut pair.append_stream, requests(200, 10), IDLE_TIMEOUT).collect::<Vec<_>>();
         let answers = async {
             for _ in 0..200 {
                 pair.far.rx.recv_frame().await.unwrap().unwrap();
@@ -192,22 +197,22 @@ async fn a_line_is_used_again_once_all_is_answered() {
         };
         let (answered, ()) = tokio::join!(answered, answers);
         // Some answers are merged into later answers.
-        let told = |index| answered.contains(&Ok(matched(index)));
-        let expected = (1..=200).filter(|index| told(*index));
+        let reported = |index| answered.contains(&Ok(matched(index)));
+        let expected = (1..=200).filter(|index| reported(*index));
         let expected: Vec<_> = expected.map(|index| Ok(matched(index))).collect();
         assert_eq!(answered, expected);
         assert_eq!(answered.last(), Some(&Ok(matched(200))));
-        assert!(pair.line.is_reusable());
+        assert!(pair.append_stream.is_reusable());
     }
     // The stream is not reusable after a session is dropped midway.
-    let mut begun = session(&mut pair.line, requests(2, 10), PATIENCE);
+    let mut begun = session(&mut pair.append_stream, requests(2, 10), IDLE_TIMEOUT);
     assert!(rt::timeout(LATENCY * 5, begun.next()).await.is_err());
     drop(begun);
-    assert!(!pair.line.is_reusable());
+    assert!(!pair.append_stream.is_reusable());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_of_those_that_are_done_speaks_for_all() {
+async fn ready_acks_are_merged_into_last() {
     let mut pair = Pair::new().await;
     let mut frames = Vec::new();
     for answer in [Answer::Done, Answer::Working, Answer::Done, Answer::Done] {
@@ -215,7 +220,7 @@ async fn the_last_of_those_that_are_done_speaks_for_all() {
     }
     let Link { tx, mut rx } = pair.far;
     let mut tx = tx.into_half();
-    let mut session = session(&mut pair.line, requests(4, 10), PATIENCE);
+    let mut session = session(&mut pair.append_stream, requests(4, 10), IDLE_TIMEOUT);
     let far = async {
         for _ in 0..4 {
             rx.recv_frame().await.unwrap().unwrap();
@@ -230,15 +235,15 @@ async fn the_last_of_those_that_are_done_speaks_for_all() {
     };
     let (answers, ()) = tokio::join!(answers, far);
     // The last request is answered separately, and the next answer matches no request.
-    let offence = Some(Err(CallError::Offence(ProtocolViolation::Answer)));
+    let violation = Some(Err(CallError::Violation(ProtocolViolation::Answer)));
     assert_eq!(
         answers,
-        (Some(Ok(matched(3))), Some(Ok(matched(4))), offence)
+        (Some(Ok(matched(3))), Some(Ok(matched(4))), violation)
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_is_the_last_answer() {
+async fn error_answer_ends_session() {
     let vote = Vote {
         term: 9,
         candidate: LEADER,
@@ -250,11 +255,11 @@ async fn an_error_is_the_last_answer() {
         term: u64::MAX,
         ..vote
     };
-    let offence = CallError::Offence(ProtocolViolation::Number(u64::MAX));
+    let violation = CallError::Violation(ProtocolViolation::Number(u64::MAX));
     for (answer, expected) in [
         (Answer::Conflict, Ok(Err(conflict))),
         (Answer::Higher(vote), Ok(Err(higher))),
-        (Answer::Higher(number), Err(offence)),
+        (Answer::Higher(number), Err(violation)),
     ] {
         let mut pair = Pair::new().await;
         for answer in [Answer::Done, answer] {
@@ -262,21 +267,21 @@ async fn an_error_is_the_last_answer() {
         }
         // The answers arrive before the stream breaks.
         drop(pair.far);
-        let answers = session(&mut pair.line, requests(1000, 10), PATIENCE);
+        let answers = session(&mut pair.append_stream, requests(1000, 10), IDLE_TIMEOUT);
         let answers: Vec<_> = answers.collect().await;
         assert_eq!(answers, [Ok(matched(1)), expected]);
-        assert!(!pair.line.is_reusable());
+        assert!(!pair.append_stream.is_reusable());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_answers_are_no_answers_to_later_questions() {
+async fn late_answers_do_not_match_later_requests() {
     let mut pair = Pair::new().await;
     for index in 0..3 {
-        let late = rt::timeout(LATENCY * 5, pair.line.ask(request(index, 10))).await;
+        let late = rt::timeout(LATENCY * 5, pair.append_stream.ask(request(index, 10))).await;
         assert!(late.is_err());
     }
-    let (answer, ()) = tokio::join!(pair.line.ask(request(3, 10)), async {
+    let (answer, ()) = tokio::join!(pair.append_stream.ask(request(3, 10)), async {
         for _ in 0..4 {
             pair.far.rx.recv_frame().await.unwrap().unwrap();
             rt::sleep(LATENCY * 3).await;
@@ -284,78 +289,84 @@ async fn late_answers_are_no_answers_to_later_questions() {
         }
     });
     assert_eq!(answer, Ok(matched(4)));
-    assert!(pair.line.is_reusable());
+    assert!(pair.append_stream.is_reusable());
     for index in 0..MAX_UNANSWERED {
-        assert!(pair.line.is_reusable(), "{index}");
-        let late = rt::timeout(LATENCY * 5, pair.line.ask(request(index, 10))).await;
+        assert!(pair.append_stream.is_reusable(), "{index}");
+        let late = rt::timeout(LATENCY * 5, pair.append_stream.ask(request(index, 10))).await;
         assert!(late.is_err());
     }
-    assert!(!pair.line.is_reusable());
+    assert!(!pair.append_stream.is_reusable());
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_works_on_it_is_there_however_long_it_takes() {
+async fn working_follower_does_not_time_out() {
     let mut pair = Pair::new().await;
-    let pulse = pair.line.rx.pulse.clone();
+    let heartbeat = pair.append_stream.rx.heartbeat.clone();
     let membership = both();
     let began = rt::now();
-    let age = || pulse.heard.age(&membership, LEADER, began, rt::now());
+    let age = || {
+        heartbeat
+            .last_contact
+            .age(&membership, LEADER, began, rt::now())
+    };
     let late = {
-        let mut session = session(&mut pair.line, requests(1, 10), PATIENCE);
+        let mut session = session(&mut pair.append_stream, requests(1, 10), IDLE_TIMEOUT);
         let work = async {
             for _ in 0..10 {
-                rt::sleep(PATIENCE / 2).await;
+                rt::sleep(IDLE_TIMEOUT / 2).await;
                 pair.far.tx.send(&Answer::Working).await.unwrap();
             }
-            assert!(age() <= PATIENCE / 2);
+            assert!(age() <= IDLE_TIMEOUT / 2);
             pair.far.tx.send(&Answer::Done).await.unwrap();
         };
         let (answers, ()) = tokio::join!(session.by_ref().collect::<Vec<_>>(), work);
         assert_eq!(answers, [Ok(matched(1))]);
         drop(session);
         // A follower that stops answering times out.
-        let mut session = super::session(&mut pair.line, requests(1, 10), PATIENCE);
+        let mut session = super::session(&mut pair.append_stream, requests(1, 10), IDLE_TIMEOUT);
         pair.far.tx.send(&Answer::Working).await.unwrap();
         session.next().await
     };
     assert!(matches!(late, Some(Err(CallError::Late(_)))), "{late:?}");
-    assert!(age() >= PATIENCE);
+    assert!(age() >= IDLE_TIMEOUT);
 }
 
 /// A commit notification ends at the same log id as the preceding request, but needs its own
 /// answer.
 #[tokio::test(start_paused = true)]
-async fn an_answer_says_nothing_of_what_was_sent_behind_it() {
+async fn ack_does_not_cover_later_requests() {
     let mut pair = Pair::new().await;
-    let pulse = pair.line.rx.pulse.clone();
+    let heartbeat = pair.append_stream.rx.heartbeat.clone();
     let membership = both();
-    let obeyed = |at| {
+    let acked_heartbeats = |at| {
         let since = SentAt { term: 1, at };
-        pulse.obeyed.is_majority_since(&membership, LEADER, since)
+        heartbeat
+            .acked_heartbeats
+            .is_majority_since(&membership, LEADER, since)
     };
     let began = rt::now();
-    let note_at = began + PATIENCE / 4;
-    let note = note(1);
+    let notice_at = began + IDLE_TIMEOUT / 4;
+    let commit_notice = commit_notice(1);
     let input = stream::once(std::future::ready(request(0, 10))).chain(stream::once(async move {
-        rt::sleep_until(note_at).await;
-        note
+        rt::sleep_until(notice_at).await;
+        commit_notice
     }));
-    let mut session = session(&mut pair.line, input.boxed(), PATIENCE);
+    let mut session = session(&mut pair.append_stream, input.boxed(), IDLE_TIMEOUT);
     let (answer, ()) = tokio::join!(session.next(), async {
         for _ in 0..2 {
             pair.far.rx.recv_frame().await.unwrap().unwrap();
         }
-        assert!(!obeyed(began));
+        assert!(!acked_heartbeats(began));
         pair.far.tx.send(&Answer::Done).await.unwrap();
     });
     assert_eq!(answer, Some(Ok(matched(1))));
-    assert!(obeyed(began));
-    assert!(!obeyed(began + Duration::from_millis(1)));
+    assert!(acked_heartbeats(began));
+    assert!(!acked_heartbeats(began + Duration::from_millis(1)));
 
     pair.far.tx.send(&Answer::Done).await.unwrap();
     assert_eq!(session.next().await, Some(Ok(matched(1))));
-    assert!(obeyed(note_at));
-    assert!(!obeyed(note_at + Duration::from_millis(10)));
+    assert!(acked_heartbeats(notice_at));
+    assert!(!acked_heartbeats(notice_at + Duration::from_millis(10)));
     assert_eq!(session.next().await, None);
     drop(session);
 
@@ -368,14 +379,17 @@ async fn an_answer_says_nothing_of_what_was_sent_behind_it() {
     };
     let higher = Answer::Higher(higher);
     rt::sleep_until(asked).await;
-    let (refused, sent) = tokio::join!(pair.line.ask(request(1, 10)), pair.far.tx.send(&higher));
+    let (refused, sent) = tokio::join!(
+        pair.append_stream.ask(request(1, 10)),
+        pair.far.tx.send(&higher)
+    );
     sent.unwrap();
     assert!(matches!(refused, Ok(Err(_))), "{refused:?}");
-    assert!(!obeyed(asked));
+    assert!(!acked_heartbeats(asked));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_is_not_told_what_it_knows_by_itself() {
+async fn early_commit_skips_commit_notifications() {
     let third = MemberId { boot: 2, ..LEADER };
     let fourth = MemberId { boot: 3, ..LEADER };
     for (voters, sent) in [
@@ -390,10 +404,16 @@ async fn a_follower_is_not_told_what_it_knows_by_itself() {
     ] {
         let mut pair = Pair::new().await;
         let (_standing, leads) = watch::channel(leads(voters));
-        pair.line.rx.pulse.pairs.begin(leads);
+        pair.append_stream.rx.heartbeat.early_commit.begin(leads);
         // The last notification commits beyond the entries that were sent.
-        let input = [request(1, 10), note(2), request(2, 10), note(3), note(4)];
-        let mut session = session(&mut pair.line, stream::iter(input), PATIENCE);
+        let input = [
+            request(1, 10),
+            commit_notice(2),
+            request(2, 10),
+            commit_notice(3),
+            commit_notice(4),
+        ];
+        let mut session = session(&mut pair.append_stream, stream::iter(input), IDLE_TIMEOUT);
         let (_, frames) = tokio::join!(session.next(), frames(&mut pair.far));
         let frames = frames
             .iter()
@@ -403,13 +423,15 @@ async fn a_follower_is_not_told_what_it_knows_by_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_to_nothing_is_an_offence() {
+async fn unsolicited_answer_is_protocol_violation() {
     let mut pair = Pair::new().await;
     pair.far.tx.send(&Answer::Done).await.unwrap();
     let input = stream::pending();
-    let answer = session(&mut pair.line, input, PATIENCE).next().await;
+    let answer = session(&mut pair.append_stream, input, IDLE_TIMEOUT)
+        .next()
+        .await;
     assert_eq!(
         answer,
-        Some(Err(CallError::Offence(ProtocolViolation::Answer)))
+        Some(Err(CallError::Violation(ProtocolViolation::Answer)))
     );
 }

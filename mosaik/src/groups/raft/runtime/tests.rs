@@ -50,7 +50,7 @@ const LATENCY: Duration = Duration::from_millis(4);
 
 /// Uses virtual time, because the suite's timing assumptions fail on a loaded machine.
 #[test]
-fn the_suite_of_openraft_passes() {
+fn openraft_runtime_suite_passes() {
     let mut tokio = tokio::runtime::Builder::new_current_thread();
     let tokio = tokio.enable_all().start_paused(true).build().unwrap();
     Suite::test_all_on(&mut Runtime { tokio });
@@ -62,7 +62,7 @@ fn tasks() -> Tasks {
 }
 
 #[tokio::test]
-async fn a_task_tells_how_it_ended() {
+async fn join_handle_reports_task_result() {
     assert_eq!(Runtime::spawn(async { 7 }).await, Ok(7));
 
     let panicked: Result<(), JoinError> = Runtime::spawn(async { panic!("a bug: {}", 7) }).await;
@@ -81,7 +81,7 @@ async fn a_task_tells_how_it_ended() {
 }
 
 #[tokio::test]
-async fn what_a_task_spawns_ends_with_its_set() {
+async fn child_task_ends_with_parent_set() {
     let set = tasks().nested();
     let child = set
         .scope(async {
@@ -101,13 +101,13 @@ async fn on<F>(process: &Process, future: F) -> F::Output
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    let (tell, told) = oneshot::channel();
-    process.spawn(async move { drop(tell.send(future.await)) });
-    told.await.expect("the process should not be killed")
+    let (result_tx, result_rx) = oneshot::channel();
+    process.spawn(async move { drop(result_tx.send(future.await)) });
+    result_rx.await.expect("the process should not be killed")
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_simulated_world_fails_of_a_panic_only_if_nobody_else_hears_of_it() {
+async fn only_unobserved_panic_fails_simulation() {
     let (panics, mut died) = mpsc::channel(1);
     let process = Machine::new("m", Ipv4Addr::LOCALHOST.into(), 1, panics).boot();
 
@@ -172,12 +172,12 @@ impl Cluster {
             let id = MemberId::from(boot);
             let group = GroupId::from_name(&boot.to_string());
             let log = RaftLog::new(storage.open_group(group).await.unwrap());
-            let ways = Ways {
+            let direct_network = DirectNetwork {
                 from: id,
                 cluster: cluster.clone(),
             };
             let tasks = tasks.nested();
-            let raft = Raft::new(id, config.clone(), ways, log, Applied::default());
+            let raft = Raft::new(id, config.clone(), direct_network, log, Applied::default());
             let raft = tasks.scope(raft).await.unwrap();
             lock(&cluster.members).insert(id, Member { raft, tasks });
         }
@@ -228,7 +228,7 @@ impl Cluster {
 
 /// Runs three members that elect a leader and write. Then cancels the leader's tasks, and the other
 /// members continue. Returns the message trace.
-fn lives(seed: u64) -> Vec<String> {
+fn run_cluster(seed: u64) -> Vec<String> {
     let program = async {
         let tasks = tasks();
         let storage = Storage::open("d".as_ref(), &tasks).await.unwrap();
@@ -255,12 +255,12 @@ fn lives(seed: u64) -> Vec<String> {
 
 #[test]
 #[ignore = "long"]
-fn a_seed_decides_all_that_a_group_does() {
+fn same_seed_gives_same_trace() {
     let mut traces = BTreeSet::new();
     for seed in 0..5 {
-        let trace = lives(seed);
+        let trace = run_cluster(seed);
         assert!(trace.len() > 100, "{trace:#?}");
-        let again = lives(seed);
+        let again = run_cluster(seed);
         let differ = trace.iter().zip(&again).find(|(one, other)| one != other);
         assert_eq!(differ, None, "seed {seed}");
         assert_eq!(trace.len(), again.len(), "seed {seed}");
@@ -270,18 +270,18 @@ fn a_seed_decides_all_that_a_group_does() {
 }
 
 /// A network that calls the other members directly, after a short delay.
-struct Ways {
+struct DirectNetwork {
     from: MemberId,
     cluster: Cluster,
 }
 
-struct Way {
+struct DirectClient {
     from: MemberId,
     to: MemberId,
     cluster: Cluster,
 }
 
-impl Way {
+impl DirectClient {
     /// Traces a message, waits for the latency, and returns the receiver.
     async fn carry(&self, what: String) -> Result<Raft<Types, Applied>, Unreachable<Types>> {
         let (from, to) = (self.from.boot, self.to.boot);
@@ -303,11 +303,11 @@ fn gone() -> Unreachable<Types> {
     Unreachable::new(&AnyError::error("the member is gone"))
 }
 
-impl RaftNetworkFactory<Types> for Ways {
-    type Network = Way;
+impl RaftNetworkFactory<Types> for DirectNetwork {
+    type Network = DirectClient;
 
-    async fn new_client(&mut self, to: MemberId, _: &EmptyNode) -> Way {
-        Way {
+    async fn new_client(&mut self, to: MemberId, _: &EmptyNode) -> DirectClient {
+        DirectClient {
             from: self.from,
             to,
             cluster: self.cluster.clone(),
@@ -315,7 +315,7 @@ impl RaftNetworkFactory<Types> for Ways {
     }
 }
 
-impl RaftNetworkV2<Types> for Way {
+impl RaftNetworkV2<Types> for DirectClient {
     type SnapshotData = ();
 
     async fn append_entries(

@@ -163,7 +163,10 @@ impl Member {
         // After a restart this fails, because the log is already initialized.
         drop(raft.initialize(BTreeSet::from([me()])).await);
         let leads = raft.wait(Some(LIMIT));
-        leads.current_leader(me(), "the single voter becomes leader").await.unwrap();
+        leads
+            .current_leader(me(), "the single voter becomes leader")
+            .await
+            .unwrap();
         Self {
             raft,
             applied,
@@ -250,7 +253,7 @@ async fn seen<T: Clone>(mut watch: watch::Receiver<T>, wanted: impl Fn(&T) -> bo
 
 /// Writes commands, one of which panics, and compacts the log. Returns the session, which has
 /// answers up to sequence number 29.
-async fn first_life(member: &Member) -> SessionId {
+async fn first_run(member: &Member) -> SessionId {
     let opened = Item::Open { peer: me().peer };
     let (index, replies) = member.write(vec![opened]).await;
     let session = SessionId(index * MAX_ITEMS as u64);
@@ -278,7 +281,7 @@ async fn first_life(member: &Member) -> SessionId {
 }
 
 /// Checks that the state and the session's answers survived a restart.
-async fn second_life(member: &Member, session: SessionId) {
+async fn second_run(member: &Member, session: SessionId) {
     let watch = member.applied.watch();
     let progress = seen(watch, |progress| progress.commands).await;
     assert!(progress.is_established());
@@ -300,12 +303,12 @@ async fn second_life(member: &Member, session: SessionId) {
 }
 
 #[tokio::test]
-async fn a_restart_in_memory_finds_the_state() {
+async fn restart_in_memory_restores_state() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
     let hosted = ErasedMachine::new();
     let member = Member::start(&storage, &store, &hosted).await;
-    let session = first_life(&member).await;
+    let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
     // Readers never see the state go backwards.
     let log = storage.open_group(store.group()).await.unwrap();
@@ -313,7 +316,7 @@ async fn a_restart_in_memory_finds_the_state() {
     drop(RaftMachine::new(machine, store.clone(), log, Arc::default()).unwrap());
     assert_eq!(member.local.read(Clone::clone), None);
     let member = Member::start(&storage, &store, &hosted).await;
-    second_life(&member, session).await;
+    second_run(&member, session).await;
     member.raft.shutdown().await.unwrap();
 }
 
@@ -325,11 +328,11 @@ async fn storage_in(dir: &Path) -> (Storage, SnapshotStore) {
 }
 
 #[tokio::test]
-async fn a_restart_on_a_disk_finds_the_state() {
+async fn restart_on_disk_restores_state() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, store) = storage_in(dir.path()).await;
     let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
-    let session = first_life(&member).await;
+    let session = first_run(&member).await;
     member.raft.shutdown().await.unwrap();
     storage.close().await;
     drop((member, store));
@@ -337,7 +340,7 @@ async fn a_restart_on_a_disk_finds_the_state() {
         let (storage, store) = storage_in(dir.path()).await;
         let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
         if life == 0 {
-            second_life(&member, session).await;
+            second_run(&member, session).await;
         } else {
             assert_eq!(member.sums().0, BTreeMap::from([(1, 200), (2, 220)]));
         }
@@ -347,7 +350,7 @@ async fn a_restart_on_a_disk_finds_the_state() {
 }
 
 #[tokio::test]
-async fn what_is_not_known_stops_raft_and_says_why() {
+async fn unknown_entry_format_is_fatal() {
     let storage = Storage::volatile(&tasks());
     let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
     let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
@@ -366,12 +369,12 @@ async fn what_is_not_known_stops_raft_and_says_why() {
 /// A temporarily full disk neither loses the snapshot nor stops the replica. No partial file
 /// remains.
 #[test]
-fn a_full_disk_delays_a_snapshot() {
+fn full_disk_delays_snapshot() {
     simulated(1, async |disk| {
         let dir = Path::new("d");
         let (storage, store) = storage_in(dir).await;
         let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
-        let session = first_life(&member).await;
+        let session = first_run(&member).await;
         let before = store.current().unwrap().header().last;
         let (at, _) = member.write(vec![batch(session, 200, &[])]).await;
         disk.disk().set_faults(|faults| faults.capacity = Some(0));
@@ -415,7 +418,7 @@ async fn unencodable_state_keeps_the_log_and_says_why() {
 
 /// Any disk error other than a full disk stops the replica.
 #[test]
-fn a_broken_disk_stops_who_makes_a_snapshot() {
+fn snapshot_write_error_is_fatal() {
     simulated(1, async |disk| {
         let (storage, store) = storage_in("d".as_ref()).await;
         let member = Member::start(&storage, &store, &ErasedMachine::new()).await;
@@ -435,7 +438,7 @@ fn entry(item: Item, index: u64) -> RaftEntry {
 }
 
 /// A replica without Raft. Entries are applied directly, and are not added to the log.
-struct Alike {
+struct BareReplica {
     machine: RaftMachine,
     applied: Watched,
     local: Local<Sums>,
@@ -445,7 +448,7 @@ struct Alike {
     _storage: Storage,
 }
 
-impl Alike {
+impl BareReplica {
     async fn new() -> Self {
         let storage = Storage::volatile(&tasks());
         let store = SnapshotStore::memory(GroupId::from_name("g"), CHARTER_ID);
@@ -487,7 +490,7 @@ impl Alike {
         assert_eq!(applied.map(|id| id.index), Some(last));
     }
 
-    async fn install(&mut self, from: &Alike) -> io::Result<()> {
+    async fn install(&mut self, from: &BareReplica) -> io::Result<()> {
         let snapshot = from.store.current().unwrap();
         let mut receiving = self.store.receive(snapshot.header().clone()).await?;
         while let Some(chunk) = snapshot.chunk(receiving.next()).await? {
@@ -502,17 +505,17 @@ impl Alike {
 /// The entries of a batch become visible together. If one entry causes a fatal error, none becomes
 /// visible.
 #[tokio::test]
-async fn what_is_gone_back_to_is_never_shown() {
+async fn rolled_back_state_is_never_visible() {
     let add = |n| batch(SessionId(0), n, &[Command::Add(1, n)]);
     let open = Item::Open { peer: me().peer };
-    let mut whole = Alike::new().await;
+    let mut whole = BareReplica::new().await;
     let items = std::iter::once(open.clone()).chain((1..40).map(add));
     whole.apply_items(0, items).await.unwrap();
     assert_eq!(whole.applied.index(), Some(39));
     let sums = whole.local.read(Clone::clone).unwrap();
     assert_eq!(sums.0, BTreeMap::from([(1, 780)]));
     // A panic triggers a rollback, but the log lacks the entries that must be replayed.
-    let mut halted = Alike::new().await;
+    let mut halted = BareReplica::new().await;
     let panics = batch(SessionId(0), 3, &[Command::Panic]);
     let items = vec![open, add(1), add(2), panics];
     assert!(halted.apply_items(0, items).await.is_err());
@@ -525,12 +528,12 @@ async fn what_is_gone_back_to_is_never_shown() {
 /// The local replica delivers the result of a forwarded command, but only if the command can no
 /// longer be lost.
 #[tokio::test]
-async fn who_waits_is_told_of_what_is_committed() {
+async fn local_waiter_gets_only_committed_results() {
     let items = || {
         let add = batch(SessionId(0), 1, &[Command::Add(1, 5)]);
         [Item::Open { peer: me().peer }, add]
     };
-    let expect = |alike: &Alike| {
+    let expect = |alike: &BareReplica| {
         let request = Request {
             session: SessionId(0),
             sequence: 1,
@@ -538,13 +541,13 @@ async fn who_waits_is_told_of_what_is_committed() {
         };
         alike.progress.outcomes().expect(CHARTER_ID, &request)
     };
-    let mut follows = Alike::new().await;
+    let mut follows = BareReplica::new().await;
     let expected = expect(&follows);
     follows.apply_items(0, items()).await.unwrap();
     let (at, reply) = expected.now_or_never().unwrap();
     assert_eq!((at.index, sum(&reply)), (1, 5));
 
-    let descends = Alike::new().await;
+    let descends = BareReplica::new().await;
     let expected = expect(&descends);
     let records = items().into_iter().zip(0..);
     let records = records.map(|(item, index)| types::record(entry(item, index)).unwrap());
@@ -568,13 +571,13 @@ async fn build(mut builder: super::super::machine::Builder) -> u64 {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_is_made_never_replaces_one_that_was_installed() {
-    let mut ahead = Alike::new().await;
+async fn built_snapshot_never_replaces_installed() {
+    let mut ahead = BareReplica::new().await;
     ahead.apply_to(10).await;
     build(ahead.machine.get_snapshot_builder().await).await;
     // Build before, during and after the install.
     for order in 0..3 {
-        let mut behind = Alike::new().await;
+        let mut behind = BareReplica::new().await;
         behind.apply_to(5).await;
         let builder = behind.machine.get_snapshot_builder().await;
         match order {
@@ -598,7 +601,7 @@ async fn a_snapshot_that_is_made_never_replaces_one_that_was_installed() {
         assert_eq!(last.map(|id| id.index), Some(10));
         behind.apply_to(11).await;
         // Installing an older snapshot changes nothing.
-        let mut old = Alike::new().await;
+        let mut old = BareReplica::new().await;
         old.apply_to(3).await;
         build(old.machine.get_snapshot_builder().await).await;
         behind.install(&old).await.unwrap();
@@ -608,21 +611,21 @@ async fn a_snapshot_that_is_made_never_replaces_one_that_was_installed() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_of_when_it_was_begun() {
-    let mut member = Alike::new().await;
+async fn snapshot_has_state_at_builder_creation() {
+    let mut member = BareReplica::new().await;
     member.apply_to(5).await;
     let builder = member.machine.get_snapshot_builder().await;
     member.apply_to(9).await;
     assert_eq!(build(builder).await, 5);
-    let mut other = Alike::new().await;
+    let mut other = BareReplica::new().await;
     other.install(&member).await.unwrap();
     assert_eq!(other.applied.index(), Some(5));
     other.apply_to(9).await;
 }
 
 #[tokio::test]
-async fn what_a_leader_stamps_is_the_latest_digest() {
-    let (mut one, mut other) = (Alike::new().await, Alike::new().await);
+async fn check_returns_latest_digest() {
+    let (mut one, mut other) = (BareReplica::new().await, BareReplica::new().await);
     one.apply_to(DIGEST_EVERY - 1).await;
     assert_eq!(one.applied.check().unwrap().at, 0);
     one.apply_to(3 * DIGEST_EVERY - 1).await;
@@ -635,8 +638,8 @@ async fn what_a_leader_stamps_is_the_latest_digest() {
 }
 
 #[tokio::test]
-async fn nothing_is_no_snapshot() {
-    let mut member = Alike::new().await;
+async fn empty_replica_builds_no_snapshot() {
+    let mut member = BareReplica::new().await;
     let mut builder = member.machine.try_create_snapshot_builder(true).await;
     let built = builder.as_mut().unwrap().build_snapshot().await;
     assert_eq!(built.unwrap_err().kind(), io::ErrorKind::NotFound);
@@ -652,13 +655,13 @@ async fn nothing_is_no_snapshot() {
 
 /// Covers wrong metadata, and a snapshot from another charter.
 #[tokio::test]
-async fn a_snapshot_of_something_else_is_not_installed() {
-    let mut from = Alike::new().await;
+async fn mismatched_snapshot_is_not_installed() {
+    let mut from = BareReplica::new().await;
     from.apply_to(5).await;
     build(from.machine.get_snapshot_builder().await).await;
     let snapshot = from.store.current().unwrap();
     let meta = super::super::machine::snapshot_meta(snapshot.header()).unwrap();
-    let mut to = Alike::new().await;
+    let mut to = BareReplica::new().await;
     let mut other = meta.clone();
     other.last_log_id = Some(types::raft_log_id(LogId { term: 1, index: 6 }));
     let refused = to.machine.install_snapshot(&other, snapshot.clone()).await;
@@ -672,8 +675,8 @@ async fn a_snapshot_of_something_else_is_not_installed() {
 
 /// If publishing a snapshot was cancelled, the next start completes it.
 #[tokio::test]
-async fn a_start_says_in_the_log_which_snapshot_counts() {
-    let mut member = Alike::new().await;
+async fn start_restores_snapshot_pointer() {
+    let mut member = BareReplica::new().await;
     let record = |index| Record {
         id: LogId { term: 1, index },
         kind: Kind::Commands {
@@ -686,7 +689,7 @@ async fn a_start_says_in_the_log_which_snapshot_counts() {
     member.apply_to(5).await;
     build(member.machine.get_snapshot_builder().await).await;
     let note = crate::groups::storage::log_metadata::SNAPSHOT_KEY;
-    let said = member.log.state().notes[&note].clone();
+    let pointer = member.log.state().metadata[&note].clone();
     member
         .log
         .write(vec![Op::SetMetadata(note, None)])
@@ -702,21 +705,21 @@ async fn a_start_says_in_the_log_which_snapshot_counts() {
         .machine
         .install_snapshot(&current.meta, current.snapshot);
     installed.await.unwrap();
-    assert_eq!(member.log.state().notes[&note], said);
+    assert_eq!(member.log.state().metadata[&note], pointer);
 }
 
 /// Runs openraft's state machine tests, except for one test that skips entries.
 #[tokio::test]
-async fn the_suite_passes() {
+async fn openraft_state_machine_suite_passes() {
     struct States;
     impl StoreBuilder<Types, RaftLog, RaftMachine, Storage> for States {
         async fn build(&self) -> Result<(Storage, RaftLog, RaftMachine), StorageError<Types>> {
-            let Alike {
+            let BareReplica {
                 machine,
                 log,
                 _storage: storage,
                 ..
-            } = Alike::new().await;
+            } = BareReplica::new().await;
             Ok((storage, RaftLog::new(log), machine))
         }
     }

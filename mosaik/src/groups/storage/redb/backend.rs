@@ -19,24 +19,24 @@ use crate::rt::fs::File;
 #[derive(Debug)]
 pub(super) struct Backend {
     file: File,
-    gate: Arc<Gate>,
+    gate: Arc<FileGate>,
 }
 
 /// Tracks whether the file may still be used. Shared with the engine.
 #[derive(Debug, Default)]
-pub(super) struct Gate {
+pub(super) struct FileGate {
     shut: AtomicBool,
     error: Mutex<Option<(io::ErrorKind, String)>>,
 }
 
 impl Backend {
     /// Uses `file` as long as `gate` is open.
-    pub(super) fn new(file: File, gate: Arc<Gate>) -> Self {
+    pub(super) fn new(file: File, gate: Arc<FileGate>) -> Self {
         Self { file, gate }
     }
 }
 
-impl Gate {
+impl FileGate {
     /// Makes all later file operations fail.
     pub(super) fn shut(&self) {
         self.shut.store(true, Ordering::Release);

@@ -20,7 +20,7 @@ const SLOTS: [u64; 2] = [0, 4096];
 const SLOT_LEN: usize = 40;
 
 #[derive(Debug)]
-pub(super) struct Mark {
+pub(super) struct CommitMark {
     path: PathBuf,
     file: File,
     /// The id of the database that the mark belongs to.
@@ -30,7 +30,7 @@ pub(super) struct Mark {
     next: usize,
 }
 
-impl Mark {
+impl CommitMark {
     /// Creates the mark file for a database that has not acknowledged any write.
     pub(super) fn create(dir: &Path, path: &Path, id: u64) -> io::Result<()> {
         let mut bytes = vec![0; 4096 + SLOT_LEN];

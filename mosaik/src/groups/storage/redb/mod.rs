@@ -20,9 +20,9 @@ use std::{
 
 use ::redb::{Database, ReadableDatabase as _};
 
-use self::{backend::Gate, mark::Mark, tables::key};
+use self::{backend::FileGate, mark::CommitMark, tables::key};
 use super::{
-    engine::{Change, LogEngine, Outcome},
+    engine::{Change, ChangeResult, LogEngine},
     error::{Failure, OpenError},
     record::Record,
     state::{GroupState, Op},
@@ -36,7 +36,7 @@ type Records<'a> = ::redb::Table<'a, &'static [u8; 40], &'static [u8]>;
 #[derive(Debug)]
 pub(super) struct Redb {
     path: PathBuf,
-    gate: Arc<Gate>,
+    gate: Arc<FileGate>,
     /// The open database, or the failure that closed it.
     database: Mutex<Result<Arc<Database>, Failure>>,
     /// The committed state of each log.
@@ -49,7 +49,7 @@ pub(super) struct Redb {
 struct Committing {
     /// Sequence number of the last commit.
     sequence: u64,
-    mark: Mark,
+    mark: CommitMark,
 }
 
 impl Redb {
@@ -101,7 +101,7 @@ impl Redb {
             reason,
         };
         match (self.gate.error(), error) {
-            (_, Error::Mark { path, error }) => Failure::Io {
+            (_, Error::CommitMark { path, error }) => Failure::Io {
                 path,
                 kind: error.kind(),
                 reason: error.to_string(),
@@ -131,7 +131,7 @@ impl Redb {
         &self,
         txn: &::redb::WriteTransaction,
         changes: &[&Change],
-    ) -> Result<(Vec<Outcome>, BTreeMap<GroupId, GroupState>), Error> {
+    ) -> Result<(Vec<ChangeResult>, BTreeMap<GroupId, GroupState>), Error> {
         let mut records = txn.open_table(tables::RECORDS)?;
         let mut states = txn.open_table(tables::STATES)?;
         let mut touched = BTreeMap::new();
@@ -142,12 +142,12 @@ impl Redb {
             let was_touched = held.is_some();
             let mut state = held.or_else(|| lock(&self.states).get(&group).cloned());
             let outcome = change.apply(&mut state);
-            if let (Outcome::Written, Change::Write { ops, .. }) = (&outcome, change) {
+            if let (ChangeResult::Written, Change::Write { ops, .. }) = (&outcome, change) {
                 for op in ops {
                     write(&mut records, group, op)?;
                 }
             }
-            let is_done = matches!(outcome, Outcome::Written | Outcome::Opened(_));
+            let is_done = matches!(outcome, ChangeResult::Written | ChangeResult::Opened(_));
             // A group counts as touched even if its state is unchanged: replacement entries may end
             // at the same log id.
             if let Some(state) = state.filter(|_| is_done || was_touched) {
@@ -172,7 +172,7 @@ impl LogEngine for Redb {
         &self.path
     }
 
-    fn commit(&self, changes: &[&Change]) -> Result<Vec<Outcome>, Failure> {
+    fn commit(&self, changes: &[&Change]) -> Result<Vec<ChangeResult>, Failure> {
         let mut committing = lock(&self.committing);
         let sequence = committing.sequence + 1;
         let (outcomes, touched) = self.with(|database| {
@@ -201,7 +201,7 @@ impl LogEngine for Redb {
         self.with(|_| {
             let path = mark.path().to_path_buf();
             mark.write(*sequence)
-                .map_err(|error| Error::Mark { path, error })
+                .map_err(|error| Error::CommitMark { path, error })
         })
     }
 
@@ -299,7 +299,7 @@ enum Error {
     Database(::redb::Error),
     Entry(String),
     Panicked(String),
-    Mark {
+    CommitMark {
         path: PathBuf,
         error: std::io::Error,
     },

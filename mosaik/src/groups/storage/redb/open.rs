@@ -10,8 +10,8 @@ use std::{
 use ::redb::{Builder, Database, ReadableDatabase as _};
 
 use super::{
-    backend::{Backend, Gate},
-    mark::Mark,
+    backend::{Backend, FileGate},
+    mark::CommitMark,
     tables::{self, Contents},
 };
 use crate::{
@@ -31,8 +31,8 @@ const CACHE: usize = 32 * 1024 * 1024;
 pub(super) struct Opened {
     pub(super) path: PathBuf,
     pub(super) database: Database,
-    pub(super) gate: Arc<Gate>,
-    pub(super) mark: Mark,
+    pub(super) gate: Arc<FileGate>,
+    pub(super) mark: CommitMark,
     pub(super) contents: Contents,
 }
 
@@ -54,10 +54,10 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
         (true, true) => {}
         (false, has_mark) => {
             if !has_mark {
-                Mark::create(dir, &mark, rt::random_u64())
+                CommitMark::create(dir, &mark, rt::random_u64())
                     .map_err(|error| OpenError::io(&mark, &error))?;
             }
-            let held = Mark::open(&mark)?;
+            let held = CommitMark::open(&mark)?;
             if held.sequence() > 0 {
                 return Err(missing(&database, &mark));
             }
@@ -77,7 +77,7 @@ fn create(dir: &Path, path: &Path, id: u64) -> Result<(), OpenError> {
     let partial = path.with_added_extension("new");
     let fails = |error: &io::Error| OpenError::io(&partial, error);
     let file = File::create_private(&partial).map_err(|error| fails(&error))?;
-    let gate = Arc::new(Gate::default());
+    let gate = Arc::new(FileGate::default());
     let made = initialize(Backend::new(file, gate.clone()), id);
     made.map_err(|error| refused(&partial, &gate, error))?;
     fs::rename(&partial, path)
@@ -102,14 +102,14 @@ fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
 }
 
 fn open_existing(path: PathBuf, mark: &Path) -> Result<Opened, OpenError> {
-    let mut mark = Mark::open(mark)?;
+    let mut mark = CommitMark::open(mark)?;
     let fails = |error: io::Error| OpenError::io(&path, &error);
     let file = File::open(&path).map_err(fails)?;
     // An empty file would become an empty database.
     if file.len().map_err(fails)? == 0 {
         return Err(OpenError::damaged(&path, "it is empty"));
     }
-    let gate = Arc::new(Gate::default());
+    let gate = Arc::new(FileGate::default());
     let database = builder()
         .set_check_integrity_on_open(true)
         .create_with_backend(Backend::new(file, gate.clone()))
@@ -148,7 +148,7 @@ fn builder() -> Builder {
 }
 
 /// Classifies a redb error as damage or as an I/O error.
-fn refused(path: &Path, gate: &Gate, error: ::redb::Error) -> OpenError {
+fn refused(path: &Path, gate: &FileGate, error: ::redb::Error) -> OpenError {
     match (gate.error(), error) {
         // The file is truncated.
         (Some((io::ErrorKind::UnexpectedEof, _)), error) => OpenError::damaged(path, error),

@@ -12,13 +12,13 @@ use crate::{
 const WRITES: usize = 12;
 
 /// Concurrent writes to two groups during one run of their storage.
-struct Life {
+struct Workload {
     histories: [History; 2],
     /// The member incarnations, once they are known to be durable.
     boots: [Option<u64>; 2],
 }
 
-impl Life {
+impl Workload {
     fn new(seed: u64) -> Self {
         Self {
             histories: [History::new("a", seed), History::new("b", seed + 1)],
@@ -81,20 +81,23 @@ fn repair(machine: &Machine) {
 
 /// Injects `fault` after `after` disk changes, then cuts the power. Returns whether the fault was
 /// triggered.
-async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool {
-    let mut life = Life::new(seed);
+async fn inject(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool {
+    let mut workload = Workload::new(seed);
     fault.arm(machine, after);
-    let struck = match Run::open(Path::new(DIR)).await {
+    let triggered = match Run::open(Path::new(DIR)).await {
         Ok(run) => {
-            let written = life.write(&run).await;
+            let written = workload.write(&run).await;
             if let Err(error) = &written {
                 let is_io = matches!(error, WriteError::Failed(Failure::Io { .. }));
                 assert!(is_io, "{error}");
                 if matches!(fault, Fault::FailOnce) {
                     repair(machine);
                 }
-                let again = life.write(&run).await.unwrap_err();
-                assert_eq!(&again, error, "the failure must be permanent for all groups");
+                let again = workload.write(&run).await.unwrap_err();
+                assert_eq!(
+                    &again, error,
+                    "the failure must be permanent for all groups"
+                );
             }
             // Closing writes the mark, which may still trigger the fault.
             run.storage.close().await;
@@ -118,15 +121,15 @@ async fn strike(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
     }
     machine.disk().crash();
     let run = Run::open(Path::new(DIR)).await.unwrap();
-    life.check(&run).await;
+    workload.check(&run).await;
     run.storage.close().await;
-    struck
+    triggered
 }
 
 /// Prints the parameters of a run that panics.
-struct Named(Fault, u64, u64);
+struct PrintOnPanic(Fault, u64, u64);
 
-impl Drop for Named {
+impl Drop for PrintOnPanic {
     #[expect(clippy::print_stderr, reason = "identifies the failing run")]
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -140,10 +143,10 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
     for seed in seeds {
         let mut after = 0;
         loop {
-            let _named = Named(fault, seed, after);
+            let _named = PrintOnPanic(fault, seed, after);
             let seed = seed * 1000 + after;
-            let strike = async |machine| strike(&machine, seed, fault, after).await;
-            if !simulated(seed, strike) {
+            let inject = async |machine| inject(&machine, seed, fault, after).await;
+            if !simulated(seed, inject) {
                 break;
             }
             after += 1;
@@ -154,34 +157,34 @@ fn at_every_change(fault: Fault, seeds: Range<u64>) {
 
 /// Without faults, the engine holds exactly the data that was written.
 #[test]
-fn what_is_written_is_read_again() {
+fn writes_without_faults_are_read_back() {
     for seed in 0..100 {
         simulated(seed, async |machine| {
-            let _named = Named(Fault::Cut, seed, u64::MAX);
-            let mut life = Life::new(seed);
+            let _named = PrintOnPanic(Fault::Cut, seed, u64::MAX);
+            let mut workload = Workload::new(seed);
             let run = Run::open(Path::new(DIR)).await.unwrap();
-            life.write(&run).await.unwrap();
-            life.check(&run).await;
+            workload.write(&run).await.unwrap();
+            workload.check(&run).await;
             run.storage.close().await;
             machine.disk().crash();
             let run = Run::open(Path::new(DIR)).await.unwrap();
-            life.check(&run).await;
+            workload.check(&run).await;
         });
     }
 }
 
 #[test]
 #[ignore = "long"]
-fn what_was_acknowledged_survives_a_power_cut_at_every_change() {
+fn acked_writes_survive_any_power_cut() {
     at_every_change(Fault::Cut, 0..3);
 }
 
 #[test]
-fn what_was_acknowledged_survives_errors_from_every_change_on() {
+fn acked_writes_survive_persistent_errors() {
     at_every_change(Fault::Fail, 0..1);
 }
 
 #[test]
-fn what_was_acknowledged_survives_an_error_at_every_change() {
+fn acked_writes_survive_transient_error() {
     at_every_change(Fault::FailOnce, 0..1);
 }

@@ -80,7 +80,7 @@ fn flipped_bits_are_refused_or_do_no_harm() {
 }
 
 #[test]
-fn files_that_end_early_are_refused() {
+fn truncated_files_are_refused() {
     let (history, files) = files(false);
     for (file, bytes) in files.iter().enumerate() {
         for part in 0..20 {
@@ -109,7 +109,7 @@ async fn written(dir: &Path, commits: u64) {
 }
 
 #[tokio::test]
-async fn a_missing_file_is_named() {
+async fn missing_file_is_named_in_error() {
     for name in ["groups.redb", "groups.mark"] {
         let dir = tempfile::tempdir().unwrap();
         written(dir.path(), 1).await;
@@ -122,7 +122,7 @@ async fn a_missing_file_is_named() {
 }
 
 #[tokio::test]
-async fn an_older_file_is_refused() {
+async fn rolled_back_database_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (database, copy) = (dir.path().join("groups.redb"), dir.path().join("copy"));
     written(dir.path(), 3).await;
@@ -137,7 +137,7 @@ async fn an_older_file_is_refused() {
 }
 
 #[tokio::test]
-async fn the_file_of_another_directory_is_refused() {
+async fn database_from_other_directory_is_refused() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     for dir in &dirs {
         written(dir.path(), 3).await;

@@ -40,7 +40,7 @@ async fn longest(payload: usize) -> u64 {
 
 #[tokio::test]
 #[ignore = "long"]
-async fn log_takes_no_more_of_the_disk_than_is_documented() {
+async fn disk_usage_stays_within_documented_limit() {
     // The first size is just over a power of two, which wastes the most space.
     for payload in [MIB + 1024, 100 * 1024] {
         let most = longest(usize::try_from(payload).unwrap()).await;

@@ -94,17 +94,17 @@ impl History {
             self.state.apply(&ops).unwrap();
             self.ops.push(ops.clone());
             let (n, acked) = (self.ops.len(), self.acked.clone());
-            let (tell, told) = tokio::sync::oneshot::channel();
+            let (result_tx, result_rx) = tokio::sync::oneshot::channel();
             let lazy = matches!(ops[..], [Op::Committed(_)]);
             log.submit(ops, !lazy, move |result| {
                 if result.is_ok() {
                     acked.store(n, Ordering::Relaxed);
                 }
-                let _ = tell.send(result);
+                let _ = result_tx.send(result);
             })
             .await?;
             if !lazy && self.random.random_bool(0.7) {
-                told.await.unwrap()?;
+                result_rx.await.unwrap()?;
             }
         }
         Ok(())

@@ -31,7 +31,7 @@ fn on_each(scenario: impl AsyncFn(&Storage)) {
 }
 
 #[test]
-fn an_earlier_incarnation_is_fenced() {
+fn earlier_incarnation_is_fenced() {
     on_each(async |storage| {
         let old = storage.open_group(group("g")).await.unwrap();
         append(&old, 0).await.unwrap();
@@ -51,7 +51,7 @@ fn an_earlier_incarnation_is_fenced() {
 }
 
 #[test]
-fn what_would_break_a_log_is_refused() {
+fn invariant_violations_are_refused() {
     on_each(async |storage| {
         let log = storage.open_group(group("g")).await.unwrap();
         append(&log, 0).await.unwrap();
@@ -78,7 +78,7 @@ fn what_would_break_a_log_is_refused() {
 }
 
 #[test]
-fn an_erased_log_is_another_members() {
+fn erased_log_belongs_to_new_member() {
     on_each(async |storage| {
         let log = storage.open_group(group("g")).await.unwrap();
         append(&log, 0).await.unwrap();
@@ -92,19 +92,19 @@ fn an_erased_log_is_another_members() {
 }
 
 #[test]
-fn what_is_appended_is_readable_before_it_is_acknowledged() {
+fn append_is_readable_before_ack() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
         stall(&machine, Duration::from_secs(60));
-        let (tell, mut told) = oneshot::channel();
-        let done = |result| tell.send(result).unwrap();
+        let (result_tx, mut result_rx) = oneshot::channel();
+        let done = |result| result_tx.send(result).unwrap();
         let records = vec![record(1, 0, vec![1; 10])];
         log.append(records.clone(), done).await.unwrap();
         assert_eq!(log.read(0..9, 1).await.unwrap(), records);
         rt::sleep(Duration::from_secs(59)).await;
-        assert!(told.try_recv().is_err(), "the disk is stalled");
-        told.await.unwrap().unwrap();
+        assert!(result_rx.try_recv().is_err(), "the disk is stalled");
+        result_rx.await.unwrap().unwrap();
         machine.disk().crash();
         run.kill().await;
         let run = Run::open(Path::new(DIR)).await.unwrap();
@@ -141,7 +141,7 @@ fn groups_share_a_sync() {
 }
 
 #[test]
-fn how_far_it_is_committed_costs_no_sync_of_its_own() {
+fn commit_index_needs_no_extra_sync() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
@@ -165,7 +165,7 @@ fn how_far_it_is_committed_costs_no_sync_of_its_own() {
 }
 
 #[test]
-fn writes_wait_for_room() {
+fn writes_wait_when_queue_is_full() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
@@ -191,7 +191,7 @@ fn writes_wait_for_room() {
 
 /// A failure affects every group. After repair and reopening, all acknowledged writes are present.
 #[test]
-fn a_full_disk_stops_every_group_by_name() {
+fn full_disk_stops_all_groups_and_names_file() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let [a, b] = ["a", "b"].map(|name| run.storage.open_group(group(name)));
@@ -227,7 +227,7 @@ fn a_full_disk_stops_every_group_by_name() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_read_stops_every_group() {
+fn unreadable_entry_stops_all_groups() {
     simulated(1, async |machine| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
@@ -299,7 +299,7 @@ fn entries_are_replaced_within_one_commit() {
 
 /// Storage must not make a run depend on anything but its seed.
 #[test]
-fn one_seed_writes_one_file() {
+fn same_seed_writes_identical_file() {
     let file = || {
         simulated(9, async |_| {
             let run = Run::open(Path::new(DIR)).await.unwrap();
@@ -319,7 +319,7 @@ fn one_seed_writes_one_file() {
 
 /// An immediate close still completes the submitted writes. Later writes fail with `Closed`.
 #[test]
-fn closing_writes_what_was_handed_over() {
+fn close_flushes_submitted_writes() {
     simulated(1, async |_| {
         let run = Run::open(Path::new(DIR)).await.unwrap();
         let log = run.storage.open_group(group("g")).await.unwrap();
@@ -349,7 +349,7 @@ fn closing_writes_what_was_handed_over() {
 
 /// The measured size of a log does not depend on the handle.
 #[test]
-fn a_log_that_is_opened_again_is_as_large_as_before() {
+fn reopened_log_reports_same_size() {
     on_each(async |storage| {
         let log = storage.open_group(group("g")).await.unwrap();
         let other = storage.open_group(group("h")).await.unwrap();

@@ -39,7 +39,7 @@ fn check_token(signer: Option<&Key>, key: &Key, token: &str, claims: &str) {
 
 /// RFC 7515, appendix A.1.
 #[test]
-fn hs256_token_of_the_standard_is_signed_and_read() {
+fn hs256_matches_rfc_vector() {
     let secret = concat!(
         "AyM1SysPpbyDfgZld3umj1qzKObwVMkoqQ-EstJQLr_T",
         "-1qS0gZH75aKtMN3Yj0iPS4hcgUuTwjAzZr1Z9CAow",
@@ -54,7 +54,7 @@ fn hs256_token_of_the_standard_is_signed_and_read() {
 
 /// RFC 7515, appendix A.2.
 #[test]
-fn rs256_token_of_the_standard_is_signed_and_read() {
+fn rs256_matches_rfc_vector() {
     let private = include_bytes!("../keys/rfc7515-a2.pem");
     let public = include_bytes!("../keys/rfc7515-a2.pub.pem");
     let signer = Key::private(Algorithm::Rs256, private).unwrap();
@@ -73,7 +73,7 @@ fn rs256_token_of_the_standard_is_signed_and_read() {
 
 /// RFC 7515, appendix A.3. The signature is randomized, so it can only be verified.
 #[test]
-fn es256_token_of_the_standard_is_read() {
+fn es256_verifies_rfc_vector() {
     let public = include_bytes!("../keys/rfc7515-a3.pub.pem");
     let key = Key::public(Algorithm::Es256, public).unwrap();
     let signature = concat!(
@@ -86,7 +86,7 @@ fn es256_token_of_the_standard_is_read() {
 
 /// RFC 8037, appendix A.4, with the key of appendix A.1.
 #[test]
-fn eddsa_token_of_the_standard_is_signed_and_read() {
+fn eddsa_matches_rfc_vector() {
     let private = include_bytes!("../keys/rfc8037-a1.pem");
     let public = include_bytes!("../keys/rfc8037-a1.pub.pem");
     let signer = Key::private(Algorithm::EdDsa, private).unwrap();
@@ -101,7 +101,7 @@ fn eddsa_token_of_the_standard_is_signed_and_read() {
 
 /// RFC 6979, appendix A.2.6: deterministic ECDSA on P-384 with SHA-384. RFC 7515 has no such token.
 #[test]
-fn es384_signature_of_the_standard_is_made_and_accepted() {
+fn es384_matches_rfc_vector() {
     let signature = concat!(
         "94EDBB92A5ECB8AAD4736E56C691916B3F88140666CE9FA73D64C4EA95AD133C",
         "81A648152E44ACF96E36DD1E80FABE46",

@@ -92,7 +92,7 @@ fn sides() -> Vec<Side> {
 }
 
 #[test]
-fn variants_behind_skipped_ones_arrive_as_they_were_sent() {
+fn variants_after_skipped_variant_round_trip() {
     carries(sides());
     carries(sides().into_iter().map(Wrap).map(Some).collect());
     carries(vec![BTreeMap::from_iter(sides().into_iter().zip(sides()))]);
@@ -114,7 +114,7 @@ fn variants_behind_skipped_ones_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn variants_are_found_whatever_they_are_called() {
+fn renamed_and_aliased_variants_round_trip() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(rename_all(serialize = "lowercase", deserialize = "UPPERCASE"))]
     enum Renamed {
@@ -157,7 +157,7 @@ fn variants_are_found_whatever_they_are_called() {
 }
 
 #[test]
-fn a_type_that_refuses_some_samples_is_carried() {
+fn type_rejecting_some_samples_round_trips() {
     /// A sell order has a price; a buy order has none.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "(Side, Option<u8>)")]
@@ -196,7 +196,7 @@ fn variant_that_one_side_skips_is_refused() {
 }
 
 #[test]
-fn a_field_is_only_left_out_if_it_is_empty() {
+fn field_may_be_omitted_only_if_empty() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Client {
         id: u8,
@@ -275,7 +275,7 @@ fn type_that_writes_unread_fields_is_refused() {
 }
 
 #[test]
-fn differences_that_change_no_byte_are_none() {
+fn differences_with_equal_bytes_are_ignored() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Names {
         #[serde(rename(serialize = "newId", deserialize = "old_id"))]
@@ -295,7 +295,7 @@ fn differences_that_change_no_byte_are_none() {
 }
 
 #[test]
-fn type_with_other_names_and_changed_values_is_carried() {
+fn renamed_and_normalized_fields_are_accepted() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(rename_all(serialize = "camelCase"))]
     struct Order {
@@ -395,14 +395,14 @@ fn variant_next_to_refused_samples_is_compared() {
 }
 
 #[test]
-fn a_trace_ends_when_it_has_used_its_sample_values() {
+fn trace_stops_at_sample_limit() {
     let traced = super::super::trace::<Side>(3);
     assert!(matches!(traced, Err(TraceError::Limit(_))));
     assert!(super::super::trace::<Side>(1000).is_ok());
 }
 
 #[test]
-fn a_field_that_is_left_out_arrives_so_wherever_it_is() {
+fn omitted_field_round_trips_at_any_depth() {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     struct Client {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -430,7 +430,7 @@ fn a_field_that_is_left_out_arrives_so_wherever_it_is() {
 }
 
 #[test]
-fn a_field_that_is_left_out_for_another_value_is_refused() {
+fn field_omitted_for_nonzero_value_is_refused() {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     enum Fee {
         Fixed(u64),
@@ -464,7 +464,7 @@ fn a_field_that_is_left_out_for_another_value_is_refused() {
 }
 
 #[test]
-fn field_left_out_for_more_than_its_default_is_refused() {
+fn field_omitted_for_several_values_is_refused() {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     enum Status {
         Idle,

@@ -123,14 +123,17 @@ fn check_bounds(founding: &Founding) -> Result<(), TestCaseError> {
         .map(charter_id)
         .filter(|charter_id| !founding.awaits_entry(*charter_id))
     {
-        let (mut told, mut out) = (founding.clone(), Vec::new());
-        told.handle(Input::Appended(charter_id), &mut out);
+        let (mut notified, mut out) = (founding.clone(), Vec::new());
+        notified.handle(Input::Appended(charter_id), &mut out);
         prop_assert!(
-            told == *founding && out.is_empty(),
+            notified == *founding && out.is_empty(),
             "`Appended` had an effect although no entry was awaited"
         );
     }
-    let announcers = founding.heard.as_ref().map_or(0, |h| h.announcers.len());
+    let announcers = founding
+        .announced
+        .as_ref()
+        .map_or(0, |h| h.announcers.len());
     prop_assert!(announcers <= MAX_ANNOUNCERS);
     let _ = founding.status().to_string();
     Ok(())
@@ -142,7 +145,7 @@ proptest! {
     /// Rounds only grow, nothing is sent before it is persisted, and sets stay within their limits.
     #[test]
     #[ignore = "long"]
-    fn no_input_panics_or_grows_anything(
+    fn arbitrary_input_keeps_invariants(
         inputs in prop::collection::vec(any_input(), 0..60),
         founders in 0..4usize,
         durable in any::<bool>(),
@@ -209,6 +212,6 @@ fn peers_and_announcers_are_bounded() {
         out.clear();
     }
     assert_eq!(founding.peers.len(), MAX_PEERS);
-    let heard = founding.heard.as_ref().unwrap();
-    assert_eq!(heard.announcers.len(), MAX_ANNOUNCERS);
+    let announced = founding.announced.as_ref().unwrap();
+    assert_eq!(announced.announcers.len(), MAX_ANNOUNCERS);
 }

@@ -27,7 +27,7 @@ struct Plan {
     /// Total number of restarts of stopped peers.
     starts: usize,
     /// Number of admin requests to end a charter.
-    orders: usize,
+    admin_requests: usize,
     /// Whether the group is in development mode.
     unattended: bool,
     /// Whether a node outside all memberships takes part.
@@ -37,7 +37,7 @@ struct Plan {
 const TWO: Plan = Plan {
     founders: &[[0, 1, 2], [2, 3, 4]],
     starts: 2,
-    orders: 0,
+    admin_requests: 0,
     unattended: false,
     newcomer: false,
 };
@@ -82,7 +82,7 @@ struct State {
     proposed: BTreeSet<End>,
     newcomer: Newcomer,
     starts: usize,
-    orders: usize,
+    admin_requests: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,16 +92,16 @@ enum Action {
     Command(usize),
     Claim(usize),
     Propose(usize, Claimed),
-    Order(usize, Claimed),
+    AdminRequest(usize, Claimed),
     Commit(End),
     /// The newcomer receives its first announcement.
-    Hear(usize),
+    FirstAnnouncement(usize),
     /// The newcomer compares all announced charters.
-    Look,
+    Compare,
     /// The newcomer comes online under the charter that it joined.
     Online,
     /// The leader treats the newcomer as a different member, so the newcomer starts over.
-    Begin,
+    StartOver,
 }
 
 impl State {
@@ -124,7 +124,7 @@ impl State {
     }
 
     /// The charter that the newcomer joins if it starts over.
-    fn begun(&self) -> Option<usize> {
+    fn after_start_over(&self) -> Option<usize> {
         let announced = (0..self.logs.len()).filter(|c| self.is_announced(*c));
         let announced: Vec<Rival> = announced.map(|charter| self.described(charter)).collect();
         let kept = self.newcomer.joined.filter(|_| self.newcomer.online);
@@ -133,7 +133,7 @@ impl State {
     }
 
     /// The charter that the newcomer joins after comparing all announcements.
-    fn looked(&self) -> Option<usize> {
+    fn after_compare(&self) -> Option<usize> {
         let joined = self.newcomer.joined?;
         let others = (0..self.logs.len()).filter(|c| *c != joined && self.is_announced(*c));
         let others: Vec<Rival> = others.map(|charter| self.described(charter)).collect();
@@ -185,12 +185,12 @@ impl Plan {
     fn newcomer_actions(&self, state: &State, actions: &mut Vec<Action>) {
         let Some(joined) = state.newcomer.joined else {
             let announced = (0..state.logs.len()).filter(|c| state.is_announced(*c));
-            actions.extend(announced.map(Action::Hear));
+            actions.extend(announced.map(Action::FirstAnnouncement));
             return;
         };
-        actions.push(Action::Look);
+        actions.push(Action::Compare);
         if state.serves(joined) {
-            actions.extend([Action::Online, Action::Begin]);
+            actions.extend([Action::Online, Action::StartOver]);
         }
     }
 }
@@ -215,7 +215,7 @@ impl Model for Plan {
             proposed: BTreeSet::new(),
             newcomer: Newcomer::default(),
             starts: self.starts,
-            orders: self.orders,
+            admin_requests: self.admin_requests,
         }]
     }
 
@@ -234,8 +234,8 @@ impl Model for Plan {
                 if self.end(state, of, *claimed, false).is_some() {
                     actions.push(Action::Propose(of, *claimed));
                 }
-                if state.orders > 0 && self.end(state, of, *claimed, true).is_some() {
-                    actions.push(Action::Order(of, *claimed));
+                if state.admin_requests > 0 && self.end(state, of, *claimed, true).is_some() {
+                    actions.push(Action::AdminRequest(of, *claimed));
                 }
             }
         }
@@ -261,8 +261,8 @@ impl Model for Plan {
             Action::Propose(of, claimed) => {
                 state.proposed.extend(self.end(last, of, claimed, false));
             }
-            Action::Order(of, claimed) => {
-                state.orders -= 1;
+            Action::AdminRequest(of, claimed) => {
+                state.admin_requests -= 1;
                 state.proposed.extend(self.end(last, of, claimed, true));
             }
             Action::Commit(end) => {
@@ -271,12 +271,12 @@ impl Model for Plan {
                     (log.ended, log.ordered) = (Some(end.winner), end.ordered);
                 }
             }
-            Action::Hear(charter) => state.newcomer.joined = Some(charter),
-            Action::Look | Action::Begin => {
+            Action::FirstAnnouncement(charter) => state.newcomer.joined = Some(charter),
+            Action::Compare | Action::StartOver => {
                 let before = state.newcomer;
                 let now = match action {
-                    Action::Begin => state.begun(),
-                    _ => state.looked(),
+                    Action::StartOver => state.after_start_over(),
+                    _ => state.after_compare(),
                 };
                 if now != before.joined {
                     state.newcomer.joined = now;
@@ -309,7 +309,7 @@ impl Model for Plan {
             Property::<Self>::always("no newcomer waits next to a quorum", |_, state| {
                 let serving = (0..state.logs.len()).any(|c| state.serves(c));
                 let waits = |joined: usize| !state.serves(joined) && serving;
-                state.newcomer.online || !state.looked().is_some_and(waits)
+                state.newcomer.online || !state.after_compare().is_some_and(waits)
             }),
             Property::<Self>::always("one history", |_, state| !state.newcomer.misled),
             Property::<Self>::always("no cycle", |_, state| {
@@ -337,12 +337,12 @@ fn check(name: &str, plan: Plan) {
 }
 
 #[test]
-fn two_charters_never_both_end_and_commands_end_neither() {
+fn two_charters_keep_a_winner_and_all_commands() {
     check("two charters", TWO);
     check(
         "two charters, an admin request",
         Plan {
-            orders: 1,
+            admin_requests: 1,
             starts: 1,
             ..TWO
         },
@@ -358,7 +358,7 @@ fn two_charters_never_both_end_and_commands_end_neither() {
 }
 
 #[test]
-fn newcomer_finds_the_quorum_and_keeps_to_one_history() {
+fn newcomer_finds_quorum_and_sees_one_history() {
     check(
         "a newcomer",
         Plan {
@@ -371,7 +371,7 @@ fn newcomer_finds_the_quorum_and_keeps_to_one_history() {
 
 #[test]
 #[ignore = "long"]
-fn longest_three_charters_end_in_no_circle() {
+fn longest_three_charters_never_end_in_a_cycle() {
     let three = Plan {
         founders: &[[0, 1, 2], [2, 3, 4], [4, 5, 6]],
         starts: 1,

@@ -14,7 +14,7 @@ fn find(plan: Plan) -> Vec<Action> {
 /// With twice as many incarnations as founders, two charters can be disjoint. So the bound is
 /// tight.
 #[test]
-fn twice_as_many_boots_found_two_charters() {
+fn disjoint_founders_establish_two_charters() {
     find(Plan {
         charters: 2,
         ..Plan::new(1, 2)
@@ -28,7 +28,7 @@ fn twice_as_many_boots_found_two_charters() {
 
 #[test]
 #[ignore = "minutes in release"]
-fn longest_six_boots_found_two_charters_of_three() {
+fn longest_six_members_establish_two_charters() {
     let plan = Plan {
         charters: 2,
         announce: false,
@@ -45,7 +45,7 @@ fn longest_six_boots_found_two_charters_of_three() {
 /// The leader restarts. The follower forgets the charter and founds again with the new incarnation.
 /// So any entry from a leader counts, and the survivor founds a descendant instead.
 #[test]
-fn forgetting_a_log_without_commands_founds_two_charters() {
+fn forgetting_commandless_log_founds_two_charters() {
     let plan = Plan {
         charters: 2,
         restarts: 1,

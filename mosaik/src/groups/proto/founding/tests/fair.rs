@@ -39,7 +39,7 @@ struct Run {
     holds: Vec<BTreeSet<CharterId>>,
     queue: BTreeMap<(Duration, usize), Event>,
     next: usize,
-    epochs: usize,
+    next_charter: usize,
     now: Duration,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn establishes(state: &State) -> bool {
         holds: state.nodes.iter().map(|n| n.holds.clone()).collect(),
         queue: BTreeMap::new(),
         next: 0,
-        epochs: state.charters.len(),
+        next_charter: state.charters.len(),
         now: Duration::ZERO,
     };
     for at in machines.clone() {
@@ -140,8 +140,8 @@ impl Run {
             charter_id: fresh, ..
         } = &mut input
         {
-            *fresh = charter_id(self.epochs);
-            self.epochs += 1;
+            *fresh = charter_id(self.next_charter);
+            self.next_charter += 1;
         }
         let mut out = Vec::new();
         let me = self.nodes[at].config.me;

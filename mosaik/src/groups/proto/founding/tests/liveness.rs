@@ -50,7 +50,7 @@ fn three_founders_are_never_stuck() {
 
 #[test]
 #[ignore = "long"]
-fn three_founders_that_restart_are_never_stuck() {
+fn three_founders_with_restart_are_never_stuck() {
     let plan = Plan {
         announce: false,
         live: true,
@@ -62,7 +62,7 @@ fn three_founders_that_restart_are_never_stuck() {
 
 #[test]
 #[ignore = "minutes in release"]
-fn longest_large() {
+fn longest_large_models_are_never_stuck() {
     let plan = Plan {
         live: true,
         announce: false,

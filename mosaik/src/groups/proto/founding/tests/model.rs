@@ -43,7 +43,7 @@ pub(super) struct Plan {
     /// Total number of restarts.
     pub(super) restarts: usize,
     /// Number of connections lost without a restart. Only one side notices each loss.
-    pub(super) unbonds: usize,
+    pub(super) disconnects: usize,
     /// Number of proposed charters, not counting descendants.
     pub(super) charters: usize,
     /// Whether proposals follow from the `Free` messages received. If false, any free member may
@@ -67,7 +67,7 @@ impl Plan {
             machines,
             durable: false,
             restarts: 0,
-            unbonds: 0,
+            disconnects: 0,
             charters: 1,
             exact: false,
             announce: true,
@@ -79,7 +79,7 @@ impl Plan {
 
 /// A compact message. Its charter is an index into [`State::charters`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Said {
+pub(super) enum CompactMessage {
     Free(u64),
     Accepted(usize),
     Pledged(usize),
@@ -89,20 +89,20 @@ pub(super) enum Said {
 
 /// A compact member id: machine and incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Boot(u8, u8);
+pub(super) struct CompactMember(u8, u8);
 
 /// A step of the model. Numeric fields are machine indices, followed by charter indices.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Action {
-    Deliver(Boot, usize, Said),
+    Deliver(CompactMember, usize, CompactMessage),
     Fire(usize, Timer),
     /// The second field is a bit mask of the other founders' machines.
     Propose(usize, u8),
     Persisted(usize),
     /// The second field is the number of unconfirmed records that reached the disk.
     Restart(usize, usize),
-    Bond(usize, usize),
-    Unbond(usize, usize),
+    Connect(usize, usize),
+    Disconnect(usize, usize),
     Call(usize, usize),
     Append(usize, usize),
     Commit(usize, usize),
@@ -188,19 +188,19 @@ impl<T: Hash> Cached<T> {
 pub(super) struct Established {
     pub(super) charter: usize,
     /// The majority that first held its entry.
-    pub(super) by: BTreeSet<Boot>,
+    pub(super) by: BTreeSet<CompactMember>,
 }
 
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(super) struct State {
     pub(super) nodes: Vec<Cached<Node>>,
-    pub(super) network: BTreeSet<(Boot, u8, Said)>,
+    pub(super) network: BTreeSet<(CompactMember, u8, CompactMessage)>,
     pub(super) charters: Vec<Cached<Charter>>,
-    pub(super) ran: BTreeSet<(usize, Boot)>,
-    pub(super) held: BTreeSet<(usize, Boot)>,
+    pub(super) ran: BTreeSet<(usize, CompactMember)>,
+    pub(super) held: BTreeSet<(usize, CompactMember)>,
     pub(super) established: Vec<Established>,
     restarts: usize,
-    unbonds: usize,
+    disconnects: usize,
 }
 
 impl State {
@@ -219,19 +219,21 @@ impl State {
             let founding = &self.nodes[machine].founding;
             let bound = founding.bound.as_ref();
             founding.established.is_none()
-                && founding.heard.is_none()
+                && founding.announced.is_none()
                 && founding.round >= charter.round
                 && bound.is_none_or(|bound| bound.charter.charter_id != charter.charter_id)
         };
-        let is_idle = |(from, to, said): &(Boot, u8, Said)| {
-            let (Said::Accepted(charter) | Said::Pledged(charter) | Said::Refused(charter)) = said
+        let is_idle = |(from, to, compact): &(CompactMember, u8, CompactMessage)| {
+            let (CompactMessage::Accepted(charter)
+            | CompactMessage::Pledged(charter)
+            | CompactMessage::Refused(charter)) = compact
             else {
                 return false;
             };
             let charter = &self.charters[*charter];
-            let answered = matches!(said, Said::Refused(_));
+            let answered = matches!(compact, CompactMessage::Refused(_));
             let sender = usize::from(from.0);
-            let dead = boot_of(self.me(sender)) != *from;
+            let dead = compact_member(self.me(sender)) != *from;
             is_past(usize::from(*to), charter) && (answered || dead || is_past(sender, charter))
         };
         let idle: Vec<_> = self
@@ -249,7 +251,7 @@ impl State {
     /// equal.
     fn forget_gathering(&mut self) {
         self.network
-            .retain(|(_, _, said)| !matches!(said, Said::Free(_)));
+            .retain(|(_, _, compact)| !matches!(compact, CompactMessage::Free(_)));
         for cached in &mut self.nodes {
             let mut node = Node::clone(cached);
             node.founding.gathering = Gathering::default();
@@ -271,7 +273,7 @@ impl State {
             .position(|c| c.charter_id == charter_id)
     }
 
-    fn count(set: &BTreeSet<(usize, Boot)>, charter: usize) -> usize {
+    fn count(set: &BTreeSet<(usize, CompactMember)>, charter: usize) -> usize {
         set.iter().filter(|(of, _)| *of == charter).count()
     }
 
@@ -288,7 +290,9 @@ impl State {
 
     /// Whether every incarnation that established the charter is dead.
     fn is_lost(&self, established: &Established) -> bool {
-        let alive = (0..self.nodes.len()).map(|i| boot_of(self.me(i))).collect();
+        let alive = (0..self.nodes.len())
+            .map(|i| compact_member(self.me(i)))
+            .collect();
         established.by.is_disjoint(&alive)
     }
 
@@ -353,25 +357,27 @@ impl Plan {
                     ..
                 } if !self.exact => {}
                 Output::Send { to, message } => {
-                    let said = match message {
-                        Message::Free { round } => Said::Free(round),
-                        Message::Accepted(charter) => Said::Accepted(state.learn(&charter)),
-                        Message::Pledged(charter) => Said::Pledged(state.learn(&charter)),
-                        Message::Refused(charter) => Said::Refused(state.learn(&charter)),
+                    let compact = match message {
+                        Message::Free { round } => CompactMessage::Free(round),
+                        Message::Accepted(charter) => {
+                            CompactMessage::Accepted(state.learn(&charter))
+                        }
+                        Message::Pledged(charter) => CompactMessage::Pledged(state.learn(&charter)),
+                        Message::Refused(charter) => CompactMessage::Refused(state.learn(&charter)),
                         Message::Established(_) => unreachable!("announced"),
                     };
-                    post(state, me, to, said);
+                    post(state, me, to, compact);
                 }
                 Output::Announce { to } if self.announce => {
                     let charter = node.founding.established.clone().unwrap();
-                    let said = Said::Established(state.learn(&charter));
-                    post(state, me, to, said);
+                    let compact = CompactMessage::Established(state.learn(&charter));
+                    post(state, me, to, compact);
                 }
                 Output::StartRaft { charter, recovers } => {
                     let number = state.learn(&charter);
                     node.runs.insert(charter.charter_id);
                     if charter.founders.contains(&me) {
-                        state.ran.insert((number, boot_of(me)));
+                        state.ran.insert((number, compact_member(me)));
                     }
                     if let Some(old) = recovers {
                         node.runs.remove(&old);
@@ -400,7 +406,7 @@ impl Plan {
         if self.entries {
             self.feed(state, at, Input::Appended(charter_id));
         }
-        state.held.insert((charter, boot_of(me)));
+        state.held.insert((charter, compact_member(me)));
         let known = state.established.iter().any(|e| e.charter == charter);
         if !known && State::count(&state.held, charter) >= state.majority(charter) {
             let by = state.held.iter().filter(|(of, _)| *of == charter);
@@ -438,8 +444,8 @@ impl Plan {
                 continue;
             }
             let peers = node.founding.peers.keys();
-            let bonded = peers.fold(0, |set, peer| set | 1u8 << peer.as_bytes()[0]);
-            let sets = (0..=bonded).filter(|set| set & !bonded == 0);
+            let connected = peers.fold(0, |set, peer| set | 1u8 << peer.as_bytes()[0]);
+            let sets = (0..=connected).filter(|set| set & !connected == 0);
             let sets = sets.filter(|set| set.count_ones() as usize == self.founders - 1);
             actions.extend(sets.map(|set| Action::Propose(at, set)));
         }
@@ -466,14 +472,14 @@ impl Plan {
 
     fn step(&self, state: &mut State, action: Action) {
         match action {
-            Action::Deliver(boot, to, said) => {
-                if matches!(said, Said::Free(_)) {
+            Action::Deliver(boot, to, compact) => {
+                if matches!(compact, CompactMessage::Free(_)) {
                     state
                         .network
-                        .remove(&(boot, u8::try_from(to).unwrap(), said));
+                        .remove(&(boot, u8::try_from(to).unwrap(), compact));
                 }
                 let from = member(usize::from(boot.0), u64::from(boot.1));
-                let message = message(state, said);
+                let message = message(state, compact);
                 self.feed(state, to, Input::Received { from, message });
             }
             Action::Fire(at, timer) => {
@@ -494,22 +500,22 @@ impl Plan {
                 state.restarts -= 1;
                 self.restart(state, at, written);
             }
-            Action::Bond(a, b) => {
+            Action::Connect(a, b) => {
                 let (first, second) = (state.me(a), state.me(b));
                 self.feed(state, a, Input::PeerConnected(second));
                 self.feed(state, b, Input::PeerConnected(first));
             }
-            Action::Unbond(at, other) => {
-                state.unbonds -= 1;
+            Action::Disconnect(at, other) => {
+                state.disconnects -= 1;
                 let other = state.me(other);
                 self.feed(state, at, Input::PeerDisconnected(other));
             }
             Action::Call(at, charter) => {
                 let charter_id = state.charters[charter].charter_id;
-                let me = boot_of(state.me(at));
+                let me = compact_member(state.me(at));
                 let mut ran = state.ran.iter();
                 let from = ran.find(|(of, member)| *of == charter && *member != me);
-                let Boot(machine, boot) = from.unwrap().1;
+                let CompactMember(machine, boot) = from.unwrap().1;
                 let from = member(usize::from(machine), u64::from(boot));
                 self.feed(state, at, Input::RaftCalled { from, charter_id });
             }
@@ -524,7 +530,7 @@ impl Plan {
     /// Lists the possible Raft actions at a machine.
     fn raft(&self, state: &State, at: usize, actions: &mut Vec<Action>) {
         let node = &state.nodes[at];
-        let me = boot_of(state.me(at));
+        let me = compact_member(state.me(at));
         if let Some(bound) = &node.founding.bound
             && bound.is_open()
             && let Some(charter) = state.position(bound.charter.charter_id)
@@ -556,13 +562,19 @@ impl Plan {
 }
 
 /// Expands a compact message.
-pub(super) fn message(state: &State, said: Said) -> Message {
-    match said {
-        Said::Free(round) => Message::Free { round },
-        Said::Accepted(number) => Message::Accepted(Charter::clone(&state.charters[number])),
-        Said::Pledged(number) => Message::Pledged(Charter::clone(&state.charters[number])),
-        Said::Refused(number) => Message::Refused(Charter::clone(&state.charters[number])),
-        Said::Established(number) => Message::Established(Claim {
+pub(super) fn message(state: &State, compact: CompactMessage) -> Message {
+    match compact {
+        CompactMessage::Free(round) => Message::Free { round },
+        CompactMessage::Accepted(number) => {
+            Message::Accepted(Charter::clone(&state.charters[number]))
+        }
+        CompactMessage::Pledged(number) => {
+            Message::Pledged(Charter::clone(&state.charters[number]))
+        }
+        CompactMessage::Refused(number) => {
+            Message::Refused(Charter::clone(&state.charters[number]))
+        }
+        CompactMessage::Established(number) => Message::Established(Claim {
             charter: Charter::clone(&state.charters[number]),
             commands: false,
             served: Duration::ZERO,
@@ -572,21 +584,22 @@ pub(super) fn message(state: &State, said: Said) -> Message {
 
 /// Puts a message into the network, unless its receiver is dead. Only the latest `Free` message is
 /// kept, and only until delivery. All other messages state permanent facts, so they stay.
-fn post(state: &mut State, from: MemberId, to: MemberId, said: Said) {
-    let (from, at) = (boot_of(from), to.peer.as_bytes()[0]);
+fn post(state: &mut State, from: MemberId, to: MemberId, compact: CompactMessage) {
+    let (from, at) = (compact_member(from), to.peer.as_bytes()[0]);
     if state.me(usize::from(at)) != to {
         return;
     }
-    if matches!(said, Said::Free(_)) {
-        let stale =
-            |(f, t, s): &(Boot, u8, Said)| (*f, *t) == (from, at) && matches!(s, Said::Free(_));
+    if matches!(compact, CompactMessage::Free(_)) {
+        let stale = |(f, t, s): &(CompactMember, u8, CompactMessage)| {
+            (*f, *t) == (from, at) && matches!(s, CompactMessage::Free(_))
+        };
         state.network.retain(|sent| !stale(sent));
     }
-    state.network.insert((from, at, said));
+    state.network.insert((from, at, compact));
 }
 
-fn boot_of(member: MemberId) -> Boot {
-    Boot(
+fn compact_member(member: MemberId) -> CompactMember {
+    CompactMember(
         member.peer.as_bytes()[0],
         u8::try_from(member.boot).unwrap(),
     )
@@ -606,7 +619,7 @@ impl Model for Plan {
             held: BTreeSet::new(),
             established: Vec::new(),
             restarts: self.restarts,
-            unbonds: self.unbonds,
+            disconnects: self.disconnects,
         };
         // A start without connections would reach the same state, because no message precedes a
         // connection.
@@ -616,18 +629,19 @@ impl Model for Plan {
             self.execute(&mut state, machine, node, out);
         }
         for b in 0..self.machines {
-            (0..b).for_each(|a| self.step(&mut state, Action::Bond(a, b)));
+            (0..b).for_each(|a| self.step(&mut state, Action::Connect(a, b)));
         }
-        for (from, to, said) in state.network.clone() {
-            self.step(&mut state, Action::Deliver(from, usize::from(to), said));
+        for (from, to, compact) in state.network.clone() {
+            self.step(&mut state, Action::Deliver(from, usize::from(to), compact));
         }
         state.network.clear();
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let deliver =
-            |(from, to, said): &(Boot, u8, Said)| Action::Deliver(*from, usize::from(*to), *said);
+        let deliver = |(from, to, compact): &(CompactMember, u8, CompactMessage)| {
+            Action::Deliver(*from, usize::from(*to), *compact)
+        };
         actions.extend(state.network.iter().map(deliver));
         if !self.exact {
             self.proposals(state, actions);
@@ -646,11 +660,11 @@ impl Model for Plan {
                 actions.extend(written.map(|written| Action::Restart(at, written)));
             }
             for other in 0..state.nodes.len() {
-                let bonded = node.founding.has_session(&state.me(other));
-                if other != at && !bonded {
-                    actions.push(Action::Bond(at, other));
-                } else if other != at && state.unbonds > 0 {
-                    actions.push(Action::Unbond(at, other));
+                let connected = node.founding.has_session(&state.me(other));
+                if other != at && !connected {
+                    actions.push(Action::Connect(at, other));
+                } else if other != at && state.disconnects > 0 {
+                    actions.push(Action::Disconnect(at, other));
                 }
             }
             self.raft(state, at, actions);

@@ -26,8 +26,8 @@ impl Member {
     fn of_three(me: usize) -> Self {
         let mut this = Self::start(me, 3, false, []);
         for other in (0..4).filter(|other| *other != me) {
-            this.tell(Input::PeerConnected(member(other, 0)));
-            this.hear(other, Message::Free { round: 0 });
+            this.feed(Input::PeerConnected(member(other, 0)));
+            this.receive(other, Message::Free { round: 0 });
         }
         this.out.clear();
         this
@@ -45,19 +45,19 @@ impl Member {
         Self { founding, out }
     }
 
-    fn tell(&mut self, input: Input) -> Vec<Output> {
+    fn feed(&mut self, input: Input) -> Vec<Output> {
         self.founding.handle(input, &mut self.out);
         std::mem::take(&mut self.out)
     }
 
-    fn hear(&mut self, from: usize, message: Message) -> Vec<Output> {
+    fn receive(&mut self, from: usize, message: Message) -> Vec<Output> {
         let from = member(from, 0);
-        self.tell(Input::Received { from, message })
+        self.feed(Input::Received { from, message })
     }
 
     fn fire(&mut self, timer: Timer, number: usize) -> Vec<Output> {
         let charter_id = charter_id(number);
-        self.tell(fired(timer, charter_id))
+        self.feed(fired(timer, charter_id))
     }
 
     /// Accepts `charter` and receives the acceptances of all other founders.
@@ -67,7 +67,7 @@ impl Member {
         let others: Vec<MemberId> = others.copied().collect();
         let accepted = others.into_iter().flat_map(|from| {
             let message = Message::Accepted(charter.clone());
-            self.tell(Input::Received { from, message })
+            self.feed(Input::Received { from, message })
         });
         accepted.collect()
     }
@@ -118,7 +118,7 @@ fn pledged(member: &Member) -> bool {
 }
 
 #[test]
-fn the_lowest_proposes_the_lowest_once_enough_have_settled() {
+fn lowest_member_proposes_after_settling() {
     let mut lowest = Member::of_three(0);
     let out = lowest.fire(Timer::Settle, 1);
     assert_eq!(sent(&out), to([1, 2], Message::Accepted(charter(1, 1))));
@@ -134,12 +134,12 @@ fn the_lowest_proposes_the_lowest_once_enough_have_settled() {
 }
 
 #[test]
-fn who_leaves_while_settling_starts_it_anew() {
+fn disconnect_restarts_settle_timer() {
     let mut lowest = Member::of_three(0);
-    lowest.tell(Input::PeerDisconnected(member(3, 0)));
-    lowest.tell(Input::PeerDisconnected(member(2, 0)));
-    lowest.tell(Input::PeerConnected(member(2, 0)));
-    lowest.hear(2, Message::Free { round: 0 });
+    lowest.feed(Input::PeerDisconnected(member(3, 0)));
+    lowest.feed(Input::PeerDisconnected(member(2, 0)));
+    lowest.feed(Input::PeerConnected(member(2, 0)));
+    lowest.receive(2, Message::Free { round: 0 });
     let again = Output::SetTimer(Duration::from_millis(500), Timer::Settle);
     let out = lowest.fire(Timer::Settle, 1);
     assert!(sent(&out).is_empty() && out.contains(&again));
@@ -147,7 +147,7 @@ fn who_leaves_while_settling_starts_it_anew() {
 }
 
 #[test]
-fn nothing_is_proposed_before_those_who_were_to_be_asked_have_answered() {
+fn proposal_waits_for_awaited_answers() {
     let peer = Awaited::Peer(member(9, 0).peer);
     for awaited in [peer, Awaited::Rendezvous("the rendezvous")] {
         let mut alone = Member::start(0, 1, false, [awaited.clone()]);
@@ -155,7 +155,7 @@ fn nothing_is_proposed_before_those_who_were_to_be_asked_have_answered() {
         let unanswered = vec![awaited.clone()];
         assert_eq!(alone.founding.status(), Status::LookingFirst { unanswered });
         let now = Output::SetTimer(Duration::ZERO, Timer::Settle);
-        assert!(alone.clone_tell(Input::Answered(awaited)).contains(&now));
+        assert!(alone.dry_run(Input::Answered(awaited)).contains(&now));
         assert!(alone.fire(Timer::Patience, 1).contains(&now));
         assert!(starts(&alone.fire(Timer::Settle, 1), 1));
     }
@@ -163,7 +163,7 @@ fn nothing_is_proposed_before_those_who_were_to_be_asked_have_answered() {
 
 impl Member {
     /// Returns the outputs for `input` without changing this member.
-    fn clone_tell(&self, input: Input) -> Vec<Output> {
+    fn dry_run(&self, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         self.founding.clone().handle(input, &mut out);
         out
@@ -171,24 +171,24 @@ impl Member {
 }
 
 #[test]
-fn one_charter_is_accepted_and_others_are_refused() {
+fn bound_member_refuses_other_charters() {
     let mut second = Member::of_three(1);
-    let out = second.hear(0, Message::Accepted(charter(1, 1)));
+    let out = second.receive(0, Message::Accepted(charter(1, 1)));
     assert_eq!(sent(&out), to([0, 2], Message::Accepted(charter(1, 1))));
     let other = Message::Accepted(charter(2, 5));
-    let out = second.hear(2, other);
+    let out = second.receive(2, other);
     assert_eq!(sent(&out), to([2], Message::Refused(charter(2, 5))));
     // The refusal still holds after the member becomes free.
-    second.hear(0, Message::Pledged(charter(1, 1)));
+    second.receive(0, Message::Pledged(charter(1, 1)));
     assert!(second.founding.is_free());
-    let out = second.hear(0, Message::Accepted(charter(2, 5)));
+    let out = second.receive(0, Message::Accepted(charter(2, 5)));
     assert_eq!(sent(&out), to([0], Message::Refused(charter(2, 5))));
-    let out = second.hear(0, Message::Accepted(charter(3, 6)));
+    let out = second.receive(0, Message::Accepted(charter(3, 6)));
     assert_eq!(sent(&out).len(), 2, "a later round is accepted");
 }
 
 #[test]
-fn charters_that_make_no_sense_are_ignored() {
+fn invalid_charters_are_ignored() {
     let absurd = charter(1, u64::MAX);
     let mut few = charter(1, 1);
     few.founders.remove(&member(2, 0));
@@ -198,7 +198,7 @@ fn charters_that_make_no_sense_are_ignored() {
     foreign.terms.durable = true;
     for charter in [absurd, few, twice, foreign] {
         let mut second = Member::of_three(1);
-        let out = second.hear(0, Message::Accepted(charter));
+        let out = second.receive(0, Message::Accepted(charter));
         assert!(sent(&out).is_empty() && second.founding.is_free());
         assert_eq!(second.founding.record().round, 0);
     }
@@ -208,70 +208,70 @@ fn charters_that_make_no_sense_are_ignored() {
 fn pledges_spread_and_a_blocking_set_frees() {
     let charter = charter(1, 1);
     let mut second = Member::of_three(1);
-    second.hear(0, Message::Accepted(charter.clone()));
+    second.receive(0, Message::Accepted(charter.clone()));
     let out = second.fire(Timer::Acceptances { round: 1 }, 0);
     assert_eq!(sent(&out), to([0, 2], Message::Pledged(charter.clone())));
     assert!(pledged(&second));
-    let out = second.hear(2, Message::Pledged(charter.clone()));
+    let out = second.receive(2, Message::Pledged(charter.clone()));
     assert_eq!(sent(&out), to([0, 2, 3], Message::Free { round: 1 }));
     // A founder that is still bound gets a pledge in response. `Refused` is never answered.
-    let out = second.hear(0, Message::Pledged(charter.clone()));
+    let out = second.receive(0, Message::Pledged(charter.clone()));
     assert_eq!(sent(&out), to([0], Message::Refused(charter.clone())));
-    assert!(sent(&second.hear(0, Message::Refused(charter))).is_empty());
+    assert!(sent(&second.receive(0, Message::Refused(charter))).is_empty());
 }
 
 #[test]
-fn who_has_sealed_never_pledges_but_yields_to_a_blocking_set() {
+fn sealed_founder_yields_only_to_blocking_set() {
     let charter = charter(1, 1);
     let mut second = Member::of_three(1);
     assert!(starts(&second.seal(&charter), 1));
     assert!(second.founding.may_answer_raft(charter_id(1)));
     second.fire(Timer::Acceptances { round: 1 }, 0);
-    second.hear(0, Message::Pledged(charter.clone()));
+    second.receive(0, Message::Pledged(charter.clone()));
     assert!(matches!(second.founding.status(), Status::Sealed { .. }));
-    let out = second.hear(2, Message::Pledged(charter));
+    let out = second.receive(2, Message::Pledged(charter));
     assert!(out.contains(&Output::StopRaft(charter_id(1))));
     assert!(second.founding.is_free() && !second.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
-fn a_raft_request_proves_all_acceptances_unless_pledged() {
+fn raft_request_seals_unless_pledged() {
     let (from, charter_id) = (member(0, 0), charter_id(1));
     for pledge in [false, true] {
         let mut second = Member::of_three(1);
-        second.hear(0, Message::Accepted(charter(1, 1)));
+        second.receive(0, Message::Accepted(charter(1, 1)));
         assert!(!second.founding.may_answer_raft(charter_id));
         if pledge {
             second.fire(Timer::Acceptances { round: 1 }, 0);
         }
-        let out = second.tell(Input::RaftCalled { from, charter_id });
+        let out = second.feed(Input::RaftCalled { from, charter_id });
         assert_eq!(starts(&out, 1), !pledge);
         assert_eq!(second.founding.may_answer_raft(charter_id), !pledge);
     }
 }
 
 #[test]
-fn an_entry_is_told_of_once() {
+fn only_first_entry_is_awaited() {
     let mut second = Member::of_three(1);
     assert!(!second.founding.awaits_entry(charter_id(1)));
     second.seal(&charter(1, 1));
     assert!(second.founding.awaits_entry(charter_id(1)));
     assert!(!second.founding.awaits_entry(charter_id(2)));
-    second.tell(Input::Appended(charter_id(1)));
+    second.feed(Input::Appended(charter_id(1)));
     assert!(!second.founding.awaits_entry(charter_id(1)));
 }
 
 #[test]
-fn the_last_one_left_forgets_or_recovers() {
+fn last_founder_forgets_or_recovers() {
     let charter = charter(1, 1);
     for entry in [false, true] {
         let mut second = Member::of_three(1);
         second.seal(&charter);
         if entry {
-            second.tell(Input::Appended(charter_id(1)));
+            second.feed(Input::Appended(charter_id(1)));
         }
-        second.hear(2, Message::Pledged(charter.clone()));
-        let out = second.tell(Input::PeerConnected(member(0, 7)));
+        second.receive(2, Message::Pledged(charter.clone()));
+        let out = second.feed(Input::PeerConnected(member(0, 7)));
         let recover = Output::SetTimer(Duration::ZERO, Timer::Recover);
         assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !entry);
         assert_eq!(out.contains(&recover), entry);
@@ -287,7 +287,7 @@ fn the_last_one_left_forgets_or_recovers() {
                 (Some(charter_id(1)), Some(charter_id(1)))
             );
             assert_eq!(child.founders, BTreeSet::from([member(1, 0)]));
-            let out = second.hear(2, Message::Pledged(charter.clone()));
+            let out = second.receive(2, Message::Pledged(charter.clone()));
             assert!(sent(&out).is_empty(), "a pledge would be false");
         }
     }
@@ -295,21 +295,21 @@ fn the_last_one_left_forgets_or_recovers() {
 
 /// Holds for founders and newcomers, whether or not the charter is established.
 #[test]
-fn who_lost_its_quorum_goes_over_to_a_descendant() {
+fn refounded_member_switches_to_descendant() {
     let charter = charter(1, 1);
     let child = |me: usize| charter.descendant(charter_id(2), member(me, 0), 2);
     let mut sealed = Member::of_three(1);
     sealed.seal(&charter);
     let mut founder = Member::of_three(1);
     founder.seal(&charter);
-    founder.tell(Input::Committed(charter_id(1)));
+    founder.feed(Input::Committed(charter_id(1)));
     let mut newcomer = Member::of_three(3);
-    newcomer.hear(0, Message::Established(claim(charter.clone())));
+    newcomer.receive(0, Message::Established(claim(charter.clone())));
     let mut member = Member::of_three(3);
-    member.hear(0, Message::Established(claim(charter.clone())));
-    member.tell(Input::Committed(charter_id(1)));
+    member.receive(0, Message::Established(claim(charter.clone())));
+    member.feed(Input::Committed(charter_id(1)));
     for (me, mut this) in [(1, sealed), (1, founder), (3, newcomer), (3, member)] {
-        let out = this.tell(Input::Refounded(child(me)));
+        let out = this.feed(Input::Refounded(child(me)));
         let starts = Output::StartRaft {
             charter: child(me),
             recovers: Some(charter_id(1)),
@@ -322,29 +322,29 @@ fn who_lost_its_quorum_goes_over_to_a_descendant() {
         );
         assert!(this.founding.may_answer_raft(charter_id(2)));
         assert!(!this.founding.may_answer_raft(charter_id(1)));
-        this.tell(Input::Committed(charter_id(2)));
+        this.feed(Input::Committed(charter_id(2)));
         assert_eq!(this.founding.record().established, Some(child(me)));
         // The member ignores the parent charter, because a pledge against it would be false.
-        let out = this.hear(0, Message::Pledged(charter.clone()));
+        let out = this.receive(0, Message::Pledged(charter.clone()));
         assert!(sent(&out).is_empty());
     }
 }
 
 /// An announcement never makes founding discard the log. The driver makes that decision.
 #[test]
-fn sealed_member_keeps_its_log_when_it_hears_of_a_descendant() {
+fn sealed_member_keeps_log_despite_descendant() {
     let charter = charter(1, 1);
     let mut second = Member::of_three(1);
     second.seal(&charter);
     let theirs = claim(charter.descendant(charter_id(2), member(0, 0), 2));
-    let out = second.hear(0, Message::Established(theirs));
+    let out = second.receive(0, Message::Established(theirs));
     let gives_up = |o: &Output| matches!(o, Output::StopRaft(_) | Output::Join { .. });
     assert!(!out.iter().any(gives_up), "{out:?}");
     assert!(second.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
-fn newcomer_changes_only_to_the_charter_that_is_preferred() {
+fn newcomer_switches_only_to_preferred_charter() {
     let other = |number| {
         let mut other = charter(number, 1);
         other.founders = BTreeSet::from([member(4, 0), member(5, 0), member(6, 0)]);
@@ -355,28 +355,36 @@ fn newcomer_changes_only_to_the_charter_that_is_preferred() {
         from: member(5, 0),
         claim: other(number),
     };
-    assert!(newcomer.tell(prefers(1)).is_empty(), "not joining yet");
-    newcomer.hear(4, Message::Established(other(1)));
-    assert!(newcomer.hear(5, Message::Established(other(2))).is_empty());
-    assert!(newcomer.tell(prefers(1)).is_empty(), "already joining");
+    assert!(newcomer.feed(prefers(1)).is_empty(), "not joining yet");
+    newcomer.receive(4, Message::Established(other(1)));
+    assert!(
+        newcomer
+            .receive(5, Message::Established(other(2)))
+            .is_empty()
+    );
+    assert!(newcomer.feed(prefers(1)).is_empty(), "already joining");
     // The charter's announcers are briefly unreachable, and another charter's announcers reconnect
     // first.
-    newcomer.tell(Input::Withdrawn(member(4, 0)));
-    assert!(newcomer.hear(5, Message::Established(other(2))).is_empty());
-    newcomer.hear(4, Message::Established(other(1)));
+    newcomer.feed(Input::Withdrawn(member(4, 0)));
+    assert!(
+        newcomer
+            .receive(5, Message::Established(other(2)))
+            .is_empty()
+    );
+    newcomer.receive(4, Message::Established(other(1)));
     assert!(newcomer.fire(Timer::Forget, 0).is_empty());
-    let out = newcomer.tell(prefers(2));
+    let out = newcomer.feed(prefers(2));
     let join = Output::Join {
         charter: other(2).charter,
         fresh_boot: false,
     };
     assert_eq!(out, [Output::Leave(charter_id(1)), join]);
-    newcomer.tell(Input::Committed(charter_id(2)));
-    assert!(newcomer.tell(prefers(1)).is_empty(), "already a member");
+    newcomer.feed(Input::Committed(charter_id(2)));
+    assert!(newcomer.feed(prefers(1)).is_empty(), "already a member");
 }
 
 #[test]
-fn a_descendant_of_another_charter_or_founder_is_ignored() {
+fn foreign_or_stale_descendant_is_ignored() {
     let charter = charter(1, 1);
     let me = member(1, 0);
     let other = self::charter(3, 1).descendant(charter_id(2), me, 2);
@@ -386,9 +394,9 @@ fn a_descendant_of_another_charter_or_founder_is_ignored() {
     for wrong in [other, not_me, stale, unrelated] {
         let mut second = Member::of_three(1);
         second.seal(&charter);
-        second.tell(Input::Committed(charter_id(1)));
+        second.feed(Input::Committed(charter_id(1)));
         let before = second.founding.record();
-        let out = second.tell(Input::Refounded(wrong));
+        let out = second.feed(Input::Refounded(wrong));
         assert!(!starts(&out, 2) && !starts(&out, 4));
         assert_eq!(second.founding.record(), before);
     }
@@ -396,22 +404,22 @@ fn a_descendant_of_another_charter_or_founder_is_ignored() {
 
 /// A silent founder is not proven dead, so a sealed founder waits for it.
 #[test]
-fn a_silent_founder_is_waited_for_and_its_next_boot_frees() {
+fn silent_founder_blocks_until_proven_dead() {
     let mut first = Member::of_three(0);
     first.seal(&charter(1, 1));
-    first.tell(Input::PeerDisconnected(member(2, 0)));
-    first.hear(1, Message::Pledged(charter(1, 1)));
+    first.feed(Input::PeerDisconnected(member(2, 0)));
+    first.receive(1, Message::Pledged(charter(1, 1)));
     let waits = Status::Sealed {
         charter: charter_id(1),
         unreachable: vec![member(2, 0)],
     };
     assert_eq!(first.founding.status(), waits);
-    first.tell(Input::Gone(member(2, 0)));
+    first.feed(Input::Gone(member(2, 0)));
     assert!(first.founding.is_free());
 }
 
 #[test]
-fn who_hears_of_an_established_charter_joins_it() {
+fn announced_charter_is_joined() {
     let theirs = |number| claim(charter(number, 1));
     let join = |number, fresh_boot| Output::Join {
         charter: charter(number, 1),
@@ -420,40 +428,40 @@ fn who_hears_of_an_established_charter_joins_it() {
     let established = |number| Message::Established(theirs(number));
     // A newcomer.
     let mut other = Member::of_three(3);
-    assert!(other.hear(0, established(1)).contains(&join(1, false)));
+    assert!(other.receive(0, established(1)).contains(&join(1, false)));
     assert!(other.founding.may_answer_raft(charter_id(1)));
-    other.tell(Input::Committed(charter_id(1)));
+    other.feed(Input::Committed(charter_id(1)));
     let announce = Output::Announce { to: member(5, 0) };
     assert!(
         other
-            .tell(Input::PeerConnected(member(5, 0)))
+            .feed(Input::PeerConnected(member(5, 0)))
             .contains(&announce)
     );
     // A bound founder runs the charter. A founder that has pledged joins as a new incarnation.
     let mut bound = Member::of_three(1);
-    bound.hear(0, Message::Accepted(charter(1, 1)));
+    bound.receive(0, Message::Accepted(charter(1, 1)));
     let mut late = Member::of_three(1);
-    late.hear(0, Message::Accepted(charter(1, 1)));
+    late.receive(0, Message::Accepted(charter(1, 1)));
     late.fire(Timer::Acceptances { round: 1 }, 0);
-    assert!(starts(&bound.hear(0, established(1)), 1));
-    assert!(late.hear(0, established(1)).contains(&join(1, true)));
+    assert!(starts(&bound.receive(0, established(1)), 1));
+    assert!(late.receive(0, established(1)).contains(&join(1, true)));
     assert!(!late.founding.may_answer_raft(charter_id(1)));
 }
 
 #[test]
-fn who_is_bound_elsewhere_pledges_joins_and_stays_bound_until_it_is_a_member() {
+fn founder_accepted_elsewhere_pledges_and_joins() {
     let mut second = Member::of_three(1);
-    second.hear(0, Message::Accepted(charter(1, 1)));
+    second.receive(0, Message::Accepted(charter(1, 1)));
     let mut other = charter(2, 1);
     other.founders = BTreeSet::from([member(4, 0), member(5, 0), member(6, 0)]);
-    let out = second.hear(4, Message::Established(claim(other)));
+    let out = second.receive(4, Message::Established(claim(other)));
     assert_eq!(sent(&out), to([0, 2], Message::Pledged(charter(1, 1))));
     assert!(matches!(second.founding.status(), Status::Joining { .. }));
     // Without announcers, the other charter is forgotten. The pledge remains.
     let forget = Output::SetTimer(Duration::from_secs(10), Timer::Forget);
     assert!(
         second
-            .tell(Input::Withdrawn(member(4, 0)))
+            .feed(Input::Withdrawn(member(4, 0)))
             .contains(&forget)
     );
     assert!(
@@ -465,23 +473,23 @@ fn who_is_bound_elsewhere_pledges_joins_and_stays_bound_until_it_is_a_member() {
 }
 
 #[test]
-fn ended_charter_is_left_if_empty_and_resumed_on_order_if_not() {
+fn ended_charter_is_left_if_empty_else_resumable() {
     let winner = charter(2, 1);
     for commands in [false, true] {
         let mut first = Member::of_three(0);
         first.seal(&charter(1, 1));
-        first.tell(Input::Committed(charter_id(1)));
-        let out = first.hear(3, Message::Established(claim(winner.clone())));
+        first.feed(Input::Committed(charter_id(1)));
+        let out = first.receive(3, Message::Established(claim(winner.clone())));
         assert!(out.is_empty(), "the member keeps its own charter");
         let winner = winner.clone();
-        let out = first.tell(Input::VerdictCommitted { winner, commands });
+        let out = first.feed(Input::VerdictCommitted { winner, commands });
         assert_eq!(out.contains(&Output::StopRaft(charter_id(1))), !commands);
         let superseded = Status::Superseded {
             charter: charter_id(1),
             by: charter_id(2),
         };
         assert_eq!(first.founding.status() == superseded, commands);
-        first.tell(Input::Resumed);
+        first.feed(Input::Resumed);
         let established = Status::Established {
             charter: charter_id(1),
         };
@@ -490,19 +498,19 @@ fn ended_charter_is_left_if_empty_and_resumed_on_order_if_not() {
 }
 
 #[test]
-fn a_durable_member_says_nothing_before_it_is_on_disk_and_remembers() {
+fn durable_member_persists_before_sending() {
     let mut charter = charter(1, 1);
     charter.terms.durable = true;
     let mut second = Member::start(1, 3, true, []);
     for other in [0, 2] {
-        second.tell(Input::PeerConnected(member(other, 0)));
+        second.feed(Input::PeerConnected(member(other, 0)));
     }
-    let out = second.hear(0, Message::Accepted(charter.clone()));
+    let out = second.receive(0, Message::Accepted(charter.clone()));
     assert!(sent(&out).is_empty() && matches!(out.last(), Some(Output::Persist(_))));
-    assert_eq!(sent(&second.tell(Input::Persisted)).len(), 2);
-    let out = second.hear(2, Message::Accepted(charter.clone()));
+    assert_eq!(sent(&second.feed(Input::Persisted)).len(), 2);
+    let out = second.receive(2, Message::Accepted(charter.clone()));
     assert!(!starts(&out, 1) && !second.founding.may_answer_raft(charter_id(1)));
-    assert!(starts(&second.tell(Input::Persisted), 1));
+    assert!(starts(&second.feed(Input::Persisted), 1));
     check_restored(&second, &charter);
 }
 

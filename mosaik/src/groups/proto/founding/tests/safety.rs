@@ -25,7 +25,7 @@ pub(super) fn check(name: &str, plan: Plan) {
 }
 
 #[test]
-fn one_founder() {
+fn one_founder_is_safe() {
     check(
         "N=1, 1 boot",
         Plan {
@@ -37,7 +37,7 @@ fn one_founder() {
 
 #[test]
 #[ignore = "long"]
-fn two_founders_of_three_boots() {
+fn two_founders_of_three_members_are_safe() {
     let plan = Plan {
         charters: 2,
         ..Plan::new(2, 3)
@@ -46,7 +46,7 @@ fn two_founders_of_three_boots() {
         "N=2, 3 machines, exact",
         Plan {
             exact: true,
-            unbonds: 1,
+            disconnects: 1,
             ..plan
         },
     );
@@ -62,7 +62,7 @@ fn two_founders_of_three_boots() {
 
 #[test]
 #[ignore = "long"]
-fn two_founders_that_restart() {
+fn two_founders_with_restart_are_safe() {
     let plan = Plan {
         charters: 2,
         restarts: 1,
@@ -72,7 +72,7 @@ fn two_founders_that_restart() {
         "N=2, 2 machines, 1 volatile restart, exact",
         Plan {
             exact: true,
-            unbonds: 1,
+            disconnects: 1,
             ..plan
         },
     );
@@ -101,7 +101,7 @@ const THREE: Plan = Plan {
 
 #[test]
 #[ignore = "long"]
-fn three_founders() {
+fn three_founders_are_safe() {
     check(
         "N=3, 3 machines, 1 volatile restart",
         Plan {
@@ -113,7 +113,7 @@ fn three_founders() {
 
 #[test]
 #[ignore = "seconds in release"]
-fn longest_three_founders_further() {
+fn longest_three_founders_with_more_faults() {
     check(
         "N=3, 3 machines, 2 charters",
         Plan {
@@ -140,7 +140,7 @@ fn longest_three_founders_further() {
 
 #[test]
 #[ignore = "seconds in release"]
-fn longest_two_founders_of_three_boots_that_restart() {
+fn longest_two_founders_with_durable_restart() {
     let plan = Plan {
         charters: 2,
         durable: true,
@@ -152,7 +152,7 @@ fn longest_two_founders_of_three_boots_that_restart() {
 
 #[test]
 #[ignore = "minutes in release"]
-fn longest_three_founders_of_four_boots() {
+fn longest_three_founders_of_four_machines() {
     check(
         "N=3, 4 machines, 2 charters",
         Plan {
@@ -165,7 +165,7 @@ fn longest_three_founders_of_four_boots() {
 
 #[test]
 #[ignore = "many minutes in release"]
-fn longest_search_of_five_boots() {
+fn longest_search_of_five_machines() {
     check(
         "N=3, 5 machines, 2 charters",
         Plan {
@@ -191,7 +191,7 @@ fn longest_search_of_three_machines() {
 
 #[test]
 #[ignore = "minutes in release"]
-fn longest_three_founders_of_three_machines_and_four_boots() {
+fn longest_three_founders_with_volatile_restart() {
     let plan = Plan {
         charters: 2,
         restarts: 1,

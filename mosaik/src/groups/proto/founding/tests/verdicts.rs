@@ -45,7 +45,7 @@ fn held_by(members: u64, mut rival: Rival) -> Rival {
 }
 
 #[test]
-fn charter_ends_only_where_it_is_empty_or_unattended() {
+fn charter_ends_only_if_empty_or_unattended() {
     let mut on_disk = rival(1, None, true, 99);
     on_disk.charter.terms.durable = true;
     // Columns: whether charter 5 has commands, the rival, and whether charter 5 ends (attended,
@@ -72,7 +72,7 @@ fn charter_ends_only_where_it_is_empty_or_unattended() {
 }
 
 #[test]
-fn newcomer_joins_the_charter_that_most_hold_and_keeps_to_it_once_online() {
+fn newcomer_prefers_most_holders_until_online() {
     let others = [
         held_by(2, rival(1, None, true, 50)),
         rival(2, None, true, 70),
@@ -98,18 +98,18 @@ fn newcomer_joins_the_charter_that_most_hold_and_keeps_to_it_once_online() {
 }
 
 #[test]
-fn charters_that_as_many_hold_rank_by_age() {
-    let epochs = [1, 2].map(|founded| CharterId::founded_at(founded, [255; 12]));
-    let [older, younger] = epochs;
+fn charters_with_equal_holders_rank_by_age() {
+    let ids = [1, 2].map(|founded| CharterId::founded_at(founded, [255; 12]));
+    let [older, younger] = ids;
     assert!(rank(1, older) < rank(1, younger));
     assert!(rank(2, older) > rank(1, younger));
-    let [older, younger] = epochs.map(CharterId::in_memory);
+    let [older, younger] = ids.map(CharterId::in_memory);
     assert!(rank(1, older) > rank(1, younger), "the older charter wins");
-    assert!(rank(1, epochs[1]) < rank(1, older));
+    assert!(rank(1, ids[1]) < rank(1, older));
 }
 
 #[test]
-fn node_that_begins_anew_joins_the_charter_that_it_kept_to() {
+fn rejoining_node_prefers_previous_charter() {
     let announced = [
         rival(1, None, true, 50),
         held_by(2, rival(2, None, true, 70)),
@@ -125,7 +125,7 @@ fn node_that_begins_anew_joins_the_charter_that_it_kept_to() {
 }
 
 #[test]
-fn volatile_charter_is_founded_anew_next_to_an_empty_one() {
+fn volatile_charter_refounds_despite_empty_rival() {
     // Columns: the rival, and whether our charter waits for an operator (in memory, on disk).
     for (other, expected) in [
         (rival(1, None, true, 9), [true, true]),
@@ -138,7 +138,7 @@ fn volatile_charter_is_founded_anew_next_to_an_empty_one() {
 }
 
 #[test]
-fn claims_of_one_charter_are_taken_together() {
+fn claims_of_one_charter_are_merged() {
     let claims = [
         (member(1, 0), claim(1, None, false, 0)),
         (member(2, 0), claim(2, None, true, 0)),
@@ -162,7 +162,7 @@ fn claims_of_one_charter_are_taken_together() {
 }
 
 #[test]
-fn older_charter_has_the_smaller_epoch() {
+fn older_charter_has_smaller_id() {
     let founded = |now, random| CharterId::founded_at(now, [random; 12]);
     assert!(founded(1, 255) < founded(2, 0));
     assert!(founded(255, 255) < founded(256, 0));

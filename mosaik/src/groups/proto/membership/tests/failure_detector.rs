@@ -6,9 +6,9 @@ use super::*;
 
 const GAP: u64 = 500;
 
-fn heard(peer: u8, at: u64) -> Input {
+fn acked(peer: u8, at: u64) -> Input {
     let member = n(peer);
-    Input::Heard { member, at }
+    Input::Acked { member, at }
 }
 
 fn confirmed(at: u64) -> Input {
@@ -16,53 +16,53 @@ fn confirmed(at: u64) -> Input {
 }
 
 /// The detector of a leader elected at 1000 with members 1 to 3, after `inputs`.
-fn clock(inputs: &[Input]) -> FailureDetector {
+fn detector_after(inputs: &[Input]) -> FailureDetector {
     let gap = Duration::from_millis(GAP);
-    let mut silence = FailureDetector::new(1000, gap, set(&[1, 2, 3]));
+    let mut detector = FailureDetector::new(1000, gap, set(&[1, 2, 3]));
     inputs
         .iter()
         .cloned()
-        .for_each(|input| silence.handle(input));
-    silence
+        .for_each(|input| detector.handle(input));
+    detector
 }
 
 #[track_caller]
 fn check(inputs: &[Input], expected: [u64; 2]) {
-    let silence = clock(inputs);
-    let silent = [2, 3].map(|peer| silence.silent_for(&n(peer)).as_millis() as u64);
-    assert_eq!(silent, expected, "{silence:?}");
+    let detector = detector_after(inputs);
+    let silent = [2, 3].map(|peer| detector.silent_for(&n(peer)).as_millis() as u64);
+    assert_eq!(silent, expected, "{detector:?}");
 }
 
 #[test]
-fn silence_begins_at_the_election_and_ends_when_heard() {
+fn silence_starts_at_election_and_resets_on_ack() {
     check(&[], [0, 0]);
     check(&[confirmed(1400), confirmed(1800)], [800, 800]);
-    let history = [confirmed(1400), heard(2, 1400), confirmed(1800)];
+    let history = [confirmed(1400), acked(2, 1400), confirmed(1800)];
     check(&history, [400, 800]);
-    let ahead = [confirmed(1400), heard(2, 1500), confirmed(1800)];
+    let ahead = [confirmed(1400), acked(2, 1500), confirmed(1800)];
     check(&ahead, [300, 800]);
 }
 
 #[test]
-fn a_leader_that_is_cut_off_ages_nobody() {
+fn isolated_leader_counts_no_silence() {
     check(&[confirmed(1400), confirmed(90_000)], [400, 400]);
     let back = [confirmed(1400), confirmed(90_000), confirmed(90_400)];
     check(&back, [800, 800]);
-    assert!(clock(&back).confirmed(90_900));
-    assert!(!clock(&back).confirmed(90_901));
+    assert!(detector_after(&back).confirmed(90_900));
+    assert!(!detector_after(&back).confirmed(90_901));
 }
 
 #[test]
-fn an_old_acknowledgement_reported_again_is_no_news() {
-    let again = [heard(2, 1000), confirmed(1400), heard(2, 1000)];
+fn repeated_ack_is_ignored() {
+    let again = [acked(2, 1000), confirmed(1400), acked(2, 1000)];
     check(&again, [400, 400]);
     // An acknowledgement that was in flight counts from now, so silence is never overstated.
-    let late = [confirmed(1400), heard(2, 1100)];
+    let late = [confirmed(1400), acked(2, 1100)];
     check(&late, [0, 400]);
 }
 
 #[test]
-fn a_member_counts_from_when_it_came() {
+fn new_member_silence_starts_at_join() {
     let members = Input::Members(set(&[1, 2]));
     let joined = Input::Members(set(&[1, 2, 3]));
     check(
@@ -79,26 +79,26 @@ proptest! {
     fn silence_is_never_overstated(
         steps in prop::collection::vec((0..800u64, any::<bool>(), 0..300u64), 0..60),
     ) {
-        let mut silence = clock(&[]);
+        let mut detector = detector_after(&[]);
         let (mut now, mut confirmations, mut last) = (1000, vec![1000], 1000);
         let mut slack = 0;
-        for (pause, hears, late) in steps {
+        for (pause, acks, late) in steps {
             now += pause;
-            if hears {
+            if acks {
                 let at = now.saturating_sub(late).max(1000);
-                silence.handle(heard(2, at));
+                detector.handle(acked(2, at));
                 if at > last {
                     last = at;
                     slack = late + GAP;
                 }
             } else {
-                silence.handle(confirmed(now));
+                detector.handle(confirmed(now));
                 confirmations.push(now);
             }
             let counted = confirmations.windows(2).filter(|pair| pair[1] - pair[0] <= GAP);
             let after = counted.map(|pair| pair[1].saturating_sub(pair[0].max(last)));
             let truth = after.sum::<u64>();
-            let measured = silence.silent_for(&n(2)).as_millis() as u64;
+            let measured = detector.silent_for(&n(2)).as_millis() as u64;
             prop_assert!(measured <= truth, "{measured} > {truth}");
             prop_assert!(measured + slack >= truth, "{measured} + {slack} < {truth}");
         }

@@ -191,8 +191,8 @@ impl Group {
         };
         let voters = &state.membership.voters;
         let up = voters.iter().filter(|m| state.nodes[m].reachable()).count();
-        let at_rest = plan(&view).is_none() && state.pending.is_none();
-        at_rest && state.membership.leaving.is_none() && up >= view.floor() || state.lost()
+        let converged = plan(&view).is_none() && state.pending.is_none();
+        converged && state.membership.leaving.is_none() && up >= view.floor() || state.lost()
     }
 }
 
@@ -410,7 +410,7 @@ impl Model for Group {
         vec![
             Property::always("one change at a time", one_at_a_time),
             Property::always("our own change never costs the quorum", keeps_quorum),
-            Property::always("each peer has at most one vote", one_boot),
+            Property::always("each peer has at most one vote", one_vote_per_peer),
             Property::always(
                 "voters support all used commands",
                 |group: &Self, state: &State| !state.used || group.may_use(state),
@@ -500,7 +500,7 @@ fn keeps_quorum(group: &Group, state: &State) -> bool {
     excused || !quorum(&state.membership, &counted).reached() || quorum(&after, &up).reached()
 }
 
-fn one_boot(_: &Group, state: &State) -> bool {
+fn one_vote_per_peer(_: &Group, state: &State) -> bool {
     let voters = &state.membership.voters;
     let peers = voters.iter().map(|m| m.peer).collect::<BTreeSet<_>>();
     peers.len() == voters.len()
@@ -590,21 +590,21 @@ fn is_benign(action: Action) -> bool {
 
 #[test]
 #[ignore = "long"]
-fn three_of_four_that_crash_and_are_cut_off() {
+fn three_of_four_settle_after_crash_and_partition() {
     check("volatile, 3 of 4", &group(4, 3, 1, 0, 1));
     check("durable, 3 of 4", &group(4, 3, 1, 0, 1).durable());
 }
 
 #[test]
 #[ignore = "long"]
-fn members_that_depart_and_crash() {
+fn group_settles_after_departure_and_crash() {
     check("volatile, 2 of 3", &group(3, 2, 1, 1, 0));
     check("durable, 2 of 3", &group(3, 2, 1, 1, 0).durable());
     check("volatile, 3 of 3", &group(3, 3, 1, 1, 0));
 }
 
 #[test]
-fn one_founder_that_grows() {
+fn single_founder_grows() {
     check("volatile, 1 of 3", &group(3, 1, 1, 0, 0));
     check("durable, 1 of 3", &group(3, 1, 1, 0, 0).durable());
     check("volatile, 1 of 5", &group(5, 1, 0, 0, 0));
@@ -612,7 +612,7 @@ fn one_founder_that_grows() {
 
 #[test]
 #[ignore = "long"]
-fn members_of_two_versions() {
+fn mixed_versions_settle() {
     check("volatile, 2 of 4, one old", &group(4, 2, 1, 0, 0).old(&[3]));
     let durable = group(4, 3, 1, 0, 0).durable();
     check("durable, 3 of 4, one old", &durable.old(&[4]));
@@ -620,7 +620,7 @@ fn members_of_two_versions() {
 
 #[test]
 #[ignore = "long"]
-fn five_that_shrink_to_three() {
+fn five_voters_shrink_to_three() {
     check(
         "durable, 5 of 5",
         &group(5, 5, 2, 0, 0).durable().founders(3),

@@ -20,7 +20,7 @@ fn facts() -> impl Strategy<Value = Facts> {
     ];
     let program = prop_oneof![
         6 => Just(Program::Current),
-        1 => Just(Program::Unheard),
+        1 => Just(Program::NoResponse),
         1 => Just(Program::Outdated)
     ];
     let numbers = (silence, matched, preference);
@@ -113,7 +113,7 @@ fn views() -> impl Strategy<Value = View> {
 /// Number of further failures that the live, staying voters tolerate; negative if there is no
 /// quorum.
 fn margin(view: &View, voters: &BTreeSet<MemberId>) -> i64 {
-    let stays = |m: &&MemberId| view.answers(m) && view.fate(m) == Fate::Live;
+    let stays = |m: &&MemberId| view.answers(m) && view.health(m) == MemberHealth::Live;
     let live = voters.iter().filter(stays).count() as i64;
     live - majority(voters.len()) as i64
 }
@@ -143,17 +143,20 @@ fn check_voters(view: &View, change: &Change) {
     assert!(new.len() >= view.floor().min(old.len()), "below the floor");
     assert!(new.len() <= view.options.target().max(old.len()));
     for member in promote {
-        assert_eq!(view.fate(member), Fate::Live);
+        assert_eq!(view.health(member), MemberHealth::Live);
         assert!(view.electable(member) && view.caught_up(member));
         assert_eq!(view.program(member), Program::Current);
         assert!(new.iter().filter(|m| m.peer == member.peer).count() == 1);
     }
     for member in remove {
-        let fate = view.fate(member);
-        assert!(fate >= Fate::Silent || lowered, "{member} is {fate:?}");
-        assert_eq!(fate == Fate::Silent, evicted.contains(member));
+        let health = view.health(member);
+        assert!(
+            health >= MemberHealth::Silent || lowered,
+            "{member} is {health:?}"
+        );
+        assert_eq!(health == MemberHealth::Silent, evicted.contains(member));
     }
-    let left = remove.iter().any(|m| view.fate(m) == Fate::Left);
+    let left = remove.iter().any(|m| view.health(m) == MemberHealth::Left);
     if new.len() < old.len() && !left && !lowered {
         assert!(new.len() % 2 == 1 && new.len() >= view.options.founders.max(3));
     }
@@ -218,13 +221,13 @@ fn settle(view: &View) -> View {
     while let Some(change) = plan(&view) {
         check_voters(&view, &change);
         let membership = &view.membership;
-        let roster = (
+        let configuration = (
             view.leader,
             membership.voters.clone(),
             membership.learners.clone(),
             membership.leaving.clone(),
         );
-        assert!(seen.insert(roster), "{change:?} causes a cycle");
+        assert!(seen.insert(configuration), "{change:?} causes a cycle");
         assert!(seen.len() <= 12, "too many changes, at {change:?}");
         view = view.apply(&change);
     }
@@ -245,7 +248,7 @@ proptest! {
     }
 
     #[test]
-    fn no_change_while_one_is_under_way_or_the_leader_unconfirmed(view in views(), which: bool) {
+    fn no_change_while_uncommitted_or_unconfirmed(view in views(), which: bool) {
         let mut view = view;
         if which {
             view.membership.committed = false;
@@ -257,7 +260,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_come_to_rest(view in views()) {
+    fn plans_converge(view in views()) {
         let mut view = view;
         for _ in 0..12 {
             view = settle(&view);
@@ -267,12 +270,12 @@ proptest! {
     }
 
     #[test]
-    fn a_settled_roster_has_enough_voters(view in views()) {
+    fn settled_membership_has_enough_voters(view in views()) {
         let mut view = view;
         // All members catch up and announce their commands.
         for facts in view.facts.values_mut() {
             facts.matched = Some(COMMIT);
-            if facts.program == Program::Unheard {
+            if facts.program == Program::NoResponse {
                 facts.program = Program::Current;
             }
         }
@@ -285,10 +288,10 @@ proptest! {
             let leader = view.leader;
             view.facts.get_mut(&leader).expect("the leader").silent_for = Duration::ZERO;
         }
-        let live = view.membership.voters.iter().filter(|m| view.fate(m) == Fate::Live).count();
+        let live = view.membership.voters.iter().filter(|m| view.health(m) == MemberHealth::Live).count();
         let reasons = explain(&view);
         let stuck = reasons.iter().any(|r| matches!(r, Reason::NoQuorum(_) | Reason::NoSuccessor));
-        let leader_stays = view.fate(&view.leader) == Fate::Live;
+        let leader_stays = view.health(&view.leader) == MemberHealth::Live;
         if !stuck && leader_stays {
             prop_assert!(live >= view.floor(), "{live} of {}: {reasons:?}", view.floor());
         }

@@ -16,7 +16,7 @@ fn check_quorum(membership: &Membership, live: &[u8], have: usize, need: usize, 
 }
 
 #[test]
-fn a_quorum_says_what_it_lacks() {
+fn quorum_reports_missing_voters() {
     let three = membership(set(&[1, 2, 3]), set(&[4]));
     check_quorum(&three, &[1, 2, 4], 2, 2, &[3]);
     check_quorum(&three, &[1, 4], 1, 2, &[2, 3]);
@@ -30,7 +30,7 @@ fn a_quorum_says_what_it_lacks() {
 }
 
 #[test]
-fn a_majority_of_a_volatile_charter_must_be_proven_dead() {
+fn proof_needs_dead_volatile_majority() {
     let check = |volatile, membership: &Membership, live: &[u8], dead: &[u8], expected| {
         let dead = set(dead).into_iter().map(|m| (m, Death::Superseded));
         let proven = provably_dead(volatile, membership, &set(live), &dead.collect());
@@ -120,7 +120,7 @@ const KNOWN: LogId = LogId { term: 3, index: 7 };
 const LATER: LogId = LogId { term: 4, index: 9 };
 
 #[test]
-fn proof_takes_the_dead_and_that_they_did_not_move_on() {
+fn proof_needs_deaths_and_attestations() {
     let departed = loss(&[1, 2, 3], &[1])
         .superseded(&[3])
         .departed(&[2], KNOWN);
@@ -137,7 +137,7 @@ fn proof_takes_the_dead_and_that_they_did_not_move_on() {
 }
 
 #[test]
-fn a_majority_that_died_may_have_moved_on_before() {
+fn dead_majority_may_have_changed_membership() {
     // Possible history: 2 and 3 replaced the isolated 1, made 4 and 5 voters, and then restarted.
     let crashed = loss(&[1, 2, 3], &[1]).superseded(&[2, 3]);
     let why = "the dead may have moved on to other voters before they died: 2 members must attest that \
@@ -160,7 +160,7 @@ fn a_majority_that_died_may_have_moved_on_before() {
 }
 
 #[test]
-fn while_joint_neither_set_may_have_had_a_majority_of_others() {
+fn joint_proof_needs_attestations_in_both_sets() {
     let joint = |survivors: &[u8], dead: &[u8]| {
         let joint = loss(&[3, 4, 5], survivors).superseded(dead);
         joint.with(|loss| loss.membership.leaving = Some(set(&[1, 2, 3])))
@@ -176,7 +176,7 @@ fn while_joint_neither_set_may_have_had_a_majority_of_others() {
 }
 
 #[test]
-fn a_joint_change_whose_new_voters_died_does_not_block_for_ever() {
+fn joint_change_with_dead_new_voters_recovers() {
     // 2 was being replaced by 4 when 3 and 4 died.
     let joint = loss(&[1, 3, 4], &[1, 2]).superseded(&[3]);
     let joint = joint
@@ -194,7 +194,7 @@ fn a_joint_change_whose_new_voters_died_does_not_block_for_ever() {
 }
 
 #[test]
-fn those_who_may_return_are_waited_for() {
+fn recovery_waits_for_voters_that_may_return() {
     let missing = loss(&[1, 2, 3], &[1]).superseded(&[3]);
     refuses(
         &missing,
@@ -218,7 +218,7 @@ fn those_who_may_return_are_waited_for() {
 }
 
 #[test]
-fn declared_and_development_groups_re_form_in_time() {
+fn declared_or_development_timeout_recovers() {
     let declared =
         |after| loss(&[1, 2, 3], &[1]).with(|loss| loss.recover_after = Some(secs(after)));
     founds(&declared(5), Cause::Declared, 1, &[n(1)]);
@@ -264,7 +264,7 @@ fn declared_and_development_groups_re_form_in_time() {
 }
 
 #[test]
-fn the_most_up_to_date_replica_founds_and_the_unreachable_are_named() {
+fn freshest_replica_founds_and_lists_unfenced() {
     let last = |peer, term, index| {
         move |loss: &mut Loss| {
             let replica = loss.survivors.get_mut(&n(peer));

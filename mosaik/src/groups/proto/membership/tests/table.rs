@@ -42,7 +42,7 @@ fn leaving(f: &mut Facts) {
 }
 
 #[test]
-fn one_change_at_a_time_and_only_under_a_confirmed_leader() {
+fn change_needs_commit_and_confirmed_leader() {
     let due = || view(&[1, 2, 3], &[4, 5]);
     check(due(), voters(&[4, 5], &[], &[]), &[]);
     let mut uncommitted = due();
@@ -60,7 +60,7 @@ fn one_change_at_a_time_and_only_under_a_confirmed_leader() {
 }
 
 #[test]
-fn a_joint_membership_left_behind_is_finished_first() {
+fn leftover_joint_membership_is_finished_first() {
     let mut joint = view(&[1, 2, 4], &[]).outside(&[3]);
     joint.membership.leaving = Some(set(&[1, 2, 3]));
     check(joint.clone(), Some(Step::FinishJoint), &[]);
@@ -69,7 +69,7 @@ fn a_joint_membership_left_behind_is_finished_first() {
 }
 
 #[test]
-fn writers_become_learners_and_two_of_them_are_spares() {
+fn writers_become_learners_with_two_spares() {
     check(view(&[1], &[]).outside(&[2]), add(&[2]), &[]);
     let many = [2, 3, 4, 5, 6, 7, 8, 9, 10];
     let outside = ["writers that follow from outside, all seats being taken: 3"];
@@ -121,7 +121,7 @@ fn voters_grow_to_an_odd_number_or_two() {
 }
 
 #[test]
-fn only_learners_that_are_caught_up_live_and_durable_are_promoted() {
+fn promotion_needs_live_caught_up_durable_learner() {
     let behind = |by: u64| view(&[1, 2], &[3]).with(n(3), |f| f.matched = Some(COMMIT - by));
     check(behind(1023), voters(&[3], &[], &[]), &[]);
     let waits = "n3 is not caught up: 1024 entries behind";
@@ -151,7 +151,7 @@ fn only_learners_that_are_caught_up_live_and_durable_are_promoted() {
 }
 
 #[test]
-fn the_proven_dead_are_replaced_at_once_in_one_change() {
+fn dead_voters_are_replaced_in_one_change() {
     let lost = view(&[1, 2, 3], &[4, 5]).with(n(3), superseded);
     check(lost, voters(&[4], &[3], &[]), &[]);
     let two = view(&[1, 2, 3, 4, 5], &[6, 7]);
@@ -164,7 +164,7 @@ fn the_proven_dead_are_replaced_at_once_in_one_change() {
 }
 
 #[test]
-fn a_new_boot_replaces_the_one_that_lost_its_log() {
+fn new_incarnation_replaces_superseded_voter() {
     let mut back = view(&[1, 2, 3], &[4]).with(n(3), superseded);
     back.membership.learners.insert(boot(3, 2));
     let back = back.with(boot(3, 2), |_| ());
@@ -199,7 +199,7 @@ fn a_new_boot_replaces_the_one_that_lost_its_log() {
 }
 
 #[test]
-fn the_silent_are_replaced_after_evict_after_one_at_a_time() {
+fn silent_voters_are_replaced_one_at_a_time() {
     let silent = |seconds| view(&[1, 2, 3, 4, 5], &[6, 7]).silent(&[4, 5], seconds);
     let waits = "n5 has been silent for 29 s, and may be replaced in 1 s";
     check(silent(29), None, &[waits]);
@@ -218,7 +218,7 @@ fn the_silent_are_replaced_after_evict_after_one_at_a_time() {
 }
 
 #[test]
-fn silence_shrinks_only_to_an_odd_number_of_at_least_three_and_the_founders() {
+fn silence_shrinks_to_odd_count_within_minimum() {
     let gone = |seconds| view(&[1, 2, 3, 4, 5], &[]).silent(&[4, 5], seconds);
     let waits = "n4 is gone, but no learner is ready to replace it, and 5 voters may shrink only to an \
                  odd number of at least 3";
@@ -247,7 +247,7 @@ fn silence_shrinks_only_to_an_odd_number_of_at_least_three_and_the_founders() {
 }
 
 #[test]
-fn who_leaves_is_removed_and_replaced_if_possible() {
+fn leaving_voter_is_removed_or_replaced() {
     check(
         view(&[1, 2, 3], &[4]).with(n(3), leaving),
         voters(&[4], &[3], &[]),
@@ -286,7 +286,7 @@ fn who_leaves_is_removed_and_replaced_if_possible() {
 }
 
 #[test]
-fn a_durable_member_that_shuts_down_keeps_its_vote_unless_replaced() {
+fn stopped_durable_voter_stays_until_replaced() {
     let down = |learners: &[u8], seconds| {
         let view = view(&[1, 2, 3, 4, 5], learners)
             .durable()
@@ -303,7 +303,7 @@ fn a_durable_member_that_shuts_down_keeps_its_vote_unless_replaced() {
 }
 
 #[test]
-fn learners_that_are_gone_are_dropped() {
+fn gone_learners_are_dropped() {
     let drop = |peers: &[u8]| Some(Step::DropLearners(set(peers)));
     let quiet = view(&[1, 2, 3, 4, 5], &[6, 7]).silent(&[6], 29);
     check(quiet, None, &["n6 has not been heard from for 29 s"]);
@@ -320,7 +320,7 @@ fn learners_that_are_gone_are_dropped() {
 }
 
 #[test]
-fn who_lacks_a_command_that_was_used_has_no_seat_and_no_vote() {
+fn outdated_learner_is_dropped_not_promoted() {
     let outdated = |f: &mut Facts| f.program = Program::Outdated;
     let drop = |peers: &[u8]| Some(Step::DropLearners(set(peers)));
     let says = "n3 loses its seat: it does not know a command that was used; update it";
@@ -336,7 +336,7 @@ fn who_lacks_a_command_that_was_used_has_no_seat_and_no_vote() {
     let replaced = replaced.with(n(5), superseded);
     check(replaced, voters(&[4], &[5], &[]), &[says]);
     // A learner keeps its slot until it announces its commands.
-    let unheard = view(&[1, 2], &[3]).with(n(3), |f| f.program = Program::Unheard);
+    let unheard = view(&[1, 2], &[3]).with(n(3), |f| f.program = Program::NoResponse);
     check(
         unheard,
         None,
@@ -349,7 +349,7 @@ fn who_lacks_a_command_that_was_used_has_no_seat_and_no_vote() {
 }
 
 #[test]
-fn fewer_voters_are_kept_when_the_options_say_so() {
+fn lowered_target_removes_voters() {
     let lowered = |peers: &[u8], founders| {
         let mut view = view(peers, &[]).founders(founders);
         view.options.voters = 3;
@@ -364,7 +364,7 @@ fn fewer_voters_are_kept_when_the_options_say_so() {
 }
 
 #[test]
-fn a_leader_that_goes_hands_over_first() {
+fn leaving_leader_transfers_leadership_first() {
     let to = |peer| Some(Step::HandOver(n(peer)));
     check(view(&[1, 2, 3], &[4]).with(n(1), leaving), to(2), &[]);
     check(
@@ -395,7 +395,7 @@ fn a_leader_that_goes_hands_over_first() {
 }
 
 #[test]
-fn leadership_goes_to_who_prefers_it_and_from_who_avoids_it() {
+fn leadership_follows_preference() {
     let to = |peer| Some(Step::HandOver(n(peer)));
     let with =
         |peer, preference| view(&[1, 2, 3], &[]).with(n(peer), |f| f.preference = preference);
@@ -411,7 +411,7 @@ fn leadership_goes_to_who_prefers_it_and_from_who_avoids_it() {
 }
 
 #[test]
-fn options_that_make_no_sense_are_refused() {
+fn invalid_options_are_refused() {
     let with = |change: fn(&mut Options)| {
         let mut options = Options::default();
         change(&mut options);

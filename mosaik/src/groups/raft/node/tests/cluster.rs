@@ -5,7 +5,7 @@ use futures::stream::{FuturesOrdered, TryStreamExt as _};
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn three_elect_one_and_agree() {
+async fn three_voters_elect_leader_and_agree() {
     let (_world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     for n in 0..100u64 {
@@ -34,7 +34,7 @@ async fn three_elect_one_and_agree() {
 /// second follower. The second answer has the same log id as that notification, but must not
 /// acknowledge it.
 #[tokio::test(start_paused = true)]
-async fn answers_from_before_an_election_confirm_nothing() {
+async fn stale_acks_do_not_confirm_old_leader() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let old = leader(&hosts).await;
     let others: Vec<_> = hosts.iter().filter(|host| host.me != old.me).collect();
@@ -49,7 +49,7 @@ async fn answers_from_before_an_election_confirm_nothing() {
     let late = old.node.propose(proposal("late")).await.unwrap();
     rt::sleep(LATENCY * 10).await;
     for host in &others {
-        world.fabric.cut_way(old.me.peer, host.me.peer);
+        world.fabric.cut_one_way(old.me.peer, host.me.peer);
     }
     let new = others[0].until(|s| s.leader.is_some_and(|leader| leader != old.me));
     let new = new.await.leader;
@@ -91,7 +91,7 @@ async fn answer_late<'h>(world: &World, hosts: &'h [Host]) -> (&'h Host, usize) 
 
 /// The leader learns of the commit last, but must not return a read index before the entry.
 #[tokio::test(start_paused = true)]
-async fn of_three_a_follower_commits_what_it_has_and_reads_miss_nothing_of_it() {
+async fn read_index_covers_early_commit() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let (leads, count) = answer_late(&world, &hosts).await;
     let began = rt::now();
@@ -111,7 +111,7 @@ async fn of_three_a_follower_commits_what_it_has_and_reads_miss_nothing_of_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_waits_for_what_takes_long_to_commit_and_only_while_its_member_leads() {
+async fn read_awaits_slow_commit_only_while_leader() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let upto = leads.node.read_index().await.unwrap();
@@ -143,7 +143,7 @@ async fn a_read_waits_for_what_takes_long_to_commit_and_only_while_its_member_le
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_five_a_follower_waits_to_be_told_what_is_committed() {
+async fn five_voters_do_not_commit_early() {
     let (world, hosts) = World::founded(Options::default(), 5).await;
     let (leads, count) = answer_late(&world, &hosts).await;
     let began = rt::now();
@@ -156,7 +156,7 @@ async fn of_five_a_follower_waits_to_be_told_what_is_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_sees_who_hears_it() {
+async fn leader_status_tracks_follower_acks() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let after = rt::now() + Duration::from_secs(5);
@@ -174,7 +174,7 @@ async fn a_leader_sees_who_hears_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_was_cut_off_catches_up() {
+async fn partitioned_follower_catches_up() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let follows = hosts.iter().find(|host| host.me != leads.me).unwrap();
@@ -190,7 +190,7 @@ async fn a_follower_that_was_cut_off_catches_up() {
     rt::sleep(Duration::from_secs(20)).await;
     assert_eq!(follows.node.status().borrow().term, term);
     world.isolate(follows, &hosts, false);
-    let connects = leads.lines.open(follows.me, Purpose::Call);
+    let connects = leads.connections.open(follows.me, Purpose::Call);
     rt::timeout(DEADLINE, connects).await.unwrap().unwrap();
     // The follower is retried immediately, without waiting for the back-off.
     leads.node.reachable(follows.me).await;
@@ -201,7 +201,7 @@ async fn a_follower_that_was_cut_off_catches_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_leaders_loses_nothing_that_was_acknowledged() {
+async fn leader_change_keeps_acked_writes() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let mut acknowledged = Vec::new();
     let mut next = 0u64;
@@ -226,7 +226,10 @@ async fn a_change_of_leaders_loses_nothing_that_was_acknowledged() {
         }
         world.isolate(leads, &hosts, false);
         for (payload, outcome) in proposed {
-            match rt::timeout(DEADLINE, outcome).await.expect("the proposal should resolve") {
+            match rt::timeout(DEADLINE, outcome)
+                .await
+                .expect("the proposal should resolve")
+            {
                 Ok(_) => acknowledged.push(payload),
                 Err(ProposeError::Unknown | ProposeError::NotLeader { .. }) => {}
                 Err(error) => panic!("{error}"),
@@ -248,7 +251,7 @@ async fn a_change_of_leaders_loses_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_proposals_at_once_keep_their_order() {
+async fn concurrent_proposals_keep_order() {
     many_proposals(Options::default()).await;
 }
 
@@ -288,7 +291,7 @@ async fn many_proposals(options: Options) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_come_and_go() {
+async fn membership_changes_apply_or_are_refused() {
     let (world, mut hosts) = World::founded(Options::default(), 3).await;
     hosts.push(world.join().await);
     let joins = hosts[3].me;
@@ -342,7 +345,7 @@ async fn members_come_and_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_entry_replicates_and_a_larger_one_is_refused() {
+async fn max_entry_replicates_larger_is_refused() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let large = Bytes::from(vec![7; MAX_PAYLOAD]);
@@ -363,7 +366,7 @@ async fn a_large_entry_replicates_and_a_larger_one_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_rests_wakes_when_asked() {
+async fn quiesced_leader_wakes_on_request() {
     let (_world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let term = leads.node.status().borrow().term;
@@ -375,7 +378,7 @@ async fn a_leader_that_rests_wakes_when_asked() {
     assert!(confirmed < Some(rt::now() - Duration::from_secs(50)));
     for host in &hosts {
         let status = host.node.status();
-        assert_eq!(status.borrow().term, term, "{}", host.standing());
+        assert_eq!(status.borrow().term, term, "{}", host.debug_status());
     }
     // The leader accepts the write once a majority has confirmed its leadership.
     let asked = rt::now();
@@ -391,7 +394,7 @@ async fn a_leader_that_rests_wakes_when_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_rests_lets_nobody_stand_against_a_leader_that_shows_itself() {
+async fn quiesced_voters_keep_live_leader() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let term = leads.node.status().borrow().term;
@@ -419,7 +422,7 @@ async fn who_rests_lets_nobody_stand_against_a_leader_that_shows_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_stops_says_so() {
+async fn stopped_member_reports_stop() {
     let (_world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     leads.node.stop().await;
@@ -440,12 +443,12 @@ async fn who_stops_says_so() {
 
 /// Streams are opened once, and requests on them do not wait for each other.
 #[tokio::test(start_paused = true)]
-async fn streams_last_and_carry_many_requests_at_once() {
+async fn streams_are_reused_and_pipelined() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     world.fabric.set_latency(Duration::from_millis(20));
     rt::sleep(Duration::from_secs(2)).await;
     let leads = leader(&hosts).await;
-    let before = leads.lines.opened();
+    let before = leads.connections.opened();
     let began = rt::now();
     let mut outcomes = FuturesOrdered::new();
     for n in 0..100u8 {
@@ -456,11 +459,11 @@ async fn streams_last_and_carry_many_requests_at_once() {
     let took = rt::now() - began;
     assert!(took < Duration::from_millis(200 + 60), "{took:?}");
     rt::sleep(Duration::from_secs(10)).await;
-    assert_eq!(leads.lines.opened(), before);
+    assert_eq!(leads.connections.opened(), before);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_fails_stops_its_member_and_says_why() {
+async fn apply_failure_stops_member_with_reason() {
     let (_world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let fails = hosts.iter().find(|host| host.me != leads.me).unwrap();
@@ -473,7 +476,7 @@ async fn a_state_that_fails_stops_its_member_and_says_why() {
 
 /// Requests in flight to a stopping member are abandoned cleanly.
 #[tokio::test(start_paused = true)]
-async fn a_member_stops_in_the_middle_of_it() {
+async fn follower_stop_mid_replication_is_harmless() {
     for pause in 0..8 {
         let (_world, hosts) = World::founded(Options::default(), 3).await;
         let leads = leader(&hosts).await;
@@ -492,7 +495,7 @@ async fn a_member_stops_in_the_middle_of_it() {
 
 /// A single voter needs no confirmation, but still sends heartbeats to its learners.
 #[tokio::test(start_paused = true)]
-async fn who_votes_alone_is_confirmed_by_nobody_and_heard_by_learners() {
+async fn single_voter_sends_heartbeats_to_learners() {
     let (world, mut hosts) = World::founded(Options::default(), 1).await;
     hosts.push(world.join().await);
     let (leads, learner) = (&hosts[0], &hosts[1]);

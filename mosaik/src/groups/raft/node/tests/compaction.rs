@@ -25,7 +25,7 @@ fn held(host: &Host) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_large_entries_lead_to_a_snapshot_and_a_purged_log() {
+async fn large_entries_trigger_snapshot_and_purge() {
     let (_world, hosts) = World::founded(by_bytes(), 3).await;
     let leads = leader(&hosts).await;
     let mut most = 0;
@@ -56,7 +56,7 @@ async fn few_large_entries_lead_to_a_snapshot_and_a_purged_log() {
 
 /// Without new writes, no new snapshot is taken.
 #[tokio::test(start_paused = true)]
-async fn an_idle_member_makes_no_snapshot() {
+async fn idle_member_takes_no_snapshot() {
     let (_world, hosts) = World::founded(by_bytes(), 1).await;
     let host = &hosts[0];
     for _ in 0..20 {

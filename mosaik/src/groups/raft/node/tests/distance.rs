@@ -30,7 +30,7 @@ async fn stays_stable(hosts: &[Host], pause: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_across_the_world_is_stable_with_its_timing() {
+async fn high_latency_is_stable_with_scaled_timing() {
     let rtt = Duration::from_millis(600);
     let timing = Timing {
         heartbeat: rtt * 3,
@@ -49,7 +49,7 @@ async fn a_group_across_the_world_is_stable_with_its_timing() {
 
 /// A heartbeat takes longer than its interval here.
 #[tokio::test(start_paused = true)]
-async fn a_long_way_does_not_cost_a_leader_its_lease() {
+async fn slow_heartbeats_keep_lease() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     world.fabric.set_latency(Duration::from_millis(50));
     rt::sleep(Duration::from_secs(2)).await;
@@ -58,7 +58,7 @@ async fn a_long_way_does_not_cost_a_leader_its_lease() {
 
 /// The entry's transfer takes longer than the follower's idle timeout.
 #[tokio::test(start_paused = true)]
-async fn a_large_entry_passes_a_narrow_way() {
+async fn large_entry_replicates_over_slow_link() {
     let timing = Timing {
         heartbeat: Duration::from_millis(300),
         election_min: Duration::from_millis(900),

@@ -14,12 +14,12 @@ use crate::groups::{
 
 /// Asks `to` for a pre-vote as `host` would.
 async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
-    let mut network = Network::new(Shared {
+    let mut network = Network::new(NetworkContext {
         me: host.me,
         timing: Timing::default(),
-        lines: host.lines.clone(),
+        connections: host.connections.clone(),
         slots: Slots::default(),
-        pulse: Arc::default(),
+        heartbeat: Arc::default(),
     });
     let mut client = network.new_client(to, &EmptyNode::new()).await;
     let vote = types::raft_vote(Vote {
@@ -37,7 +37,7 @@ async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_cannot_be_reached_grants_nothing() {
+async fn unreachable_member_grants_no_pre_vote() {
     let world = World::new(Options::default());
     let (asks, asked) = (world.join().await, world.join().await);
     assert_eq!(pre_vote(&asks, asked.me).await, Ok(true));
@@ -169,7 +169,7 @@ async fn disturb(from: &Host, hosts: &[Host], seed: u64) {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
-async fn no_bytes_on_any_stream_harm_a_member() {
+async fn arbitrary_bytes_do_not_harm_members() {
     for seed in 0..4 {
         let (world, hosts) = World::founded(Options::default(), 3).await;
         // The sender is outside the group, so it only affects code that mistakes it for a member.
@@ -177,7 +177,7 @@ async fn no_bytes_on_any_stream_harm_a_member() {
         disturb(&stranger, &hosts, seed).await;
         for host in &hosts {
             let stopped = host.node.status().borrow().stopped.clone();
-            assert_eq!(stopped, None, "seed {seed}: {}", host.standing());
+            assert_eq!(stopped, None, "seed {seed}: {}", host.debug_status());
         }
         world.isolate(&stranger, &hosts, true);
         // Some frames were valid, so some members may follow the stranger in the real leader's

@@ -47,7 +47,7 @@ async fn add_learner(leads: &Host, learner: MemberId) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_far_behind_gets_a_snapshot_although_the_way_breaks() {
+async fn snapshot_transfer_survives_partition() {
     let (world, hosts) = behind().await;
     let leads = leader(&hosts[..3]).await;
     let learner = &hosts[3];
@@ -91,7 +91,7 @@ async fn offered(leads: &Host, to: &Host, offer: &Offer) -> Sender {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_receiver_asks_for_what_it_lacks_only() {
+async fn receiver_requests_only_missing_chunks() {
     let (_world, hosts) = behind().await;
     let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
     let (offer, snapshot) = offer(leads);
@@ -128,7 +128,7 @@ async fn a_receiver_asks_for_what_it_lacks_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_later_of_two_offers_is_taken() {
+async fn later_offer_supersedes_earlier() {
     let (_world, hosts) = behind().await;
     let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
     let (offer, _) = offer(leads);
@@ -144,7 +144,7 @@ async fn the_later_of_two_offers_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn offers_that_no_leader_of_the_group_makes_are_refused() {
+async fn invalid_offers_are_refused() {
     let (_world, hosts) = behind().await;
     let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
     let (sound, _) = offer(leads);
@@ -194,7 +194,7 @@ fn uncommitted(from: MemberId, prev: Option<LogId>, ids: &[LogId]) -> Vec<u8> {
 /// Such entries remain if a leader failed to replicate them and later leaders committed different
 /// entries.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_takes_the_place_of_entries_of_later_terms() {
+async fn snapshot_replaces_entries_of_later_terms() {
     let (world, hosts) = behind().await;
     let (leads, learner) = (leader(&hosts[..3]).await, &hosts[3]);
     let (mut offer, snapshot) = offer(leads);
