@@ -2,6 +2,8 @@
 
 use std::{fmt, ops::Range, path::Path};
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     error::{Failure, Refusal},
     record::Record,
@@ -54,7 +56,8 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
 }
 
 /// A request to open or modify a group's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The WAL stores this type, so new variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     /// Starts the next incarnation of the log, and fences the previous incarnation.
     Open {
@@ -84,7 +87,20 @@ pub(crate) enum ChangeResult {
     Refused(Refusal),
 }
 
+impl ChangeResult {
+    pub(super) fn is_accepted(&self) -> bool {
+        matches!(self, Self::Opened(_) | Self::Written)
+    }
+}
+
 impl Change {
+    pub(super) fn ops(&self) -> &[Op] {
+        match self {
+            Self::Open { .. } => &[],
+            Self::Write { ops, .. } => ops,
+        }
+    }
+
     pub(super) fn group(&self) -> GroupId {
         match self {
             Self::Open { group, .. } | Self::Write { group, .. } => *group,

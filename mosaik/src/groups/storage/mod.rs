@@ -11,11 +11,12 @@
 //! starts empty if it has acknowledged a write before.
 //!
 //! # Files
-//! `groups.redb` holds the logs. `groups.mark` holds the sequence number of a durable commit. The
-//! mark is updated when the writer is idle, and also after a fixed number of commits.
+//! `groups.redb` holds the logs, and `groups.wal` holds the commits since the last checkpoint.
+//! `groups.mark` holds the sequence number of a durable commit. The mark is updated when the writer
+//! is idle, and also after a fixed number of commits.
 //!
-//! A copy-on-write database rolls back any commit that fails verification. The mark distinguishes a
-//! commit that was torn by a crash from a commit that was damaged later.
+//! Recovery rolls back a last commit that fails verification. The mark distinguishes a commit that
+//! was torn by a crash from a commit that was damaged later.
 
 mod engine;
 mod error;
@@ -35,12 +36,6 @@ pub(crate) use error::{Failure, ReadError, WriteError, is_full};
 pub(crate) use group::GroupLog;
 pub(crate) use record::{Kind, LogId, MAX_PAYLOAD, Record, Vote};
 pub(crate) use state::Op;
-#[cfg_attr(
-    not(test),
-    expect(unused_imports, reason = "the driver of groups comes next")
-)]
-pub(crate) use {
-    error::{OpenError, Refusal},
-    handle::Storage,
-    state::GroupState,
-};
+pub(crate) use handle::Storage;
+#[cfg(test)]
+pub(crate) use {error::{OpenError, Refusal}, state::GroupState};

@@ -14,7 +14,8 @@ use super::{
 };
 
 /// One operation of a write. All operations of a write reach the disk atomically.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The WAL stores this type, so new variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Op {
     /// Adds entries directly after the last entry.
     Append(Vec<Record>),
@@ -35,6 +36,13 @@ pub(crate) enum Op {
 }
 
 impl Op {
+    pub(super) fn changes_entries(&self) -> bool {
+        match self {
+            Self::Append(_) | Self::Truncate(_) | Self::Purge(_) | Self::Erase { .. } => true,
+            Self::Vote(_) | Self::Committed(_) | Self::SetMetadata(..) => false,
+        }
+    }
+
     /// Approximate memory use, in bytes.
     pub(super) fn size(&self) -> usize {
         size_of::<Self>()

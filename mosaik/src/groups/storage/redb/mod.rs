@@ -1,17 +1,22 @@
-//! The on-disk engine, which stores all logs in one redb database.
+//! The on-disk engine: one redb database for all logs, behind a write-ahead log.
 //!
-//! redb writes changes to free pages, then writes a header that points to these pages, and syncs
-//! once. After a crash, redb uses the newer of its two headers whose pages verify. [`open`] adds
-//! checks for losses that redb cannot detect.
+//! A commit goes to the [`wal`] if it fits there. Otherwise a *checkpoint* writes the commit and
+//! the contents of the WAL to the database, in one transaction. Both ways take one sync, but a
+//! transaction also rewrites several pages.
+//!
+//! redb writes changes to free pages, then writes a header that points to these pages. After a
+//! crash, redb uses the newer of its two headers whose pages verify. [`open`] adds checks for
+//! losses that redb cannot detect.
 
 mod backend;
 mod mark;
 mod open;
 mod tables;
+mod wal;
 
 use std::{
     any::Any,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
@@ -20,7 +25,7 @@ use std::{
 
 use ::redb::{Database, ReadableDatabase as _};
 
-use self::{backend::FileGate, mark::CommitMark, tables::key};
+use self::{backend::FileGate, mark::CommitMark, tables::{Format, key}, wal::Wal};
 use super::{
     engine::{Change, ChangeResult, LogEngine},
     error::{Failure, OpenError},
@@ -39,32 +44,76 @@ pub(super) struct Redb {
     gate: Arc<FileGate>,
     /// The open database, or the failure that closed it.
     database: Mutex<Result<Arc<Database>, Failure>>,
-    /// The committed state of each log.
-    states: Mutex<BTreeMap<GroupId, GroupState>>,
-    /// Locked for the duration of a commit.
-    committing: Mutex<Committing>,
+    /// Locked for the duration of a commit or a checkpoint.
+    commits: Mutex<Commits>,
 }
 
+/// The writing side of the engine.
 #[derive(Debug)]
-struct Committing {
+struct Commits {
     /// Sequence number of the last commit.
     sequence: u64,
+    /// The state of each log, including the `pending` changes.
+    states: BTreeMap<GroupId, GroupState>,
+    /// The accepted changes since the last checkpoint.
+    pending: Vec<Change>,
+    wal: Wal,
     mark: CommitMark,
 }
 
 impl Redb {
-    /// Opens and verifies the database in `dir`, or creates it.
+    /// Opens and verifies the files in `dir`, or creates them.
     pub(super) fn open(dir: &Path) -> Result<Self, OpenError> {
         let opened = open::open(dir)?;
-        Ok(Self {
+        let mut commits = Commits {
+            sequence: opened.contents.sequence + opened.recovered.len() as u64,
+            states: opened.contents.states,
+            pending: Vec::new(),
+            wal: opened.wal,
+            mark: opened.mark,
+        };
+        for change in opened.recovered.iter().flatten() {
+            let result = commits.apply(change);
+            if !result.is_accepted() {
+                let reason = format!("a commit does not fit the database: {result:?}");
+                return Err(OpenError::damaged(commits.wal.path(), reason));
+            }
+        }
+        let engine = Self {
             path: opened.path,
             gate: opened.gate,
             database: Mutex::new(Ok(Arc::new(opened.database))),
-            states: Mutex::new(opened.contents.states),
-            committing: Mutex::new(Committing {
-                sequence: opened.contents.sequence,
-                mark: opened.mark,
-            }),
+            commits: Mutex::new(commits),
+        };
+        let recovered =
+            engine.write(|commits, database| commits.checkpoint(database, Format::NeedsWal));
+        match recovered.and_then(|()| engine.mark()) {
+            Ok(()) => Ok(engine),
+            Err(Failure::Io { path, kind, reason }) => Err(OpenError::Io { path, kind, reason }),
+            Err(Failure::Damaged { path, reason }) => Err(OpenError::Damaged { path, reason }),
+            Err(failure) => Err(OpenError::damaged(&engine.path, failure)),
+        }
+    }
+
+    /// Runs `work` as the only writer. A failure disables the engine before the next writer starts.
+    fn write<T>(
+        &self,
+        work: impl FnOnce(&mut Commits, &Database) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let mut commits = lock(&self.commits);
+        self.with(|database| work(&mut commits, database))
+    }
+
+    /// Brings the entries of `group` in the database up to date, before a read. Reads are rare,
+    /// because `GroupLog` caches the tail of the log.
+    fn flush_entries(&self, group: GroupId) -> Result<(), Failure> {
+        self.write(|commits, database| {
+            let changes = commits.pending.iter();
+            let changes = changes.filter(|change| change.group() == group);
+            if changes.flat_map(Change::ops).any(Op::changes_entries) {
+                commits.checkpoint(database, Format::NeedsWal)?;
+            }
+            Ok(())
         })
     }
 
@@ -101,7 +150,7 @@ impl Redb {
             reason,
         };
         match (self.gate.error(), error) {
-            (_, Error::CommitMark { path, error }) => Failure::Io {
+            (_, Error::File { path, error }) => Failure::Io {
                 path,
                 kind: error.kind(),
                 reason: error.to_string(),
@@ -124,42 +173,66 @@ impl Redb {
             },
         }
     }
+}
 
-    /// Applies `changes` to the tables. Returns their results and the new states of the touched
-    /// groups.
-    fn stage(
-        &self,
-        txn: &::redb::WriteTransaction,
+impl Commits {
+    /// Applies `changes` and makes the accepted changes durable with one sync.
+    fn commit(
+        &mut self,
+        database: &Database,
         changes: &[&Change],
-    ) -> Result<(Vec<ChangeResult>, BTreeMap<GroupId, GroupState>), Error> {
-        let mut records = txn.open_table(tables::RECORDS)?;
-        let mut states = txn.open_table(tables::STATES)?;
-        let mut touched = BTreeMap::new();
-        let mut outcomes = Vec::with_capacity(changes.len());
-        for change in changes {
-            let group = change.group();
-            let held = touched.remove(&group);
-            let was_touched = held.is_some();
-            let mut state = held.or_else(|| lock(&self.states).get(&group).cloned());
-            let outcome = change.apply(&mut state);
-            if let (ChangeResult::Written, Change::Write { ops, .. }) = (&outcome, change) {
-                for op in ops {
-                    write(&mut records, group, op)?;
+    ) -> Result<Vec<ChangeResult>, Error> {
+        let first = self.pending.len();
+        let results = changes.iter().map(|change| self.apply(change)).collect();
+        let accepted = &self.pending[first..];
+        if !accepted.is_empty() {
+            self.sequence += 1;
+            let appended = self.wal.append(self.sequence, accepted);
+            if !appended.map_err(|error| Error::file(self.wal.path(), error))? {
+                self.checkpoint(database, Format::NeedsWal)?;
+            }
+        }
+        Ok(results)
+    }
+
+    /// Applies a change in memory. An accepted change becomes pending.
+    fn apply(&mut self, change: &Change) -> ChangeResult {
+        let group = change.group();
+        let mut state = self.states.remove(&group);
+        let result = change.apply(&mut state);
+        self.states.extend(state.map(|state| (group, state)));
+        if result.is_accepted() {
+            self.pending.push(change.clone());
+        }
+        result
+    }
+
+    /// Writes the pending changes to the database in one transaction, and frees the WAL.
+    fn checkpoint(&mut self, database: &Database, format: Format) -> Result<(), Error> {
+        let txn = database.begin_write()?;
+        {
+            let mut records = txn.open_table(tables::RECORDS)?;
+            let mut changed = BTreeSet::new();
+            for change in &self.pending {
+                changed.insert(change.group());
+                for op in change.ops() {
+                    write(&mut records, change.group(), op)?;
                 }
             }
-            let is_done = matches!(outcome, ChangeResult::Written | ChangeResult::Opened(_));
-            // A group counts as touched even if its state is unchanged: replacement entries may end
-            // at the same log id.
-            if let Some(state) = state.filter(|_| is_done || was_touched) {
-                touched.insert(group, state);
+            let mut states = txn.open_table(tables::STATES)?;
+            for group in changed {
+                let state =
+                    tables::encode_state(&self.states[&group]).map_err(Error::unencodable)?;
+                states.insert(group.as_bytes(), state.as_slice())?;
             }
-            outcomes.push(outcome);
+            let mut numbers = txn.open_table(tables::NUMBERS)?;
+            numbers.insert(tables::SEQUENCE_KEY, self.sequence)?;
+            numbers.insert(tables::FORMAT_KEY, format as u64)?;
         }
-        for (group, state) in &touched {
-            let state = tables::encode_state(state).map_err(Error::unencodable)?;
-            states.insert(group.as_bytes(), state.as_slice())?;
-        }
-        Ok((outcomes, touched))
+        txn.commit()?;
+        self.pending.clear();
+        self.wal.reset();
+        Ok(())
     }
 }
 
@@ -173,48 +246,26 @@ impl LogEngine for Redb {
     }
 
     fn commit(&self, changes: &[&Change]) -> Result<Vec<ChangeResult>, Failure> {
-        let mut committing = lock(&self.committing);
-        let sequence = committing.sequence + 1;
-        let (outcomes, touched) = self.with(|database| {
-            let txn = database.begin_write()?;
-            let (outcomes, touched) = self.stage(&txn, changes)?;
-            if touched.is_empty() {
-                txn.abort()?;
-            } else {
-                let mut numbers = txn.open_table(tables::NUMBERS)?;
-                numbers.insert(tables::SEQUENCE_KEY, sequence)?;
-                drop(numbers);
-                txn.commit()?;
-            }
-            Ok((outcomes, touched))
-        })?;
-        if !touched.is_empty() {
-            committing.sequence = sequence;
-            lock(&self.states).extend(touched);
-        }
-        Ok(outcomes)
+        self.write(|commits, database| commits.commit(database, changes))
     }
 
     fn mark(&self) -> Result<(), Failure> {
-        let mut committing = lock(&self.committing);
-        let Committing { sequence, mark } = &mut *committing;
-        self.with(|_| {
-            let path = mark.path().to_path_buf();
+        self.write(|Commits { sequence, mark, .. }, _| {
             mark.write(*sequence)
-                .map_err(|error| Error::CommitMark { path, error })
+                .map_err(|error| Error::file(mark.path(), error))
         })
     }
 
     #[cfg(test)]
     fn state(&self, group: GroupId) -> Result<Option<GroupState>, Failure> {
         lock(&self.database).clone()?;
-        Ok(lock(&self.states).get(&group).cloned())
+        Ok(lock(&self.commits).states.get(&group).cloned())
     }
 
     #[cfg(test)]
     fn groups(&self) -> Result<Vec<GroupId>, Failure> {
         lock(&self.database).clone()?;
-        Ok(lock(&self.states).keys().copied().collect())
+        Ok(lock(&self.commits).states.keys().copied().collect())
     }
 
     fn read(
@@ -223,6 +274,7 @@ impl LogEngine for Redb {
         range: Range<u64>,
         max_bytes: usize,
     ) -> Result<Vec<Record>, Failure> {
+        self.flush_entries(group)?;
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
@@ -246,6 +298,7 @@ impl LogEngine for Redb {
     }
 
     fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure> {
+        self.flush_entries(group)?;
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
@@ -261,6 +314,11 @@ impl LogEngine for Redb {
     }
 
     fn close(&self) {
+        // The lock is held to the end: no commit may reach the WAL after this checkpoint.
+        let mut commits = lock(&self.commits);
+        if let Err(failure) = self.with(|database| commits.checkpoint(database, Format::Complete)) {
+            tracing::debug!(%failure, "closed without a checkpoint; the next start replays the WAL");
+        }
         let held = std::mem::replace(&mut *lock(&self.database), Err(Failure::Closed));
         // If reads are still in flight, the database is left as after a crash. No data is lost.
         if let Some(database) = held.ok().and_then(Arc::into_inner)
@@ -299,13 +357,19 @@ enum Error {
     Database(::redb::Error),
     Entry(String),
     Panicked(String),
-    CommitMark {
+    /// An error of the WAL or the mark.
+    File {
         path: PathBuf,
         error: std::io::Error,
     },
 }
 
 impl Error {
+    fn file(path: &Path, error: std::io::Error) -> Self {
+        let path = path.into();
+        Self::File { path, error }
+    }
+
     fn panicked(panic: &(dyn Any + Send)) -> Self {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned());

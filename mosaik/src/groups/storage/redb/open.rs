@@ -1,4 +1,4 @@
-//! Opens the database and its mark. Rolls back partial commits and rejects damaged files.
+//! Opens the database, WAL and mark. Rolls back partial commits and rejects damaged files.
 
 use std::{
     io,
@@ -12,10 +12,11 @@ use ::redb::{Builder, Database, ReadableDatabase as _};
 use super::{
     backend::{Backend, FileGate},
     mark::CommitMark,
-    tables::{self, Contents},
+    tables::{self, Contents, Format},
+ wal::Wal,
 };
 use crate::{
-    groups::storage::error::OpenError,
+    groups::storage::{engine::Change, error::OpenError},
     rt::{
         self,
         fs::{self, File},
@@ -23,6 +24,7 @@ use crate::{
 };
 
 const DATABASE: &str = "groups.redb";
+const WAL: &str = "groups.wal";
 const MARK: &str = "groups.mark";
 /// Size of the page cache: 32 MiB. Frequently read entries are already cached by `GroupLog`.
 const CACHE: usize = 32 * 1024 * 1024;
@@ -34,6 +36,9 @@ pub(super) struct Opened {
     pub(super) gate: Arc<FileGate>,
     pub(super) mark: CommitMark,
     pub(super) contents: Contents,
+    pub(super) wal: Wal,
+    /// The commits that the WAL has and the database lacks.
+    pub(super) recovered: Vec<Vec<Change>>,
 }
 
 /// Opens or creates the files in `dir`.
@@ -65,7 +70,7 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
         }
     }
     // A damaged file can make redb panic. Report the panic as damage.
-    let opened = catch_unwind(AssertUnwindSafe(|| open_existing(database.clone(), &mark)));
+    let opened = catch_unwind(AssertUnwindSafe(|| open_existing(dir)));
     opened.unwrap_or_else(|_| {
         let text = "the database gave up on it";
         Err(OpenError::damaged(&database, text))
@@ -90,7 +95,7 @@ fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
     let txn = database.begin_write()?;
     {
         let mut numbers = txn.open_table(tables::NUMBERS)?;
-        numbers.insert(tables::FORMAT_KEY, tables::FORMAT)?;
+        numbers.insert(tables::FORMAT_KEY, Format::Complete as u64)?;
         numbers.insert(tables::ID_KEY, id)?;
         numbers.insert(tables::SEQUENCE_KEY, 1)?;
         txn.open_table(tables::STATES)?;
@@ -101,8 +106,9 @@ fn initialize(backend: Backend, id: u64) -> Result<(), ::redb::Error> {
     Ok(())
 }
 
-fn open_existing(path: PathBuf, mark: &Path) -> Result<Opened, OpenError> {
-    let mut mark = CommitMark::open(mark)?;
+fn open_existing(dir: &Path) -> Result<Opened, OpenError> {
+    let path = dir.join(DATABASE);
+    let mark = CommitMark::open(&dir.join(MARK))?;
     let fails = |error: io::Error| OpenError::io(&path, &error);
     let file = File::open(&path).map_err(fails)?;
     // An empty file would become an empty database.
@@ -123,22 +129,41 @@ fn open_existing(path: PathBuf, mark: &Path) -> Result<Opened, OpenError> {
         let text = format!("{} belongs to another database", mark.path().display());
         return Err(OpenError::damaged(&path, text));
     }
-    if contents.sequence < mark.sequence() {
+    let (wal, recovered) = open_wal(dir, &contents)?;
+    let found = contents.sequence + recovered.len() as u64;
+    if found < mark.sequence() {
         return Err(OpenError::RolledBack {
             path,
-            found: contents.sequence,
+            found,
             expected: mark.sequence(),
         });
     }
-    mark.write(contents.sequence)
-        .map_err(|error| OpenError::io(mark.path(), &error))?;
     Ok(Opened {
         path,
         database,
         gate,
         mark,
         contents,
+        wal,
+        recovered,
     })
+}
+
+/// Opens the WAL. A new database, or a database of the first release, gets an empty WAL.
+fn open_wal(dir: &Path, contents: &Contents) -> Result<(Wal, Vec<Vec<Change>>), OpenError> {
+    let path = dir.join(WAL);
+    let fails = |error: io::Error| OpenError::io(&path, &error);
+    match (contents.format, fs::exists(&path).map_err(fails)?) {
+        (Format::Complete, false) => Wal::create(dir, &path).map_err(fails)?,
+        // The process that created the file may have died before the name was durable.
+        (Format::Complete, true) => fs::sync_dir(dir).map_err(fails)?,
+        (Format::NeedsWal, true) => {}
+        (Format::NeedsWal, false) => {
+            let other = dir.join(DATABASE);
+            return Err(OpenError::Missing { path, other });
+        }
+    }
+    Wal::open(&path, contents.id, contents.sequence)
 }
 
 fn builder() -> Builder {

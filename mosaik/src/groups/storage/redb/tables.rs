@@ -10,14 +10,24 @@ use crate::{
     wire,
 };
 
-/// The format of the database.
-pub(super) const FORMAT: u64 = 1;
+/// The format number of the database.
+///
+/// Opening sets `NeedsWal`, and a clean shutdown sets `Complete`. The first release knows only
+/// format 1. It therefore opens a database only if the WAL holds no acknowledged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    /// The database holds every commit.
+    Complete = 1,
+    /// The WAL may hold later commits.
+    NeedsWal = 2,
+}
+
 /// The format of a group's state.
 const STATE_FORMAT: u8 = 1;
 
 /// Database-wide numbers, stored under the keys below.
 pub(super) const NUMBERS: TableDefinition<'_, &str, u64> = TableDefinition::new("numbers");
-/// The [`FORMAT`] that the database was written in.
+/// The [`Format`] of the database.
 pub(super) const FORMAT_KEY: &str = "format";
 /// A random id that identifies this database.
 pub(super) const ID_KEY: &str = "id";
@@ -56,6 +66,7 @@ pub(super) fn encode_state(state: &GroupState) -> Result<Vec<u8>, wire::EncodeEr
 /// The data that is loaded when a database is opened.
 #[derive(Debug)]
 pub(super) struct Contents {
+    pub(super) format: Format,
     pub(super) id: u64,
     pub(super) sequence: u64,
     pub(super) states: BTreeMap<GroupId, GroupState>,
@@ -70,14 +81,17 @@ pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenE
         let held = held.map(|held| held.value());
         held.ok_or_else(|| OpenError::damaged(path, format!("it has no {name}")))
     };
-    let found = number(FORMAT_KEY)?;
-    if found != FORMAT {
-        return Err(OpenError::Format {
-            path: path.into(),
-            found,
-            supported: FORMAT,
-        });
-    }
+    let format = match number(FORMAT_KEY)? {
+        1 => Format::Complete,
+        2 => Format::NeedsWal,
+        found => {
+            return Err(OpenError::Format {
+                path: path.into(),
+                found,
+                supported: Format::NeedsWal as u64,
+            });
+        }
+    };
     let mut states = BTreeMap::new();
     let table = txn.open_table(STATES).map_err(|e| damaged(e.into()))?;
     for row in table.iter().map_err(|e| damaged(e.into()))? {
@@ -86,6 +100,7 @@ pub(super) fn load(path: &Path, txn: &ReadTransaction) -> Result<Contents, OpenE
         states.insert(GroupId::from_bytes(*group.value()), state);
     }
     let contents = Contents {
+        format,
         id: number(ID_KEY)?,
         sequence: number(SEQUENCE_KEY)?,
         states,

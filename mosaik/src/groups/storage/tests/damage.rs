@@ -11,7 +11,7 @@ use crate::{
     rt::{self, fs::File},
 };
 
-const FILES: [&str; 2] = ["d/groups.redb", "d/groups.mark"];
+const FILES: [&str; 3] = ["d/groups.redb", "d/groups.mark", "d/groups.wal"];
 
 /// Returns the files of a storage that was closed, or killed while idle.
 fn files(closed: bool) -> (History, Vec<Vec<u8>>) {
@@ -129,6 +129,8 @@ async fn rolled_back_database_is_refused() {
     fs::copy(&database, &copy).unwrap();
     written(dir.path(), 3).await;
     fs::copy(&copy, &database).unwrap();
+    // The WAL would still supply the missing commits.
+    fs::remove_file(dir.path().join("groups.wal")).unwrap();
     let refused = Run::open(dir.path()).await.err();
     assert!(
         matches!(refused, Some(OpenError::RolledBack { .. })),
@@ -149,4 +151,43 @@ async fn database_from_other_directory_is_refused() {
         matches!(refused, Some(OpenError::Damaged { .. })),
         "{refused:?}"
     );
+}
+
+/// After a clean shutdown, the other two files are a directory of the first release.
+#[test]
+fn wal_is_needed_only_after_crash() {
+    for closed in [false, true] {
+        let (history, files) = files(closed);
+        assert!(opens(&history, &files));
+        assert_eq!(opens(&history, &files[..2]), closed);
+    }
+}
+
+#[test]
+fn migration_survives_power_cut_at_every_change() {
+    let (history, files) = files(true);
+    for after in 0.. {
+        let is_migrated = simulated(after, async |machine| {
+            for (name, bytes) in FILES.iter().zip(&files[..2]) {
+                rt::fs::store(Path::new(DIR), Path::new(name), bytes).unwrap();
+            }
+            let disk = machine.disk();
+            disk.set_faults(|faults| faults.cut_after = Some(after));
+            let first = Run::open(Path::new(DIR)).await;
+            let is_migrated = first.is_ok();
+            disk.crash();
+            if let Ok(run) = first {
+                run.kill().await;
+            }
+            disk.set_faults(|faults| faults.cut_after = None);
+            let run = Run::open(Path::new(DIR)).await.unwrap();
+            let log = run.storage.open_group(history.group).await.unwrap();
+            assert_eq!(history.check(&log).await, history.acked());
+            is_migrated
+        });
+        if is_migrated {
+            assert!(after > 5, "a migration of only {after} changes");
+            break;
+        }
+    }
 }
