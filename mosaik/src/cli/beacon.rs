@@ -10,8 +10,7 @@ use super::{
     networks::Served,
     node,
     output::{Output, note},
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{id::Ticket, network::Network, rt};
 

@@ -6,12 +6,11 @@ use anyhow::{Context as _, bail};
 use data_encoding::HEXLOWER;
 
 use super::{
-    args::{End, Resume},
+    args::Resume,
     node,
     output::note,
     peers::settled,
-    run::End as Ended,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{groups::GroupReport, network::Network};
 

@@ -5,7 +5,7 @@ use clap::CommandFactory as _;
 use super::{
     args::{Cli, Completions},
     output::Output,
-    run::End,
+    signal::End,
 };
 
 pub(super) fn run(args: &Completions) -> anyhow::Result<End> {

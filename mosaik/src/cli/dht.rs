@@ -6,8 +6,7 @@ use super::{
     args::Dht,
     output::{Output, Reader, note},
     peers::address_strings,
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     discovery::dht::{Config, Keys, published},

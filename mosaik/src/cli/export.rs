@@ -15,8 +15,7 @@ use super::{
     node,
     output::{note, printable},
     peers::settled,
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     groups::{ExportError, ExportHeader},

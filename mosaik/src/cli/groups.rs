@@ -10,8 +10,7 @@ use super::{
     node,
     output::{Output, Reader, note, printable},
     peers::settled,
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     groups::{GroupReport, MemberReport, Part, ReportError},

@@ -12,8 +12,7 @@ use super::{
     node,
     output::{Output, note, printable},
     peers::settled,
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     groups::{Export, ExportHeader, ImportStep},

@@ -4,13 +4,18 @@ use std::{fmt, net::SocketAddr, time::Duration};
 
 use anyhow::Context as _;
 
-#[cfg(any(feature = "dht", feature = "lan"))]
-use super::networks::DEFAULT_NETWORK;
-use super::{args::Node, output::note, run::End, signal::Interrupt};
+use super::{
+    args::Node,
+    output::note,
+    signal::{End, Interrupt},
+};
 use crate::{
     network::{Builder, Network},
     rt,
 };
+
+#[cfg(any(feature = "dht", feature = "lan"))]
+use super::networks::DEFAULT_NETWORK;
 
 /// How long to wait before printing diagnostics.
 const PATIENCE: Duration = Duration::from_secs(4);

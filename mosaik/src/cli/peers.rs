@@ -12,8 +12,7 @@ use super::{
     args::Peers,
     node,
     output::{Output, Reader, note, printable},
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     discovery::{Catalog, Entry, Role},

@@ -6,8 +6,12 @@ use anyhow::{Context as _, anyhow, bail};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    args::Publish, delivery::Delivery, input::Lines, node, output::note, run::End,
-    signal::Interrupt,
+    args::Publish,
+    delivery::Delivery,
+    input::Lines,
+    node,
+    output::note,
+    signal::{End, Interrupt},
 };
 use crate::{
     network::Network,

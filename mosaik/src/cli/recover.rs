@@ -10,8 +10,7 @@ use super::{
     node,
     output::{note, printable},
     peers::settled,
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 
 /// How often the spinner is redrawn.

@@ -6,22 +6,15 @@ use anyhow::Context as _;
 use clap::Parser as _;
 use tracing_subscriber::EnvFilter;
 
-#[cfg(feature = "dht")]
-use super::dht;
 use super::{
     args::{Cli, Command, Group},
     beacon, charter, completions, export, groups, import, output, peers, publish, recover,
-    signal::{INTERRUPTED, Interrupt},
+    signal::{End, INTERRUPTED, Interrupt},
     subscribe, wait,
 };
 
-/// The outcome of a command that did not fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
-    Done,
-    /// A signal arrived before the command finished.
-    Interrupted,
-}
+#[cfg(feature = "dht")]
+use super::dht;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {

@@ -7,6 +7,14 @@ use tracing::Span;
 
 use crate::rt::{self, Tasks, watch};
 
+/// The outcome of a command that did not fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Done,
+    /// A signal arrived before the command finished.
+    Interrupted,
+}
+
 /// The exit code of a command that was interrupted.
 pub(super) const INTERRUPTED: u8 = 130;
 /// The time from the first signal to a forced exit, in case the command is blocked on output.

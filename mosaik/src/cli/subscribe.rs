@@ -15,8 +15,7 @@ use super::{
     formats::{Format, Formats},
     node,
     output::{Output, Reader, note},
-    run::End,
-    signal::Interrupt,
+    signal::{End, Interrupt},
 };
 use crate::{
     id::PeerId,

@@ -9,25 +9,15 @@ use std::{
 
 use futures::future::BoxFuture;
 
-use super::{handle::Inner, reason::WatchedHandle};
+use super::{
+    handle::Inner,
+    reason::WatchedHandle,
+    subscribers::{Status, Subscriber},
+};
 use crate::{
     discovery::Catalog,
-    id::PeerId,
     rt::{Patience, watch},
 };
-
-/// The connection state that conditions evaluate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Status {
-    pub(crate) online: bool,
-    pub(crate) subscribers: Vec<Subscriber>,
-}
-
-/// A connected consumer of a producer, or a connected producer of a consumer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Subscriber {
-    pub(crate) peer: PeerId,
-}
 
 /// Creates futures that wait for a state of a producer or consumer. Returned by `when()`.
 ///

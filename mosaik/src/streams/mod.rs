@@ -57,6 +57,7 @@ mod serve;
 mod status;
 mod subscribe;
 mod subscriber_slot;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod topic;

@@ -13,10 +13,10 @@ use bytes::Bytes;
 use futures::task::AtomicWaker;
 
 use super::{
-    condition::{Status, Subscriber},
     consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
     proto::subscription::Position,
+    subscribers::{Status, Subscriber},
     topic::Topic,
 };
 use crate::{

@@ -11,11 +11,8 @@ use std::{
 use serde::Serialize;
 use tokio::sync::Notify;
 
-#[cfg(any(feature = "cli", test))]
-use super::channels::ReceivedRange;
 use super::{
     channels::{Channels, Identity},
-    condition::{Status, Subscriber},
     consumed::ConsumedBytes,
     info::ChannelInfo,
     proto::{
@@ -23,6 +20,7 @@ use super::{
         subscription::Position,
     },
     subscriber_slot::SubscriberSlot,
+    subscribers::{Status, Subscriber},
     topic::Topic,
     writing::DatumEncoder,
 };
@@ -31,6 +29,9 @@ use crate::{
     transport::CloseCode,
     wire::EncodeError,
 };
+
+#[cfg(any(feature = "cli", test))]
+use super::channels::ReceivedRange;
 
 /// Consumers acknowledge every `capacity / ACK_DIVISOR` datums.
 const ACK_DIVISOR: usize = 8;

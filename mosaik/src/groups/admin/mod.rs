@@ -26,4 +26,4 @@ pub use file::{Export, ExportFileError, ExportHeader};
 pub use import::{ImportError, ImportStep, Importing, NoImport};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
-pub(super) use serve::{AdminPermits, obey, report};
+pub(super) use serve::{obey, report};

@@ -11,7 +11,7 @@ use crate::{
             error::{RecoverError, Refusal},
             options,
         },
-        client::group_inner::RECOVERY,
+        member::charter_requests::RECOVERY,
     },
     id::{GroupId, PeerId},
     rt,

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::de::DeserializeOwned;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
 use super::{
@@ -40,27 +39,8 @@ const MAX_NOTES: usize = 32;
 const MAX_NOTE: usize = 512;
 /// Time limit for an operator to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
-/// time.
-const MAX_REQUESTS: usize = 2;
 /// Time that a send may wait for the operator to read.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Limits the number of concurrent admin requests on a member.
-#[derive(Clone, Debug)]
-pub(crate) struct AdminPermits(Arc<Semaphore>);
-
-impl Default for AdminPermits {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_REQUESTS)))
-    }
-}
-
-impl AdminPermits {
-    fn place(&self) -> Option<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_owned().ok()
-    }
-}
 
 /// A link to an operator, with a timeout on every operation.
 pub(super) struct Operator<R> {
@@ -127,7 +107,7 @@ pub(in crate::groups) async fn obey(
             NotAdmitted::Unknown => AdminResponse::Busy,
             NotAdmitted::Denied(denial) => AdminResponse::Refused(denial.into()),
         }
-    } else if let Some(_place) = local_member.orders().place() {
+    } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         match order.what {
             AdminAction::Recover => {
                 warn!(peer = %line.connection.peer().short(), "an operator asks to recover");

@@ -1,12 +1,10 @@
 //! Finds out why a group is unavailable, for errors, warnings and `explain()`.
 
-use std::fmt;
-
 use tracing::warn;
 
 use super::{
     error::{GroupError, Unavailable},
-    status::{GroupStatus, Phase},
+    status::{GroupStatus, Obstacle, Phase},
 };
 use crate::{
     discovery::is_similar,
@@ -14,24 +12,6 @@ use crate::{
     id::PeerId,
     rt::{self, Instant},
 };
-
-/// The reason why a group cannot answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Obstacle {
-    /// The reason as errors report it.
-    pub(crate) lacks: Unavailable,
-    /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
-    pub(crate) cause: Option<String>,
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.cause {
-            Some(cause) => write!(f, "{}: {cause}", self.lacks),
-            None => write!(f, "{}", self.lacks),
-        }
-    }
-}
 
 impl GroupInner {
     /// Why the group cannot answer, as far as this node knows.

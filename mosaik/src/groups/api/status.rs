@@ -2,10 +2,7 @@
 
 use std::fmt;
 
-use super::{
-    error::{Refusal, Unavailable},
-    reason::Obstacle,
-};
+use super::error::{Refusal, Unavailable};
 use crate::{
     groups::proto::{founding::verdict::Rival, membership::Membership, timing::Timing},
     id::{GroupId, MemberId, PeerId},
@@ -72,6 +69,24 @@ pub(crate) struct OtherCharter {
 
 /// Maximum number of members that are listed for another charter.
 const MAX_HOLDERS: usize = 8;
+
+/// The reason why a group cannot answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Obstacle {
+    /// The reason as errors report it.
+    pub(crate) lacks: Unavailable,
+    /// The underlying cause, if known. Released variants of [`Unavailable`] have no field for it.
+    pub(crate) cause: Option<String>,
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.cause {
+            Some(cause) => write!(f, "{}: {cause}", self.lacks),
+            None => write!(f, "{}", self.lacks),
+        }
+    }
+}
 
 impl OtherCharter {
     pub(crate) fn new(rival: &Rival) -> Self {

@@ -1,9 +1,6 @@
 //! The state that a group's handles share with its driver.
 
-use std::{
-    sync::{Arc, Mutex, OnceLock},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::{remote::ViaMember, route::LeaderRoute, session::ClientSession};
 use crate::{
@@ -14,9 +11,9 @@ use crate::{
             event,
             status::{GroupStatus, Phase},
         },
-        leader::{proposer::SubmitError, reads::Reads},
+        leader::{reads::Reads, result::SubmitError},
         machine::{Program, applied_index::AppliedIndex},
-        member::charter_requests::CharterRequests,
+        member::charter_requests::{CharterRequests, RECOVERY},
         proto::founding::message::Awaited,
     },
     id::{GroupId, PeerId},
@@ -46,10 +43,6 @@ pub(crate) struct GroupInner {
     reported: Mutex<Option<(Instant, bool)>>,
     charter_orders: CharterRequests,
 }
-
-/// Time limit for a recovery that an operator requested. Survivors that pause for a descendant
-/// charter resume sooner than this if none is founded.
-pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
 /// Recovery requests from operators to the driver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

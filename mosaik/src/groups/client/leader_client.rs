@@ -23,8 +23,8 @@ use super::remote::{Answered, GroupStatusUpdate};
 use crate::{
     groups::{
         leader::{
-            proposer::{ResultReceiver, SubmitError, SubmitResult},
             reads::ReadIndexResult,
+            result::{ResultReceiver, SubmitError, SubmitResult},
         },
         machine::Item,
     },

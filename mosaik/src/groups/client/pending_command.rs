@@ -20,7 +20,10 @@ use super::{
 use crate::{
     groups::{
         api::error::{GroupError, Refusal, Unavailable},
-        leader::proposer::{InFlight, MAX_ITEM, SubmitError, SubmitResult},
+        leader::{
+            proposer::{InFlight, MAX_ITEM},
+            result::{SubmitError, SubmitResult},
+        },
         machine::{Item, ItemReply},
         proto::{blob::Blob, founding::charter::CharterId, log_id::LogId},
     },

@@ -13,8 +13,9 @@ use super::{
 use crate::{
     groups::{
         leader::{
-            proposer::{InFlight, SubmitError, SubmitResult},
+            proposer::InFlight,
             reads::ReadIndexResult,
+            result::{SubmitError, SubmitResult},
         },
         machine::{Item, local_results::ResultFuture},
         member::{

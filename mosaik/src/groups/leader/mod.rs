@@ -8,4 +8,6 @@ pub(crate) mod clock;
 pub(crate) mod proposer;
 pub(crate) mod reads;
 pub(crate) mod request_server;
+pub(crate) mod result;
+pub(crate) mod status_updates;
 pub(crate) mod supported_commands;

@@ -27,6 +27,7 @@ use super::{
     batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
     request_server::{Responder, Work},
+    result::{ResultReceiver, SubmitError, SubmitResult},
     supported_commands::{Admitted, SupportedCommands},
 };
 use crate::{
@@ -35,7 +36,6 @@ use crate::{
         proto::log_id::LogId,
         raft::{Applied, Node, Proposal, ProposeError, Role},
     },
-    id::{MemberId, PeerId},
     rt::{self, Instant, Tasks},
     wire,
 };
@@ -48,33 +48,6 @@ const MAX_ITEMS: usize = 1024;
 const MAX_BYTES: usize = 1024 * 1024;
 /// Largest item, in bytes: the maximum frame size minus overhead.
 pub(crate) const MAX_ITEM: usize = wire::MAX_FRAME - 64 * 1024;
-
-/// Why an item was not applied, as far as is known.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum SubmitError {
-    /// This member is not the leader. The item was not applied.
-    NotLeader { leader: Option<MemberId> },
-    /// Leadership was lost while the item was in flight. The item may still be applied.
-    Unknown,
-    /// The replica has stopped. The item may still be applied.
-    Stopped,
-    /// Too many requests are in flight. The item was not applied.
-    Busy,
-    /// The item cannot be decoded, so the members run different programs. The item was not applied.
-    Malformed,
-    /// A voter does not know one of the commands yet. The item was not applied.
-    Unsupported {
-        /// The command's number.
-        command: u64,
-        /// The voter.
-        peer: PeerId,
-    },
-}
-
-/// An item's log position and reply, or the reason why it has none.
-pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;
-
-pub(crate) type ResultReceiver = oneshot::Receiver<SubmitResult>;
 
 /// A future for the result of an item that has been handed over, or may be at any moment.
 pub(crate) enum InFlight {
@@ -483,6 +456,7 @@ mod tests {
             versions::{Gaps, MemberVersions},
         },
     };
+    use crate::id::{MemberId, PeerId};
 
     const PEER: PeerId = PeerId::from_bytes([1; 32]);
 

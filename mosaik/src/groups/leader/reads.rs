@@ -12,7 +12,7 @@ use std::{
 
 use tokio::sync::{Notify, oneshot};
 
-use super::proposer::SubmitError;
+use super::result::SubmitError;
 use crate::rt::{Tasks, lock};
 
 /// Maximum number of queries that wait for a round.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::proposer::SubmitError;
+use super::{result::SubmitError, status_updates::StatusUpdates};
 use crate::{
     groups::{
         client::{
@@ -19,7 +19,6 @@ use crate::{
             remote::{Answer, GroupStatusUpdate, Unanswered},
         },
         machine::{Item, ItemReply},
-        member::client_server::StatusUpdates,
         proto::log_id::LogId,
     },
     rt,

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use super::proposer::SubmitError;
+use super::result::SubmitError;
 use crate::{
     groups::{
         machine::{CheckError, Item, Machine},

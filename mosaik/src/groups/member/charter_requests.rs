@@ -5,12 +5,13 @@ use std::{collections::VecDeque, sync::Mutex};
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
-    groups::{
-        api::error::CharterError, client::group_inner::RECOVERY,
-        proto::founding::charter::CharterId,
-    },
+    groups::{api::error::CharterError, proto::founding::charter::CharterId},
     rt::{self, lock},
 };
+
+/// Time limit for a recovery that an operator requested. Survivors that pause for a descendant
+/// charter resume sooner than this if none is founded.
+pub(crate) const RECOVERY: Duration = Duration::from_secs(30);
 
 /// Maximum number of queued requests.
 const MAX_WAITING: usize = 8;

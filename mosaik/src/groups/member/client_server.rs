@@ -9,23 +9,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica};
 use crate::{
     groups::{
-        api::{error::Refusal, status::GroupStatus},
+        api::error::Refusal,
         client::{
-            remote::message::{
-                Answer, Answered, End, GroupStatusUpdate, Hello, Unanswered, Welcome,
-            },
+            remote::message::{Answer, Answered, End, Hello, Unanswered, Welcome},
             route::LeaderRoute,
             session::ClientSession,
         },
         leader::{
-            proposer::{InFlight, MAX_ITEM, ReplyTo, SubmitError, SubmitResult, ask},
+            proposer::{InFlight, MAX_ITEM, ReplyTo, ask},
             request_server::{self, RequestHandler, Responder, Work},
+            result::{SubmitError, SubmitResult},
+            status_updates::StatusUpdates,
         },
         machine::{Item, ItemReply, QueryError},
         proto::log_id::LogId,
     },
     id::PeerId,
-    rt::{self, watch},
+    rt,
     tickets::NotAdmitted,
     transport::{CloseCode, Halves, Link, LinkError},
 };
@@ -84,9 +84,7 @@ impl Gateway {
 
     /// Subscribes to changes of the leader and the membership.
     pub(crate) fn standings(&self) -> StatusUpdates {
-        let status = self.local_member.shared().status().subscribe();
-        let last = standing(&status.borrow());
-        StatusUpdates { status, last }
+        StatusUpdates::new(self.local_member.shared().status().subscribe())
     }
 
     /// Runs `served` until it completes or the replica is stopped or replaced.
@@ -195,40 +193,6 @@ impl RequestHandler for Gateway {
     ) -> Work {
         let gateway = self.clone();
         Some(async move { ticket.respond(gateway.query(&query).await) }.boxed())
-    }
-}
-
-/// A stream of group status updates for a client.
-#[derive(Debug)]
-pub(crate) struct StatusUpdates {
-    status: watch::Receiver<GroupStatus>,
-    last: GroupStatusUpdate,
-}
-
-impl StatusUpdates {
-    pub(crate) fn last(&self) -> &GroupStatusUpdate {
-        &self.last
-    }
-
-    /// Waits for a status that differs from the last. Returns `None` once the sender is dropped.
-    pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
-        loop {
-            self.status.changed().await.ok()?;
-            let now = standing(&self.status.borrow_and_update());
-            if now != self.last {
-                self.last = now.clone();
-                return Some(now);
-            }
-        }
-    }
-}
-
-/// Omits the leader while this member is offline, because its clients cannot use that leader
-/// either.
-fn standing(status: &GroupStatus) -> GroupStatusUpdate {
-    GroupStatusUpdate {
-        leader: status.leader.filter(|_| status.online),
-        membership: status.membership.clone(),
     }
 }
 

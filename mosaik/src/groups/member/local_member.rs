@@ -15,7 +15,7 @@ use std::{
 
 use charters::Claimed;
 use ticket_admission::JoinRequest;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
 
 use super::{
@@ -27,7 +27,6 @@ use super::{
 use crate::{
     discovery::Entry,
     groups::{
-        admin::AdminPermits,
         api::{error::Refusal, options::ResolvedOptions},
         client::group_inner::GroupInner,
         leader::request_server,
@@ -54,6 +53,9 @@ use crate::{
     transport::{CloseCode, Connection, Halves, LinkError},
 };
 
+/// Maximum number of concurrent admin requests. Each may hold a frozen copy of the state for a long
+/// time.
+const MAX_ADMIN_REQUESTS: usize = 2;
 /// How long enough eligible members must be connected before a charter is proposed.
 const SETTLE: Duration = Duration::from_millis(500);
 /// How long to wait for answers before proposing, and for acceptances before pledging.
@@ -79,7 +81,7 @@ pub(crate) struct LocalMember {
     /// The running replica, which serves incoming streams.
     serving: watch::Sender<Option<Arc<Replica>>>,
     clients: Clients,
-    orders: AdminPermits,
+    admin_permits: Semaphore,
 }
 
 #[derive(Debug)]
@@ -222,7 +224,7 @@ impl LocalMember {
             news: Notify::new(),
             serving: watch::Sender::new(None),
             clients: Clients::default(),
-            orders: AdminPermits::default(),
+            admin_permits: Semaphore::new(MAX_ADMIN_REQUESTS),
         };
         local_member.begin(me, record, None);
         Arc::new(local_member)
@@ -304,8 +306,8 @@ impl LocalMember {
         &self.clients
     }
 
-    pub(crate) fn orders(&self) -> &AdminPermits {
-        &self.orders
+    pub(crate) fn admin_permits(&self) -> &Semaphore {
+        &self.admin_permits
     }
 
     /// Describes this member to a peer. `prove` computes the key proof for an incarnation.

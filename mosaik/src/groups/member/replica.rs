@@ -9,9 +9,10 @@ use crate::{
     groups::{
         leader::{
             clock::Clock,
-            proposer::{InFlight, Proposer, ReplyTo, SubmitError, SubmitResult, refused},
+            proposer::{InFlight, Proposer, ReplyTo, refused},
             reads::{ReadIndexResult, Reads},
             request_server::{RequestHandler, Responder, Work},
+            result::{SubmitError, SubmitResult},
             supported_commands::{Admitted, SupportedCommands},
         },
         machine::{

@@ -34,8 +34,11 @@ mod writer;
 
 pub(crate) use error::{Failure, ReadError, WriteError, is_full};
 pub(crate) use group::GroupLog;
+pub(crate) use handle::Storage;
 pub(crate) use record::{Kind, LogId, MAX_PAYLOAD, Record, Vote};
 pub(crate) use state::Op;
-pub(crate) use handle::Storage;
 #[cfg(test)]
-pub(crate) use {error::{OpenError, Refusal}, state::GroupState};
+pub(crate) use {
+    error::{OpenError, Refusal},
+    state::GroupState,
+};

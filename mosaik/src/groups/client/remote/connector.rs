@@ -1,15 +1,15 @@
 //! Keeps a client connected to a member.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tracing::{debug, info};
 
 use super::{
     member_selection::{Current, Decision, MemberSelection, ordered},
-    message::{Answered, End, GroupStatusUpdate, Hello, Version, Welcome},
+    message::{End, GroupStatusUpdate, Hello, Version, Welcome},
     pinned_charter::PinnedCharter,
+    via_member::{MemberRoute, ViaMember},
 };
 use crate::{
     groups::{
@@ -18,8 +18,6 @@ use crate::{
             status::{GroupStatus, Phase},
         },
         client::{group_inner::GroupInner, leader_client::LeaderClient},
-        leader::proposer::SubmitResult,
-        machine::{Item, applied_index::AppliedIndex},
         member::{
             client_server::{Gateway, MAX_GREETING},
             local_member::LocalMember,
@@ -49,57 +47,6 @@ pub(crate) struct Connector {
     pub(crate) tickets: RequiredTickets,
     pub(crate) version: Version,
     pub(crate) tasks: Tasks,
-}
-
-/// The route to the member that serves a client.
-pub(crate) struct ViaMember {
-    charter_id: CharterId,
-    member: MemberId,
-    route: MemberRoute,
-    progress: Arc<AppliedIndex>,
-}
-
-enum MemberRoute {
-    Local(Arc<Gateway>),
-    Peer(LeaderClient),
-}
-
-impl ViaMember {
-    pub(crate) fn charter_id(&self) -> CharterId {
-        self.charter_id
-    }
-
-    pub(crate) fn member(&self) -> MemberId {
-        self.member
-    }
-
-    /// Submits an item, and advances the client's applied index to the item's log index.
-    pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
-        let remote = self.clone();
-        async move {
-            let result = match &remote.route {
-                MemberRoute::Local(gateway) => gateway.submit(item).await,
-                MemberRoute::Peer(forwarding) => forwarding.submit(item).await,
-            };
-            if let Ok((at, _)) = &result {
-                remote.progress.advance(at.index);
-            }
-            result
-        }
-        .boxed()
-    }
-
-    /// Sends a query, and advances the client's applied index to the version of the answer.
-    pub(crate) async fn query(&self, query: Bytes) -> Answered {
-        let answered = match &self.route {
-            MemberRoute::Local(gateway) => gateway.query(&query).await,
-            MemberRoute::Peer(forwarding) => forwarding.query(query).await,
-        };
-        if let Ok(Ok(answer)) = &answered {
-            self.progress.advance(answer.version);
-        }
-        answered
-    }
 }
 
 /// The member that serves the client now.
@@ -572,14 +519,5 @@ async fn wait_until(until: Option<Instant>) {
     match until {
         Some(until) => rt::sleep_until(until).await,
         None => std::future::pending().await,
-    }
-}
-
-impl fmt::Debug for ViaMember {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Remote")
-            .field("epoch", &self.charter_id)
-            .field("member", &self.member)
-            .finish_non_exhaustive()
     }
 }

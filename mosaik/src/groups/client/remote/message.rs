@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     groups::{
         api::error::Refusal,
-        leader::proposer::SubmitError,
+        leader::result::SubmitError,
         machine::Program,
         proto::{
             founding::charter::{CharterId, Digest},

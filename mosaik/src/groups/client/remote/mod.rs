@@ -18,7 +18,9 @@ mod connector;
 mod member_selection;
 pub(crate) mod message;
 mod pinned_charter;
+mod via_member;
 
 pub(crate) use connected::{Connected, close};
-pub(crate) use connector::{Connector, ViaMember};
+pub(crate) use connector::Connector;
 pub(crate) use message::{Answer, Answered, End, GroupStatusUpdate, Unanswered, Version, proof};
+pub(crate) use via_member::ViaMember;

@@ -225,11 +225,7 @@ impl Driver {
         let (min, max) = (timing.election_min, timing.election_max);
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
             local_member: self.local_member.clone(),
-            peers: watch
-                .show
-                .iter()
-                .map(|member| member.peer)
-                .collect(),
+            peers: watch.show.iter().map(|member| member.peer).collect(),
             every: timing.heartbeat,
             // Match the time that a follower waits before it campaigns: the leader lease plus an
             // election timeout.

@@ -15,7 +15,7 @@ use super::run::{Driver, DriverExit};
 use crate::{
     groups::{
         api::{error::CharterError, status::OtherCharter},
-        leader::proposer::SubmitResult,
+        leader::result::SubmitResult,
         machine::Item,
         proto::founding::{
             charter::{Charter, CharterId},

@@ -11,16 +11,13 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use tracing::warn;
 
-use super::PeerTable;
 use crate::{
     discovery::{Catalog, Discovery},
     groups::api::error::Refusal,
     id::{GroupId, PeerId},
     rt::lock,
-    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets, sleep_until_recheck},
-    transport::CloseCode,
+    tickets::{Authorization, Denial, NotAdmitted, RequiredTickets},
 };
 
 /// The authorizations of the peer on one connection.
@@ -85,7 +82,7 @@ impl Admissions {
 
     /// Rechecks authorizations that have expired or whose catalog entry has changed. Returns the
     /// next expiry, or the denial if an authorization is lost.
-    fn review(&self, catalog: &Catalog) -> Result<Option<SystemTime>, Denial> {
+    pub(super) fn review(&self, catalog: &Catalog) -> Result<Option<SystemTime>, Denial> {
         let mut held = lock(&self.held);
         // If the peer is gone, its connection detects that.
         let entry = catalog.get(&self.peer);
@@ -109,44 +106,4 @@ impl From<Denial> for Refusal {
         let Denial { class, why, .. } = denial;
         Self::Ticket { class, why }
     }
-}
-
-/// Disconnects peers whose tickets expire, and admits peers whose tickets become valid. Runs until
-/// the network stops.
-pub(super) async fn run(peer_table: PeerTable) {
-    let mut catalogs = peer_table.catalogs();
-    loop {
-        let catalog = catalogs.borrow_and_update().clone();
-        let next = review(&peer_table, &catalog);
-        tokio::select! {
-            biased;
-            changed = catalogs.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-            () = peer_table.admitted() => {}
-            () = sleep_until_recheck(next) => {}
-        }
-    }
-}
-
-fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
-    let mut next = None;
-    for line in peer_table.peer_connections() {
-        match line.admissions.review(catalog) {
-            Ok(end) => next = next.into_iter().chain(end).min(),
-            Err(denial) => {
-                let peer = line.connection.peer();
-                warn!(peer = %peer.short(), %denial, "a peer is cut off");
-                let reason = denial.to_string();
-                line.connection.close(CloseCode::TicketExpired, &reason);
-            }
-        }
-    }
-    let applicants = peer_table.local_members();
-    let applicants = applicants
-        .iter()
-        .filter_map(|local_member| local_member.examine_all());
-    next.into_iter().chain(applicants).min()
 }

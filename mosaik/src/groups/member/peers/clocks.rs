@@ -16,7 +16,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Control, PeerTable};
+use super::Control;
 use crate::{
     groups::proto::clock::{Offset, Reading},
     id::PeerId,
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The probe interval. A jump of a peer's clock is detected within this time.
-const EVERY: Duration = Duration::from_secs(10);
+pub(super) const EVERY: Duration = Duration::from_secs(10);
 /// A peer that replies within this time is on the same site. Two such peers are at most twice as
 /// far apart.
 const NEAR: Duration = Duration::from_millis(20);
@@ -154,16 +154,6 @@ impl Clocks {
             Some(reading.ahead_of(mine, now.duration_since(at)))
         };
         peers.into_iter().map(offset).collect()
-    }
-}
-
-/// Probes all writers periodically until the network stops.
-pub(super) async fn run(peer_table: PeerTable) {
-    loop {
-        rt::sleep(EVERY).await;
-        for line in peer_table.writers() {
-            line.send(peer_table.clocks().ask(line.connection.peer()));
-        }
     }
 }
 

@@ -2,14 +2,7 @@
 //!
 //! These connections would otherwise stay open forever. Connections between members are kept.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use tracing::debug;
 
@@ -18,41 +11,6 @@ use crate::{id::PeerId, rt, transport::CloseCode};
 
 /// The interval between sweeps. A connection that is unused between two sweeps is closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Counts the uses of a connection by clients and operators. Clones share the counts.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Uses(Arc<Counts>);
-
-#[derive(Debug, Default)]
-struct Counts {
-    begun: AtomicU64,
-    active: AtomicUsize,
-}
-
-impl Uses {
-    /// Marks the connection as in use until the returned guard is dropped.
-    pub(super) fn begin(&self) -> Use {
-        self.0.begun.fetch_add(1, Ordering::AcqRel);
-        self.0.active.fetch_add(1, Ordering::AcqRel);
-        Use(self.0.clone())
-    }
-
-    /// Returns the total number of uses if the connection is idle now.
-    pub(super) fn idle(&self) -> Option<u64> {
-        let begun = self.0.begun.load(Ordering::Acquire);
-        (self.0.active.load(Ordering::Acquire) == 0).then_some(begun)
-    }
-}
-
-/// Keeps a connection open.
-#[derive(Debug)]
-pub(super) struct Use(Arc<Counts>);
-
-impl Drop for Use {
-    fn drop(&mut self) {
-        self.0.active.fetch_sub(1, Ordering::AcqRel);
-    }
-}
 
 /// Closes idle connections that this node dialed, until the network stops. Accepted connections are
 /// left to the dialer, which may still want them.

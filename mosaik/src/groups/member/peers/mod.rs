@@ -10,6 +10,7 @@
 
 mod admission;
 mod clocks;
+mod connection;
 mod dial;
 mod idle;
 pub(crate) mod message;
@@ -18,11 +19,13 @@ mod ping;
 mod presences;
 mod serve;
 mod table;
+mod ticket_expiry;
 
 pub(crate) use clocks::Clocks;
+pub(crate) use connection::PeerConnection;
 pub(crate) use dial::OpenError;
 pub(crate) use message::{
     Control, GroupHeader, Header, Kind, LastMembership, LeaveReason, Presence, Report, proof,
 };
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
-pub(crate) use table::{PeerConnection, PeerTable};
+pub(crate) use table::PeerTable;

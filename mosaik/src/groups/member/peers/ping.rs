@@ -1,18 +1,12 @@
 //! Waits until peers have received all control messages, before a stopping node closes its
 //! connections.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
 
-use futures::future::join_all;
-
-use super::{Control, PeerConnection, PeerTable};
-use crate::rt::{self, watch};
+use crate::rt::watch;
 
 /// The pings sent and acknowledged on one connection.
 #[derive(Clone, Debug, Default)]
@@ -31,38 +25,11 @@ impl PingTracker {
         });
     }
 
-    fn ask(&self) -> u64 {
+    pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.heard.subscribe()
+    }
+
+    pub(super) fn ask(&self) -> u64 {
         self.asked.fetch_add(1, Ordering::Relaxed) + 1
-    }
-}
-
-impl PeerTable {
-    /// Waits up to `limit` until every peer has received all earlier messages or has disconnected.
-    /// Messages arrive in order, so a ping reply confirms all earlier messages.
-    pub(crate) async fn flush(&self, limit: Duration) {
-        let peer_connections = self.peer_connections();
-        let flushed = rt::timeout(
-            limit,
-            join_all(peer_connections.iter().map(PeerConnection::flush)),
-        )
-        .await;
-        if flushed.is_err() {
-            tracing::debug!("timed out flushing control messages");
-        }
-    }
-}
-
-impl PeerConnection {
-    /// Waits until the peer has received all earlier messages or has disconnected.
-    pub(crate) async fn flush(&self) {
-        let question = self.pings.ask();
-        let mut heard = self.pings.heard.subscribe();
-        self.send(Control::Echo { question });
-        tokio::select! {
-            biased;
-            // `self` owns the sender, so this cannot fail.
-            Ok(_) = heard.wait_for(|heard| *heard >= question) => {}
-            _ = self.connection.closed() => {}
-        }
     }
 }

@@ -6,25 +6,24 @@ use std::{
     time::Duration,
 };
 
+use futures::future::join_all;
 use tokio::sync::{Notify, mpsc};
 use tracing::{debug, warn};
 
 use super::{
-    Control, Presence,
-    admission::{self, Admissions},
+    Control, PeerConnection, Presence,
+    admission::Admissions,
     clocks::{self, Clocks},
-    dial,
-    idle::{self, Use, Uses},
+    dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
-    ping::PingTracker,
     presences::Presences,
-    proof, serve,
+    serve, ticket_expiry,
 };
 use crate::{
     discovery::{Catalog, Discovery, GroupInfo},
-    groups::{client::remote, member::local_member::LocalMember},
+    groups::member::local_member::LocalMember,
     id::{GroupId, PeerId},
-    rt::{self, Instant, Tasks, lock, watch},
+    rt::{self, Tasks, lock, watch},
     transport::{CloseCode, Connection, LinkError, Pool},
 };
 
@@ -71,76 +70,6 @@ struct Link {
     presences: Presences,
 }
 
-/// A connection whose control stream is open. Clones share it.
-#[derive(Clone, Debug)]
-pub(crate) struct PeerConnection {
-    pub(crate) connection: Connection,
-    /// Keying material that only the two ends know.
-    session: [u8; 32],
-    control: mpsc::Sender<Control>,
-    clocks: Clocks,
-    /// When the last control message arrived.
-    heard: Arc<Mutex<Instant>>,
-    pub(super) pings: PingTracker,
-    /// The groups that the peer's tickets authorize.
-    pub(crate) admissions: Arc<Admissions>,
-    pub(super) uses: Uses,
-    /// Keeps the connection open, if this handle came from `in_use`.
-    in_use: Option<Arc<Use>>,
-}
-
-impl PeerConnection {
-    /// Distinguishes `connection` from other connections to the same peer.
-    pub(crate) fn is_on(&self, connection: &Connection) -> bool {
-        self.connection.stable_id() == connection.stable_id()
-    }
-
-    /// Returns a handle that prevents the connection from being closed as idle.
-    pub(super) fn in_use(mut self) -> Self {
-        self.in_use = Some(Arc::new(self.uses.begin()));
-        self
-    }
-
-    /// The shortest known round-trip time, which approximates the latency when neither side is
-    /// busy.
-    pub(crate) fn round_trip(&self) -> Option<Duration> {
-        let answered = self.clocks.round_trip(&self.connection.peer());
-        answered.into_iter().chain(self.connection.rtt()).min()
-    }
-
-    /// When the last control message arrived.
-    pub(crate) fn heard(&self) -> Instant {
-        *lock(&self.heard)
-    }
-
-    fn record_contact(&self) {
-        *lock(&self.heard) = rt::now();
-    }
-
-    /// Queues a control message. Closes the connection if the queue is full.
-    pub(crate) fn send(&self, message: Control) {
-        if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
-            debug!(peer = %self.connection.peer().short(), "control message queue is full");
-            let reason = "control messages were not taken";
-            self.connection.close(CloseCode::TooSlow, reason);
-        }
-    }
-
-    /// The proof that the peer must send to show that it knows `key`.
-    pub(crate) fn expected_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
-        proof(key, &self.session, !self.connection.dialed(), group, boot)
-    }
-
-    /// The proof with which one end of a client stream shows that it knows `key`.
-    pub(crate) fn proof_as(&self, key: &[u8; 32], end: remote::End, group: GroupId) -> [u8; 32] {
-        remote::proof(key, &self.session, end, group)
-    }
-
-    fn own_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
-        proof(key, &self.session, self.connection.dialed(), group, boot)
-    }
-}
-
 impl PeerTable {
     /// Starts serving `connections` and dialing the peers that share a group.
     pub(crate) fn start(
@@ -167,11 +96,35 @@ impl PeerTable {
         tasks.spawn(serve::run(peer_table.clone(), connections));
         tasks.spawn(dial::run(peer_table.clone()));
         tasks.spawn(node_heartbeat::run(peer_table.clone()));
-        tasks.spawn(clocks::run(peer_table.clone()));
-        tasks.spawn(admission::run(peer_table.clone()));
+        tasks.spawn(peer_table.clone().probe_clocks());
+        tasks.spawn(ticket_expiry::run(peer_table.clone()));
         tasks.spawn(idle::run(peer_table.clone()));
         tasks.spawn(peer_table.clone().announce_changes());
         peer_table
+    }
+
+    /// Probes the clocks of all writers periodically, until the network stops.
+    async fn probe_clocks(self) {
+        loop {
+            rt::sleep(clocks::EVERY).await;
+            for line in self.writers() {
+                line.send(self.clocks().ask(line.connection.peer()));
+            }
+        }
+    }
+
+    /// Waits up to `limit` until every peer has received all earlier messages or has disconnected.
+    /// Messages arrive in order, so a ping reply confirms all earlier messages.
+    pub(crate) async fn flush(&self, limit: Duration) {
+        let peer_connections = self.peer_connections();
+        let flushed = rt::timeout(
+            limit,
+            join_all(peer_connections.iter().map(PeerConnection::flush)),
+        )
+        .await;
+        if flushed.is_err() {
+            tracing::debug!("timed out flushing control messages");
+        }
     }
 
     pub(super) fn pool(&self) -> &Pool {
@@ -399,17 +352,13 @@ impl PeerTable {
         let inner = &self.inner;
         let (discovery, news) = (inner.discovery.clone(), inner.admissions.clone());
         let admissions = Admissions::new(connection.peer(), discovery, news);
-        let line = PeerConnection {
+        let line = PeerConnection::new(
             connection,
             session,
             control,
-            clocks: inner.clocks.clone(),
-            heard: Arc::new(Mutex::new(rt::now())),
-            pings: PingTracker::default(),
-            admissions: Arc::new(admissions),
-            uses: Uses::default(),
-            in_use: None,
-        };
+            inner.clocks.clone(),
+            admissions,
+        );
         let link = Link {
             line: line.clone(),
             presences: Presences::default(),

@@ -25,7 +25,12 @@ use std::{
 
 use ::redb::{Database, ReadableDatabase as _};
 
-use self::{backend::FileGate, mark::CommitMark, tables::{Format, key}, wal::Wal};
+use self::{
+    backend::FileGate,
+    mark::CommitMark,
+    tables::{Format, key},
+    wal::Wal,
+};
 use super::{
     engine::{Change, ChangeResult, LogEngine},
     error::{Failure, OpenError},

@@ -13,7 +13,7 @@ use super::{
     backend::{Backend, FileGate},
     mark::CommitMark,
     tables::{self, Contents, Format},
- wal::Wal,
+    wal::Wal,
 };
 use crate::{
     groups::storage::{engine::Change, error::OpenError},

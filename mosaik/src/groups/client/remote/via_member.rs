@@ -1,0 +1,78 @@
+//! The route of a node without a replica: a member forwards its commands and answers its queries.
+
+use std::{fmt, sync::Arc};
+
+use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+
+use super::message::Answered;
+use crate::{
+    groups::{
+        client::leader_client::LeaderClient,
+        leader::result::SubmitResult,
+        machine::{Item, applied_index::AppliedIndex},
+        member::client_server::Gateway,
+        proto::founding::charter::CharterId,
+    },
+    id::MemberId,
+};
+
+/// The route to the member that serves a client.
+pub(crate) struct ViaMember {
+    pub(super) charter_id: CharterId,
+    pub(super) member: MemberId,
+    pub(super) route: MemberRoute,
+    pub(super) progress: Arc<AppliedIndex>,
+}
+
+pub(super) enum MemberRoute {
+    Local(Arc<Gateway>),
+    Peer(LeaderClient),
+}
+
+impl ViaMember {
+    pub(crate) fn charter_id(&self) -> CharterId {
+        self.charter_id
+    }
+
+    pub(crate) fn member(&self) -> MemberId {
+        self.member
+    }
+
+    /// Submits an item, and advances the client's applied index to the item's log index.
+    pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
+        let remote = self.clone();
+        async move {
+            let result = match &remote.route {
+                MemberRoute::Local(gateway) => gateway.submit(item).await,
+                MemberRoute::Peer(forwarding) => forwarding.submit(item).await,
+            };
+            if let Ok((at, _)) = &result {
+                remote.progress.advance(at.index);
+            }
+            result
+        }
+        .boxed()
+    }
+
+    /// Sends a query, and advances the client's applied index to the version of the answer.
+    pub(crate) async fn query(&self, query: Bytes) -> Answered {
+        let answered = match &self.route {
+            MemberRoute::Local(gateway) => gateway.query(&query).await,
+            MemberRoute::Peer(forwarding) => forwarding.query(query).await,
+        };
+        if let Ok(Ok(answer)) = &answered {
+            self.progress.advance(answer.version);
+        }
+        answered
+    }
+}
+
+impl fmt::Debug for ViaMember {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ViaMember")
+            .field("charter_id", &self.charter_id)
+            .field("member", &self.member)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,158 @@
+//! A connection to one peer, shared by all groups.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::sync::mpsc;
+use tracing::debug;
+
+use super::{Control, admission::Admissions, clocks::Clocks, ping::PingTracker, proof};
+use crate::{
+    groups::client::remote,
+    id::GroupId,
+    rt::{self, Instant, lock},
+    transport::{CloseCode, Connection},
+};
+
+/// A connection whose control stream is open. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerConnection {
+    pub(crate) connection: Connection,
+    /// Keying material that only the two ends know.
+    session: [u8; 32],
+    control: mpsc::Sender<Control>,
+    clocks: Clocks,
+    /// When the last control message arrived.
+    heard: Arc<Mutex<Instant>>,
+    pub(super) pings: PingTracker,
+    /// The groups that the peer's tickets authorize.
+    pub(crate) admissions: Arc<Admissions>,
+    pub(super) uses: Uses,
+    /// Keeps the connection open, if this handle came from `in_use`.
+    in_use: Option<Arc<Use>>,
+}
+
+impl PeerConnection {
+    pub(super) fn new(
+        connection: Connection,
+        session: [u8; 32],
+        control: mpsc::Sender<Control>,
+        clocks: Clocks,
+        admissions: Admissions,
+    ) -> Self {
+        Self {
+            connection,
+            session,
+            control,
+            clocks,
+            heard: Arc::new(Mutex::new(rt::now())),
+            pings: PingTracker::default(),
+            admissions: Arc::new(admissions),
+            uses: Uses::default(),
+            in_use: None,
+        }
+    }
+
+    /// Distinguishes `connection` from other connections to the same peer.
+    pub(crate) fn is_on(&self, connection: &Connection) -> bool {
+        self.connection.stable_id() == connection.stable_id()
+    }
+
+    /// Returns a handle that prevents the connection from being closed as idle.
+    pub(super) fn in_use(mut self) -> Self {
+        self.in_use = Some(Arc::new(self.uses.begin()));
+        self
+    }
+
+    /// The shortest known round-trip time, which approximates the latency when neither side is
+    /// busy.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        let answered = self.clocks.round_trip(&self.connection.peer());
+        answered.into_iter().chain(self.connection.rtt()).min()
+    }
+
+    /// When the last control message arrived.
+    pub(crate) fn heard(&self) -> Instant {
+        *lock(&self.heard)
+    }
+
+    pub(super) fn record_contact(&self) {
+        *lock(&self.heard) = rt::now();
+    }
+
+    /// Queues a control message. Closes the connection if the queue is full.
+    pub(crate) fn send(&self, message: Control) {
+        if let Err(mpsc::error::TrySendError::Full(_)) = self.control.try_send(message) {
+            debug!(peer = %self.connection.peer().short(), "control message queue is full");
+            let reason = "control messages were not taken";
+            self.connection.close(CloseCode::TooSlow, reason);
+        }
+    }
+
+    /// The proof that the peer must send to show that it knows `key`.
+    pub(crate) fn expected_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
+        proof(key, &self.session, !self.connection.dialed(), group, boot)
+    }
+
+    /// The proof with which one end of a client stream shows that it knows `key`.
+    pub(crate) fn proof_as(&self, key: &[u8; 32], end: remote::End, group: GroupId) -> [u8; 32] {
+        remote::proof(key, &self.session, end, group)
+    }
+
+    pub(super) fn own_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {
+        proof(key, &self.session, self.connection.dialed(), group, boot)
+    }
+
+    /// Waits until the peer has received all earlier messages or has disconnected.
+    pub(crate) async fn flush(&self) {
+        let question = self.pings.ask();
+        let mut heard = self.pings.subscribe();
+        self.send(Control::Echo { question });
+        tokio::select! {
+            biased;
+            // `self` owns the sender, so this cannot fail.
+            Ok(_) = heard.wait_for(|heard| *heard >= question) => {}
+            _ = self.connection.closed() => {}
+        }
+    }
+}
+
+/// Counts the uses of a connection by clients and operators. Clones share the counts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Uses(Arc<Counts>);
+
+#[derive(Debug, Default)]
+struct Counts {
+    begun: AtomicU64,
+    active: AtomicUsize,
+}
+
+impl Uses {
+    /// Marks the connection as in use until the returned guard is dropped.
+    pub(super) fn begin(&self) -> Use {
+        self.0.begun.fetch_add(1, Ordering::AcqRel);
+        self.0.active.fetch_add(1, Ordering::AcqRel);
+        Use(self.0.clone())
+    }
+
+    /// Returns the total number of uses if the connection is idle now.
+    pub(super) fn idle(&self) -> Option<u64> {
+        let begun = self.0.begun.load(Ordering::Acquire);
+        (self.0.active.load(Ordering::Acquire) == 0).then_some(begun)
+    }
+}
+
+/// Keeps a connection open.
+#[derive(Debug)]
+pub(super) struct Use(Arc<Counts>);
+
+impl Drop for Use {
+    fn drop(&mut self) {
+        self.0.active.fetch_sub(1, Ordering::AcqRel);
+    }
+}

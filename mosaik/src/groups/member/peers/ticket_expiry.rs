@@ -1,0 +1,48 @@
+//! Rechecks the tickets of peers when a ticket expires or the catalog changes.
+
+use std::time::SystemTime;
+
+use tracing::warn;
+
+use super::PeerTable;
+use crate::{discovery::Catalog, tickets::sleep_until_recheck, transport::CloseCode};
+
+/// Disconnects peers whose tickets expire, and admits peers whose tickets become valid. Runs until
+/// the network stops.
+pub(super) async fn run(peer_table: PeerTable) {
+    let mut catalogs = peer_table.catalogs();
+    loop {
+        let catalog = catalogs.borrow_and_update().clone();
+        let next = review(&peer_table, &catalog);
+        tokio::select! {
+            biased;
+            changed = catalogs.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = peer_table.admitted() => {}
+            () = sleep_until_recheck(next) => {}
+        }
+    }
+}
+
+fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
+    let mut next = None;
+    for line in peer_table.peer_connections() {
+        match line.admissions.review(catalog) {
+            Ok(end) => next = next.into_iter().chain(end).min(),
+            Err(denial) => {
+                let peer = line.connection.peer();
+                warn!(peer = %peer.short(), %denial, "a peer is cut off");
+                let reason = denial.to_string();
+                line.connection.close(CloseCode::TicketExpired, &reason);
+            }
+        }
+    }
+    let applicants = peer_table.local_members();
+    let applicants = applicants
+        .iter()
+        .filter_map(|local_member| local_member.examine_all());
+    next.into_iter().chain(applicants).min()
+}
