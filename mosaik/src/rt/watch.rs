@@ -211,11 +211,13 @@ async fn changed<T>(shared: &Shared<T>, seen: &mut u64) -> Result<(), Closed> {
         let changed = shared.changed.notified();
         tokio::pin!(changed);
         changed.as_mut().enable();
+        // Read before the version: the last sender may send a value just before it is dropped.
+        let is_closed = shared.senders.load(Ordering::Acquire) == 0;
         let version = shared.read().version;
         if std::mem::replace(seen, version) != version {
             return Ok(());
         }
-        if shared.senders.load(Ordering::Acquire) == 0 {
+        if is_closed {
             return Err(Closed);
         }
         changed.await;
