@@ -129,7 +129,8 @@ enum State {
     /// This member is quiesced together with the members in `with`.
     Quiesced {
         point: QuiescePoint,
-        since: u64,
+        /// When the leader wakes the group. A follower has no deadline.
+        until: Option<u64>,
         leader: MemberId,
         with: BTreeSet<MemberId>,
     },
@@ -174,7 +175,7 @@ impl Quiesce {
         match &self.state {
             State::Awake(quiet) => quiet.map(|(since, ..)| after(since, self.timing.after)),
             State::Asking { since, .. } => Some(after(*since, self.timing.patience)),
-            State::Quiesced { since, .. } => Some(after(*since, LONGEST)),
+            State::Quiesced { until, .. } => *until,
             State::Waking { until } => Some(*until),
         }
     }
@@ -252,7 +253,7 @@ impl Quiesce {
             }
             State::Quiesced {
                 point,
-                since,
+                until,
                 leader,
                 with,
             } => {
@@ -264,7 +265,9 @@ impl Quiesce {
                     let with = std::mem::take(with);
                     self.wake(with.into_iter().filter(|_| leads), out);
                     self.run(out);
-                } else if leads && (*with != facts.others || now >= after(*since, LONGEST)) {
+                } else if leads
+                    && (*with != facts.others || until.is_some_and(|until| now >= until))
+                {
                     self.unquiesce(now, facts, true, out);
                 }
             }
@@ -324,7 +327,7 @@ impl Quiesce {
         out.push(Output::Pause);
         self.state = State::Quiesced {
             point,
-            since: now,
+            until: facts.leads().then(|| after(now, LONGEST)),
             leader: facts.leader.unwrap_or(facts.me),
             with,
         };

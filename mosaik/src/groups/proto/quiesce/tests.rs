@@ -302,6 +302,16 @@ fn quiescence_ends_after_time_limit() {
     assert_eq!(group.running(), [true; 3]);
 }
 
+/// The driver would spin on a deadline that the follower does not act on.
+#[test]
+fn quiesced_follower_has_no_deadline() {
+    let mut group = Group::new(3);
+    group.idle();
+    assert_eq!(group.quiesced(), [true; 3]);
+    assert!(group.of(1).quiesce.deadline().is_some());
+    assert_eq!(group.of(2).quiesce.deadline(), None);
+}
+
 #[test]
 fn stale_confirmation_is_ignored() {
     let mut group = Group::new(3);
