@@ -22,8 +22,9 @@ use proc_macro::TokenStream;
 /// let mut prices = Price::consumer(&network);
 /// ```
 ///
-/// The attribute stands above the derives. It adds `Clone`, `Serialize` and `Deserialize` unless it
-/// finds them below itself, and declares the type to the binary: `mosaik::declarations()` lists it.
+/// Place the attribute above the derives. The attribute derives `Clone`, `Serialize` and
+/// `Deserialize` unless they are already derived below it. The type is registered in the binary, so
+/// `mosaik::declarations()` lists it.
 ///
 /// # Options
 ///
@@ -32,28 +33,31 @@ use proc_macro::TokenStream;
 /// | `name = "…"` | `<crate name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
 /// | `capacity = N` | 16384 | datums buffered for the slowest consumer, at least 1 |
 /// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one datum always fits |
-/// | `lag = block` | `block` | what happens when that is full: `send` waits |
-/// | `stall = "…"` | `"5s"` | how long a consumer may take nothing while others wait for it; a number with `ms`, `s`, `m` or `h` |
-/// | `max_consumers = N` | 4096 | most consumers that a producer serves at once, at least 1 |
-/// | `online_when = N` | 1 | consumers needed before a producer is online; with 0 it is so at once |
-/// | `ticket = …` | none | what checks a ticket that producers and consumers have to carry, each for the other: a `mosaik::tickets::TicketValidator`; may be repeated, all have to be carried |
-/// | `schema = "…"` | traced | a version that stands for the type's schema, where it cannot be traced |
+/// | `lag = block` | `block` | the policy for a full buffer: `send` waits |
+/// | `stall = "…"` | `"5s"` | how long a consumer may make no progress while other consumers wait for it; a number with `ms`, `s`, `m` or `h` |
+/// | `max_consumers = N` | 4096 | maximum number of consumers that a producer serves at once, at least 1 |
+/// | `online_when = N` | 1 | consumers needed before a producer is online; 0 means online immediately |
+/// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that producers and consumers require of each other; if repeated, all tickets are required |
+/// | `schema = "…"` | traced | a version that identifies the type's schema, if the schema cannot be traced |
 /// | `derive(none)` | | adds no derives |
-/// | `derive(skip(Clone, …))` | | adds all but these of `Clone`, `Serialize`, `Deserialize` |
-/// | `crate = path` | `::mosaik` | where the runtime crate is found |
+/// | `derive(skip(Clone, …))` | | omits the listed derives out of `Clone`, `Serialize`, `Deserialize` |
+/// | `crate = path` | `::mosaik` | the path of the runtime crate |
 ///
 /// # Generic types
 ///
-/// A type may have type and const parameters and a `where` clause, but no lifetimes. Each instance is
-/// a topic of its own, named after its arguments: `Wrap<u64>` of the crate `app` is `app/Wrap<u64>`,
-/// or `wrapped<u64>` with `name = "wrapped"`. Peers agree on the name when they spell the paths of the
-/// arguments alike. An instance is a topic where it implements `Serialize`, `DeserializeOwned`, `Send`
-/// and `Sync`, which the added derives give it if its arguments do. It is declared on its first use.
+/// A type may have type and const parameters and a `where` clause, but no lifetimes. Each
+/// instantiation is a separate topic, named after its arguments. For example, `Wrap<u64>` in the
+/// crate `app` is `app/Wrap<u64>`, or `wrapped<u64>` with `name = "wrapped"`. Peers agree on the
+/// name if the arguments have the same paths.
+///
+/// An instantiation must implement `Serialize`, `DeserializeOwned`, `Send` and `Sync`. With the
+/// added derives, it does so if its arguments do. Each instantiation is declared on first use.
 ///
 /// # What cannot be sent
 ///
-/// Data travel as [postcard], which has no field names. The serde attributes that need those, such as
-/// `skip_serializing_if`, `untagged`, `tag`, `content` and `flatten`, are errors.
+/// Datums are encoded with [postcard], which has no field names. Serde attributes that need field
+/// names are compile errors, such as `skip_serializing_if`, `untagged`, `tag`, `content` and
+/// `flatten`.
 ///
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
@@ -61,8 +65,9 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
     stream::stream(args.into(), item.into()).into()
 }
 
-/// Declares a group: members that agree on one state. It stands on the state, and on the `impl` block with its
-/// commands and queries.
+/// Declares a group: a set of members that replicate one state.
+///
+/// Place the attribute on the state type and on the `impl` block with its commands and queries.
 ///
 /// ```ignore
 /// /// Accounts.
@@ -96,57 +101,69 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// # On the state
 ///
-/// It stands above the derives of a struct or an enum, adds `Clone`, `Serialize` and `Deserialize` unless it finds
-/// them below itself, and declares the group to the binary: `mosaik::declarations()` lists it. The state begins as
-/// its `Default`, and is cloned for each snapshot, while no command is applied.
+/// Place the attribute above the derives of a struct or an enum. The attribute derives `Clone`,
+/// `Serialize` and `Deserialize` unless they are already derived below it. The group is registered
+/// in the binary, so `mosaik::declarations()` lists it.
+///
+/// The initial state is the `Default` value. The state is cloned for each snapshot, and no command
+/// is applied during the clone.
 ///
 /// | option | default | meaning |
 /// |---|---|---|
 /// | `name = "…"` | `<crate name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
 /// | `founders = N` | the network's, which is 1 | members that found the group together, 1 to 9; 1 is *development mode* |
-/// | `voters = N` | 5 | voters to aim at: odd, up to 9 |
+/// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |
-/// | `evict_after = "…"` | `"30s"` | silence after which a voter may be replaced |
-/// | `recover = after("…")` | never | how long the quorum has to be lost before the rest found the group anew |
+/// | `evict_after = "…"` | `"30s"` | how long a voter must be silent before it may be replaced |
+/// | `recover = after("…")` | never | how long the quorum must be lost before the remaining members found the group again |
 /// | `command_timeout = "…"` | `"10s"` | how long a command or query waits for its answer |
-/// | `heartbeat = "…"` | measured | how often an idle leader shows that it is there |
-/// | `election_timeout = ("…", "…")` | measured | between which times a follower that misses its leader stands |
-/// | `quiesce_after = "…"` | `"5s"` | how long nothing has to happen before the group rests |
-/// | `leader = prefer` | | whether this member likes to lead: `prefer` or `avoid` |
-/// | `key = …` | none | a secret that members prove to know: anything that converts into a `String` |
-/// | `ticket = …` | none | what checks a ticket that members and clients have to carry: a `mosaik::tickets::TicketValidator`; may be repeated, all have to be carried |
-/// | `schema = "…"` | traced | a version that stands for the schema of the state, and of arguments and results that cannot be traced |
-/// | `derive(none)`, `derive(skip(Clone, …))` | | adds no derives, or not these |
-/// | `crate = path` | `::mosaik` | where the runtime crate is found; to be given on the `impl` block too |
+/// | `heartbeat = "…"` | measured | the heartbeat interval of an idle leader |
+/// | `election_timeout = ("…", "…")` | measured | minimum and maximum time without a leader before a follower campaigns |
+/// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
+/// | `leader = prefer` | | this member's leadership preference: `prefer` or `avoid` |
+/// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
+/// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
+/// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |
+/// | `derive(none)`, `derive(skip(Clone, …))` | | omits all derives, or the listed ones |
+/// | `crate = path` | `::mosaik` | the path of the runtime crate; must be given on the `impl` block too |
 ///
-/// Durations are a number with `ms`, `s`, `m` or `h`. `mosaik::groups::Options` says more of each.
+/// A duration is a number with `ms`, `s`, `m` or `h`. See `mosaik::groups::Options` for details.
 ///
-/// A `HashMap` or `HashSet` has another order on each replica, so it is an error in a field, and in an argument of a
-/// command, that is not marked with `#[nondeterministic_ok]`, and in what a command returns.
+/// A `HashMap` or `HashSet` iterates in a different order on each replica. In a field or a command
+/// argument, these types are errors unless marked with `#[nondeterministic_ok]`. In a command's
+/// return type, they are always errors.
 ///
 /// # On the `impl` block
 ///
-/// A `#[command]` takes `&mut self`, then `&Ctx` if it wants to, then what it owns. Every replica applies it, so it
-/// must depend on nothing else: no clock, no randomness, no file. A `#[query]` takes `&self`, then what it owns or
-/// borrows as a plain `&T`. Either has up to 12 arguments, and returns something that it owns. All of these types
-/// implement `Serialize`, `DeserializeOwned` and `Send`, and travel as [postcard]. The context is known by how it is
-/// written, so it has to be called `Ctx`. Other methods stay what they are.
+/// A `#[command]` takes `&mut self`, an optional `&Ctx`, and then owned arguments. Every replica
+/// applies the command, so it must depend on nothing else: no clock, no randomness, no file. The
+/// context is recognized by name, so its type must be written as `Ctx`.
 ///
-/// Members know commands and queries by their names, whatever their order.
+/// A `#[query]` takes `&self`, and then arguments that are owned or a plain `&T`.
 ///
-/// A state has one such block, which names it as it is called, not by an alias; the types below have to be in scope
-/// under the same path as the state.
+/// Commands and queries take up to 12 arguments and return an owned value. All of these types must
+/// implement `Serialize`, `DeserializeOwned` and `Send`, and are encoded with [postcard]. Other
+/// methods are left unchanged.
+///
+/// Members identify commands and queries by name, so their order does not matter.
+///
+/// A state has one such block, which must use the state's real name, not an alias. The generated
+/// types below must be in scope under the same path as the state.
 ///
 /// # What it makes
 ///
 /// For a state called `Bank`:
-/// - `Bank::join` takes part as a writer, `Bank::observe` follows and never votes; `Bank::group_builder` has options.
+/// - `Bank::join` joins as a writer. `Bank::observe` joins as an observer, which never votes.
+///   `Bank::group_builder` sets options.
 /// - `BankGroup`, the handle, has an async method for each command and query, which returns a
-///   `Result<_, GroupError>`; for each command with arguments one called `…_many`; and all that `mosaik::Group` has.
-/// - `BankLocal`, from `local()`, answers queries from the state of this node, at once.
-/// - `BankBatch`, from `batch()`, gathers up to 12 commands for one log entry, and is awaited.
+///   `Result<_, GroupError>`. Each command with arguments also gets a `…_many` method. All methods
+///   of `mosaik::Group` are available too.
+/// - `BankLocal`, returned by `local()`, answers queries immediately from this node's state.
+/// - `BankBatch`, returned by `batch()`, collects up to 12 commands for one log entry. Await the
+///   batch to send it.
 ///
-/// A command or query cannot be called like a method that all handles have, nor like the `…_many` of another.
+/// A command or query cannot share its name with a method that all handles have, or with another
+/// command's `…_many` method.
 ///
 /// [postcard]: https://postcard.jamesmunns.com
 #[proc_macro_attribute]
@@ -181,34 +198,41 @@ pub fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 ///     .await?;
 /// ```
 ///
-/// It stands on a struct whose fields are collections from `mosaik::collections`, and declares it to the binary:
-/// `mosaik::declarations()` lists it. The struct itself is never made: it says what the store consists of.
+/// Place the attribute on a struct whose fields are collections from `mosaik::collections`. The
+/// store is registered in the binary, so `mosaik::declarations()` lists it. The struct only
+/// describes the store's layout and is never instantiated.
 ///
-/// Members know the fields by their names, and compare their types: all declare the same fields, in one order.
+/// Members identify fields by name and compare their types. All members must declare the same
+/// fields in the same order.
 ///
 /// # Options
 ///
-/// They are those of [`group`](macro@group) on a state, but for `derive`, and mean the same.
+/// The options are the same as for [`group`](macro@group) on a state, except that there is no
+/// `derive`.
 ///
 /// # What it makes
 ///
 /// For a struct called `Exchange`:
-/// - `Exchange::writer` takes part as a writer, and votes if chosen; `Exchange::reader` follows, and never votes;
-///   `Exchange::builder` has options.
-/// - `ExchangeWriter` has a field for each of the struct's, of its name, visibility and documentation: a handle that reads
-///   and writes the collection. Its `transaction` reads and writes several of them at once. It dereferences to the reader.
-/// - `ExchangeReader` has such fields that only read. Its `view` is an `ExchangeView`: all collections as they were at one
-///   moment. It dereferences to `mosaik::collections::Store`, which has what all stores have.
-/// - `ExchangeTransaction`, which `transaction` calls its closure with.
+/// - `Exchange::writer` joins as a writer, which may be chosen as a voter. `Exchange::reader` joins
+///   as an observer, which never votes. `Exchange::builder` sets options.
+/// - `ExchangeWriter` mirrors the struct's fields, with the same names, visibility and
+///   documentation. Each field is a handle that reads and writes one collection. The `transaction`
+///   method reads and writes several collections atomically. The writer dereferences to the reader.
+/// - `ExchangeReader` has the same fields, but read-only. Its `view` method returns an
+///   `ExchangeView`, a consistent view of all collections. The reader dereferences to
+///   `mosaik::collections::Store`, which has the methods common to all stores.
+/// - `ExchangeTransaction` is the argument of the closure passed to `transaction`.
 ///
-/// For a struct of one field without a name, such as `struct Prices(Map<String, u64>);`, it makes no types: the writer and
-/// the reader are those of the collection, as if its name and options were given to `Map::builder`.
+/// For a newtype such as `struct Prices(Map<String, u64>);`, no types are generated. The store uses
+/// the collection's own writer and reader, as if the name and options were passed to
+/// `Map::builder`.
 ///
 /// # Generic types
 ///
-/// A struct may have type and const parameters and a `where` clause, but no lifetimes. Each instance is a store of its own,
-/// named after its arguments, as with [`stream`](macro@stream). The fields need to be collections for the arguments that it
-/// is used with; the struct need not say so.
+/// A struct may have type and const parameters and a `where` clause, but no lifetimes. Each
+/// instantiation is a separate store, named after its arguments, as with [`stream`](macro@stream).
+/// The fields must be valid collections for the arguments in use, but the struct need not declare
+/// these bounds.
 #[proc_macro_attribute]
 pub fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     replicated::replicated(args.into(), item.into()).into()

@@ -1,4 +1,4 @@
-//! The one place that knows where expansions find the runtime.
+//! The paths through which generated code refers to the runtime crate.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -13,7 +13,6 @@ impl Runtime {
         Self(Some(path))
     }
 
-    /// The crate itself.
     pub(crate) fn root(&self) -> TokenStream {
         match &self.0 {
             Some(path) => quote!(#path),
@@ -21,7 +20,7 @@ impl Runtime {
         }
     }
 
-    /// What expansions call.
+    /// The module with the support functions that generated code calls.
     pub(crate) fn private(&self) -> TokenStream {
         let root = self.root();
         quote!(#root::__private)

@@ -1,4 +1,4 @@
-//! The options in an attribute's parentheses: parsed one by one, each error at its token.
+//! Parses an attribute's options one by one and reports each error at its token.
 
 use proc_macro2::{TokenStream, TokenTree};
 use syn::{
@@ -7,18 +7,17 @@ use syn::{
     parse::{ParseStream, Parser},
 };
 
-/// The names of options.
+/// The option names that an attribute recognizes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Names<'a> {
-    /// All there are.
     pub(crate) valid: &'a [&'a str],
-    /// Those of them that may be given several times.
+    /// Valid options that may be given more than once.
     pub(crate) repeated: &'a [&'a str],
-    /// Those of a later version.
+    /// Options reserved for a later version.
     pub(crate) later: &'a [&'a str],
 }
 
-/// Parses options, as far as they make sense. `set` takes the value of one.
+/// Parses the options and returns all errors. Calls `set` to parse the value of each option.
 pub(crate) fn parse(
     args: TokenStream,
     names: Names<'_>,
@@ -66,7 +65,7 @@ pub(crate) fn parse(
     errors
 }
 
-/// What stands behind the `=` of an option. Without one, the error is at the option.
+/// Returns the tokens after an option's `=`. If the `=` is missing, the error points at the option.
 pub(crate) fn value<'a>(meta: &ParseNestedMeta<'a>) -> syn::Result<ParseStream<'a>> {
     if meta.input.peek(Token![=]) && !meta.input.peek(Token![==]) {
         meta.value()
@@ -75,7 +74,7 @@ pub(crate) fn value<'a>(meta: &ParseNestedMeta<'a>) -> syn::Result<ParseStream<'
     }
 }
 
-/// Goes on to the next option, so that one mistake hides no other.
+/// Skips to the next option, so that one error does not hide later errors.
 fn skip_value(meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
     let input = meta.input;
     if input.peek(Token![=]) && input.peek2(Token![|]) {

@@ -1,4 +1,4 @@
-//! What declarations of all kinds say: a name, and where the schema comes from.
+//! The parts that all declarations share: the name and the schema source.
 
 use proc_macro2::TokenStream;
 use quote::quote;

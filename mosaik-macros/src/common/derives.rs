@@ -1,4 +1,4 @@
-//! The derives that an item needs: those that stand below the attribute, and those that it adds.
+//! Detects the derives written below the attribute and adds the missing ones.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -7,7 +7,7 @@ use syn::{Attribute, Meta, Path, Token, meta::ParseNestedMeta, punctuated::Punct
 use super::item::Declared;
 use crate::path::Runtime;
 
-/// Which of the traits that an item needs are derived.
+/// A subset of the traits that a declared item needs.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Derives {
     pub(crate) clone: bool,
@@ -16,7 +16,7 @@ pub(crate) struct Derives {
 }
 
 impl Derives {
-    /// Notes what a `derive` attribute derives; any other is of no interest.
+    /// Records the traits listed in a `derive` attribute. Ignores other attributes.
     pub(crate) fn see(&mut self, attribute: &Attribute) {
         if !attribute.path().is_ident("derive") {
             return;
@@ -36,7 +36,7 @@ impl Derives {
     }
 }
 
-/// `derive(none)` or `derive(skip(Clone, …))`.
+/// Parses `derive(none)` or `derive(skip(Clone, …))` and returns the derives to skip.
 pub(crate) fn option(meta: &ParseNestedMeta<'_>) -> syn::Result<Derives> {
     let mut skip = Derives::default();
     if !meta.input.peek(token::Paren) {
@@ -72,7 +72,7 @@ pub(crate) fn option(meta: &ParseNestedMeta<'_>) -> syn::Result<Derives> {
     Ok(skip)
 }
 
-/// The derives that the item lacks, to stand above it, but for those in `skip`.
+/// Generates attributes for the derives that the item lacks and that are not in `skip`.
 pub(crate) fn missing(declared: &Declared, skip: Derives, runtime: &Runtime) -> TokenStream {
     let has = declared.derives;
     let serde = runtime.serde();

@@ -1,4 +1,4 @@
-//! The annotated item: a struct or an enum, and the derives that stand below the attribute.
+//! The annotated struct or enum, and the derives written below the attribute.
 
 use proc_macro2::{Span, TokenStream};
 use quote::ToTokens;
@@ -12,11 +12,11 @@ pub(crate) struct Declared {
     pub(crate) item: Item,
     pub(crate) ident: Ident,
     pub(crate) generics: Generics,
-    /// The traits that the item derives by itself.
+    /// The traits that the user already derives.
     pub(crate) derives: Derives,
 }
 
-/// Reads the item; `complaint` is what an item of another kind gets.
+/// Parses the item. If it is not a struct or an enum, fails with the message `complaint`.
 pub(crate) fn parse(tokens: TokenStream, complaint: &str) -> syn::Result<Declared> {
     let item: Item = syn::parse2(tokens)?;
     let (ident, generics) = match &item {
@@ -38,7 +38,7 @@ pub(crate) fn parse(tokens: TokenStream, complaint: &str) -> syn::Result<Declare
     Ok(declared)
 }
 
-/// The token that names what kind of item this is.
+/// Returns the item's keyword, for use as an error span.
 fn subject(item: &Item) -> TokenStream {
     match item {
         Item::Union(item) => item.union_token.to_token_stream(),
@@ -51,12 +51,12 @@ fn subject(item: &Item) -> TokenStream {
     }
 }
 
-/// The name of a type that is made for an item.
+/// Returns the name of a type that is generated for `item`.
 pub(crate) fn beside(item: &Ident, suffix: &str) -> Ident {
     Ident::new(&format!("{}{suffix}", item.unraw()), item.span())
 }
 
-/// A variable that clashes with nothing of the user's.
+/// Returns a hygienic variable name that cannot clash with the user's names.
 pub(crate) fn variable(name: &str) -> Ident {
     Ident::new(name, Span::mixed_site())
 }
@@ -78,19 +78,18 @@ impl Declared {
         }
     }
 
-    /// Whether each of its instances is declared on its own.
+    /// Each instantiation of a generic item is declared separately.
     pub(crate) fn is_generic(&self) -> bool {
         !self.generics.params.is_empty()
     }
 
-    /// An error at each lifetime, which nothing that is declared can have.
+    /// Returns an error for each lifetime parameter, because declared types cannot borrow.
     pub(crate) fn lifetimes(&self, complaint: &str) -> Vec<syn::Error> {
         let lifetimes = self.generics.lifetimes();
         let errors = lifetimes.map(|each| syn::Error::new_spanned(&each.lifetime, complaint));
         errors.collect()
     }
 
-    /// Every field.
     pub(crate) fn fields(&self) -> Vec<&Field> {
         match &self.item {
             Item::Struct(item) => item.fields.iter().collect(),
@@ -102,13 +101,12 @@ impl Declared {
         }
     }
 
-    /// The attributes of every field.
     pub(crate) fn field_attributes(&self) -> Vec<&Attribute> {
         let fields = self.fields().into_iter();
         fields.flat_map(|field| &field.attrs).collect()
     }
 
-    /// Takes attributes off the fields, which the compiler would not know.
+    /// Removes the field attributes that the compiler would not recognize.
     pub(crate) fn strip(&mut self, is_unknown: impl Fn(&Attribute) -> bool) {
         let strip = |fields: &mut Fields| {
             for field in fields {
@@ -125,7 +123,6 @@ impl Declared {
         }
     }
 
-    /// The attributes of every variant.
     pub(crate) fn variant_attributes(&self) -> Vec<&Attribute> {
         match &self.item {
             Item::Enum(item) => item.variants.iter().flat_map(|v| &v.attrs).collect(),

@@ -1,11 +1,11 @@
-//! The values that options may have.
+//! Validates the literal values of options.
 
 use syn::{LitInt, LitStr};
 
-/// Longest name, in bytes.
+/// Maximum length of a name, in bytes.
 const MAX_NAME: usize = 256;
 
-/// A name that goes over the wire.
+/// Validates a name that is sent over the wire.
 pub(crate) fn name(literal: LitStr) -> syn::Result<LitStr> {
     let name = literal.value();
     let complaint = if name.is_empty() {
@@ -22,7 +22,7 @@ pub(crate) fn name(literal: LitStr) -> syn::Result<LitStr> {
     Err(syn::Error::new(literal.span(), complaint))
 }
 
-/// A number of at least `least`.
+/// Parses a number between `least` and `u32::MAX`.
 pub(crate) fn count(literal: &LitInt, least: u64) -> syn::Result<u64> {
     let count = literal
         .base10_parse::<u32>()
@@ -36,7 +36,7 @@ pub(crate) fn count(literal: &LitInt, least: u64) -> syn::Result<u64> {
     Ok(count.into())
 }
 
-/// A duration like `"5s"`, in milliseconds.
+/// Parses a duration such as `"5s"` into milliseconds.
 pub(crate) fn duration(literal: &LitStr) -> syn::Result<u64> {
     let text = literal.value();
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());

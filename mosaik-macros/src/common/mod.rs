@@ -1,4 +1,4 @@
-//! What the attributes have in common.
+//! Code shared by all attribute macros.
 
 pub(crate) mod arguments;
 pub(crate) mod declaration;

@@ -1,4 +1,4 @@
-//! The options of what is agreed on: of `#[group]` on a state, and of `#[replicated]`.
+//! The options shared by `#[group]` on a state and by `#[replicated]`.
 
 use proc_macro2::{Literal, Span, TokenStream};
 use quote::quote;
@@ -13,7 +13,6 @@ use crate::{
     path::Runtime,
 };
 
-/// The options there are.
 const VALID: [&str; 16] = [
     "name",
     "founders",
@@ -33,23 +32,23 @@ const VALID: [&str; 16] = [
     "crate",
 ];
 
-/// Those that may be given several times.
+/// Options that may be given more than once.
 const REPEATED: [&str; 1] = ["ticket"];
 
-/// Most founders and voters.
+/// Upper limit for `founders` and `voters`.
 const MOST: u64 = 9;
 
-/// What the attribute says; what it does not say is left to the runtime's defaults.
+/// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) name: Option<LitStr>,
     pub(crate) schema: Option<LitStr>,
     pub(crate) runtime: Runtime,
-    /// The derives that are opted out of.
+    /// The derives that the user opted out of.
     pub(crate) skip: Derives,
     /// Fields of the runtime's options, in the order of the source.
     settings: Vec<(&'static str, Setting)>,
-    /// What checks tickets.
+    /// Expressions that evaluate to ticket validators.
     tickets: Vec<Expr>,
 }
 
@@ -61,12 +60,12 @@ enum Setting {
     Duration(u64),
     MaybeDuration(u64),
     MaybeDurations(u64, u64),
-    /// A variant of an enum of the runtime's `groups`.
+    /// The names of an enum in `mosaik::groups` and of one of its variants.
     Variant(&'static str, &'static str),
     Key(Box<Expr>),
 }
 
-/// Parses the options as far as they make sense; `without` says which do not apply.
+/// Parses the options and collects all errors. Options listed in `without` are rejected.
 pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::Error>) {
     let mut options = Options::default();
     let valid = VALID.iter().filter(|name| !without.contains(name));
@@ -137,7 +136,7 @@ impl Options {
         Ok(())
     }
 
-    /// A block that makes the runtime's options, with what was given.
+    /// Generates statements that build the runtime's options from the given values.
     pub(crate) fn statements(&self) -> TokenStream {
         let root = self.runtime.root();
         let options = Ident::new("options", Span::mixed_site());
@@ -222,7 +221,7 @@ fn duration(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     literal::duration(&value(meta)?.parse()?)
 }
 
-/// One of the words that an option may be.
+/// Parses one of the keywords in `words` into a variant of the enum named `of`.
 fn word(
     meta: &ParseNestedMeta<'_>,
     of: &'static str,
@@ -238,7 +237,7 @@ fn word(
     }
 }
 
-/// `after("60s")`.
+/// Parses `after("60s")` into milliseconds.
 fn recover(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     let input = value(meta)?;
     let expected = "expected `after(\"…\")`, the time without a quorum after which to recover";
@@ -248,11 +247,11 @@ fn recover(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     }
     let inner;
     syn::parenthesized!(inner in input);
-    // What follows the duration is an error of its own.
+    // Tokens after the duration are reported as a separate error.
     literal::duration(&inner.parse()?)
 }
 
-/// `("150ms", "250ms")`.
+/// Parses an election timeout range such as `("150ms", "250ms")`.
 fn elections(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
     let input = value(meta)?;
     if !input.peek(syn::token::Paren) {

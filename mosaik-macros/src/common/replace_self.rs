@@ -1,20 +1,19 @@
-//! Writes the annotated type out where a user says `Self`, which is something else in what is generated.
+//! Replaces `Self` with the annotated type, because `Self` means another type in generated code.
 
 use syn::{
     Expr, ExprPath, Generics, Path, Type, TypePath, parse_quote,
     visit_mut::{self, VisitMut},
 };
 
-/// In bounds and conditions.
+/// Replaces `Self` in bounds and `where` clauses.
 pub(crate) fn in_generics(generics: &mut Generics, own: &Type) {
     ReplaceSelf(own).visit_generics_mut(generics);
 }
 
-/// Puts a type in the place of `Self`.
 pub(crate) struct ReplaceSelf<'a>(pub(crate) &'a Type);
 
 impl ReplaceSelf<'_> {
-    /// `<State>::Rest` for `Self::Rest`.
+    /// Rewrites `Self::Rest` to `<State>::Rest`.
     fn qualified<T: syn::parse::Parse>(&self, path: &Path) -> Option<T> {
         let own = self.0;
         let mut segments = path.segments.iter();

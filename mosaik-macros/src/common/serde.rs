@@ -1,11 +1,11 @@
-//! The serde attributes that postcard cannot carry.
+//! Rejects the serde attributes that postcard does not support.
 
 use proc_macro2::TokenTree;
 use syn::{Attribute, Meta};
 
 use super::item::Declared;
 
-/// An error at each serde attribute of an item that cannot be carried.
+/// Returns an error for each unsupported serde attribute of the item, its fields or its variants.
 pub(crate) fn check(declared: &Declared, carrier: &str) -> Vec<syn::Error> {
     let attributes = declared.attributes().iter();
     let attributes = attributes.chain(declared.field_attributes());
@@ -14,7 +14,7 @@ pub(crate) fn check(declared: &Declared, carrier: &str) -> Vec<syn::Error> {
     errors.collect()
 }
 
-/// Serde attributes that postcard cannot carry, and why.
+/// The unsupported serde attributes, each with the reason.
 const FORBIDDEN: [(&str, &str); 7] = [
     (
         "skip_serializing_if",
@@ -40,7 +40,7 @@ const FORBIDDEN: [(&str, &str); 7] = [
     ("skip_deserializing", "it would still be sent: use `skip`"),
 ];
 
-/// An error at the first of the forbidden words in a serde attribute.
+/// Returns an error at the first forbidden key in a serde attribute.
 fn error(attribute: &Attribute, carrier: &str) -> Option<syn::Error> {
     let Meta::List(list) = &attribute.meta else {
         return None;

@@ -1,4 +1,4 @@
-//! `impl Application` for a state: its commands as an enum, and what they and its queries are called and take.
+//! Generates `impl Application` for a state: the command enum, and each method's name and types.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -11,7 +11,7 @@ use super::{
 };
 
 impl Expansion<'_> {
-    /// `impl Application`, with the type of its commands.
+    /// Generates `impl Application` and the command enum.
     pub(super) fn application(&self) -> TokenStream {
         let Self {
             private,
@@ -69,7 +69,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// The enum of commands.
+    /// Generates the enum with one variant per command.
     fn operation(&self) -> TokenStream {
         let variants = self.of(Kind::Command).map(|method| {
             let (conditions, ident) = (&method.conditions, &method.ident);
@@ -115,7 +115,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// Constants with the numbers of methods, for patterns.
+    /// Generates a constant for each method number, for use in `match` patterns.
     fn numbers(&self, kind: Kind) -> TokenStream {
         let private = &self.private;
         let numbers = self.of(kind).enumerate().map(|(at, method)| {
@@ -217,13 +217,13 @@ impl Expansion<'_> {
     }
 }
 
-/// The name of the constant with the number of a method. It is none that a method could have.
+/// Names the constant for a method number. The name cannot clash with a method name.
 fn number(at: usize) -> Ident {
     variable(&format!("__NUMBER_{at}"))
 }
 
 impl Method {
-    /// Names for its arguments that clash with nothing.
+    /// Returns hygienic variable names for the arguments.
     fn locals(&self) -> Vec<Ident> {
         let local = |at| variable(&format!("argument_{at}"));
         (0..self.arguments.len()).map(local).collect()

@@ -1,4 +1,4 @@
-//! The methods of the handles, and how to get one.
+//! Generates the methods of the handles and the functions that create a handle.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -11,17 +11,16 @@ use super::{
     variable,
 };
 
-/// Which of the two handles a method is of.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Handle {
-    /// Of a node with a replica.
+    /// The handle of a node with a replica.
     Member,
-    /// Of a node without one.
+    /// The handle of a node without a replica.
     Client,
 }
 
 impl Handle {
-    /// What is appended to the name of the state.
+    /// The suffix that turns the state's name into the handle's name.
     fn suffix(self) -> &'static str {
         match self {
             Self::Member => "Group",
@@ -29,7 +28,7 @@ impl Handle {
         }
     }
 
-    /// The path of what it dereferences to.
+    /// The path of the handle's `Deref` target.
     fn inner(self, root: &TokenStream) -> TokenStream {
         match self {
             Self::Member => quote!(#root::Group),
@@ -39,7 +38,7 @@ impl Handle {
 }
 
 impl Expansion<'_> {
-    /// How to take part, on the state itself. No more visible than that is.
+    /// Generates the state's functions for joining. They are no more visible than the state itself.
     fn joining(&self, handle: &TokenStream) -> TokenStream {
         let Self { root, state, .. } = self;
         let client = self.handle(Handle::Client.suffix(), TokenStream::new());
@@ -48,9 +47,9 @@ impl Expansion<'_> {
             (
                 "join",
                 quote! {
-                    /// Takes part in the group as a writer: votes if chosen.
+                    /// Joins the group as a writer, which may be chosen as a voter.
                     ///
-                    /// A member that may not take part gets a handle that answers every call with why.
+                    /// If the node may not join, every call on the handle fails with the reason.
                     pub fn join(network: &#root::Network) -> #handle {
                         ::core::convert::From::from(Self::group_builder(network).join())
                     }
@@ -59,7 +58,7 @@ impl Expansion<'_> {
             (
                 "observe",
                 quote! {
-                    /// Follows the group: never votes, and may send commands and queries all the same.
+                    /// Joins as an observer, which never votes but may send commands and queries.
                     pub fn observe(network: &#root::Network) -> #handle {
                         ::core::convert::From::from(Self::group_builder(network).observe())
                     }
@@ -68,8 +67,8 @@ impl Expansion<'_> {
             (
                 "connect",
                 quote! {
-                    /// Connects to the group as a client: this node holds no state, and a member answers its commands
-                    /// and queries.
+                    /// Connects to the group as a client. This node holds no state, and a member
+                    /// answers its commands and queries.
                     pub fn connect(network: &#root::Network) -> #client {
                         ::core::convert::From::from(Self::group_builder(network).connect())
                     }
@@ -78,8 +77,8 @@ impl Expansion<'_> {
             (
                 "group_builder",
                 quote! {
-                    /// Options for taking part, which begin as they are declared; what its `join`, `observe` and
-                    /// `connect` return converts into the handle.
+                    /// Returns a builder that starts with the declared options. The results of its
+                    /// `join`, `observe` and `connect` convert into the typed handles.
                     pub fn group_builder(network: &#root::Network) -> #root::groups::GroupBuilder<Self> {
                         network.groups().declared()
                     }
@@ -96,7 +95,6 @@ impl Expansion<'_> {
         }
     }
 
-    /// The methods of the handles.
     pub(super) fn handles(&self) -> TokenStream {
         let (root, state) = (&self.root, &self.state);
         let local = self.of(Kind::Query).map(|method| self.local(method));
@@ -118,7 +116,7 @@ impl Expansion<'_> {
 
             #allowed
             impl #parameters #handle #conditions {
-                /// The queries as the state here answers them, at once: it may be stale.
+                /// Runs queries immediately on the local state, which may be stale.
                 pub fn local(&self) -> #local_handle {
                     let group: &#root::Group<#state> = self;
                     ::core::convert::From::from(group)
@@ -143,7 +141,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// What both handles have: a method for each command and query.
+    /// Generates the methods that both handles have: `batch`, and one per command and query.
     fn calls(&self, of: Handle) -> TokenStream {
         let inner = of.inner(&self.root);
         let handle = self.handle(of.suffix(), TokenStream::new());
@@ -160,7 +158,7 @@ impl Expansion<'_> {
         let (parameters, _, conditions) = self.generics.split_for_impl();
         quote! {
             impl #parameters #handle #conditions {
-                /// Begins a batch: commands that are applied as one log entry, with nothing in between.
+                /// Starts a batch of commands that are applied consecutively as one log entry.
                 pub fn batch(&self) -> #empty_batch {
                     ::core::convert::From::from(#inner::begin(self))
                 }
@@ -172,7 +170,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A command, and many of it, on the handle.
+    /// Generates the handle's method for a command, and its `_many` variant.
     fn command(&self, method: &Method, inner: &TokenStream) -> TokenStream {
         let (root, private) = (&self.root, &self.private);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -184,8 +182,8 @@ impl Expansion<'_> {
             let many = Ident::new(&format!("{}_many", ident.unraw()), ident.span());
             let (conditions, lints) = (&method.conditions, &method.lints);
             let doc = format!(
-                "Sends many [`{0}`](Self::{0}) at once, as one log entry, and returns what each returns, in order.\n\n\
-                 One that returns an `Err` does not undo the others; if one panics, none is applied.",
+                "Sends many [`{0}`](Self::{0}) calls as one log entry and returns their results in order.\n\n\
+                 A call that returns an `Err` does not undo the others. If a call panics, none is applied.",
                 ident.unraw()
             );
             let item = match &types[..] {
@@ -207,7 +205,7 @@ impl Expansion<'_> {
         quote! {
             #attributes
             #visibility async fn #ident(&self, #(#names: #types),*) -> #result {
-                // What is sent is encoded first, so that no argument has to wait with it.
+                // Encode first, so that no argument is held across the await.
                 let #sending = #inner::call::<_, #output>(self, #private::number(#name), &(#(#names,)*));
                 #sending.await
             }
@@ -215,7 +213,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// What stands in for a method that cannot travel, beside the error that says so: its calls are right.
+    /// Generates a stub for a method that cannot be sent, so that its callers cause no more errors.
     fn stub(&self, method: &Method) -> TokenStream {
         let root = &self.root;
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -231,7 +229,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A query on the handle.
+    /// Generates a query method for the member handle.
     fn query(&self, method: &Method) -> TokenStream {
         let root = &self.root;
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -251,7 +249,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A query on the handle of a client: what it borrows is sent as a copy.
+    /// Generates a query method for the client handle. Borrowed arguments are sent as owned copies.
     fn remote_query(&self, method: &Method) -> TokenStream {
         let (root, private) = (&self.root, &self.private);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -279,7 +277,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A query on the state as it is here.
+    /// Generates a query method that reads the local state.
     fn local(&self, method: &Method) -> TokenStream {
         let root = &self.root;
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -297,7 +295,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A command of a batch.
+    /// Generates the method that appends a command to a batch.
     fn batched(&self, method: &Method) -> TokenStream {
         let (private, state) = (&self.private, &self.state);
         let (ident, visibility, output) = (&method.ident, &method.visibility, &method.output);
@@ -321,7 +319,7 @@ impl Expansion<'_> {
 }
 
 impl Method {
-    /// What stands on the methods of the handles for it.
+    /// Returns the attributes for the generated handle methods.
     fn attributes(&self) -> TokenStream {
         let (conditions, docs, lints) = (&self.conditions, &self.docs, &self.lints);
         let undocumented = !docs.iter().any(|each| each.path().is_ident("doc"));
@@ -332,7 +330,7 @@ impl Method {
         quote!(#(#conditions)* #(#lints)* #own #(#docs)*)
     }
 
-    /// Names and types of its arguments.
+    /// Returns the names and types of the arguments.
     fn named(&self) -> (Vec<&Ident>, Vec<&Type>) {
         let named = self.arguments.iter();
         named
@@ -340,7 +338,7 @@ impl Method {
             .unzip()
     }
 
-    /// A call of it on the state that is `here`.
+    /// Generates a call of this method on the state in the variable `here`.
     fn call(&self, state: &Path, here: &Ident, names: &[&Ident]) -> TokenStream {
         let ident = &self.ident;
         if self.sound {

@@ -9,7 +9,7 @@ use syn::{
 
 use super::signature::{self, Argument};
 
-/// What the handle has already, so that a command or query cannot be called so.
+/// Methods that every handle has. Commands and queries cannot use these names.
 const RESERVED: [&str; 17] = [
     "batch",
     "clone",
@@ -30,10 +30,9 @@ const RESERVED: [&str; 17] = [
     "when",
 ];
 
-/// What the state gets from the attribute, so that no function of it can be called so.
+/// Functions that the attribute adds to the state. The user's functions cannot use these names.
 const TAKEN: [&str; 4] = ["connect", "group_builder", "join", "observe"];
 
-/// What a method is to the group.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Command,
@@ -50,7 +49,6 @@ impl fmt::Display for Kind {
 }
 
 impl Kind {
-    /// How it takes the state.
     pub(super) fn receiver(self) -> &'static str {
         match self {
             Self::Command => "&mut self",
@@ -58,7 +56,7 @@ impl Kind {
         }
     }
 
-    /// Why it cannot wait.
+    /// The reason why this kind of method cannot be `async`.
     pub(super) fn haste(self) -> &'static str {
         match self {
             Self::Command => "is applied by every member, at once and alike",
@@ -72,27 +70,27 @@ pub(super) struct Method {
     pub(super) kind: Kind,
     pub(super) ident: Ident,
     pub(super) visibility: Visibility,
-    /// Under which conditions it is there at all.
+    /// The `cfg` attributes.
     pub(super) conditions: Vec<Attribute>,
-    /// What its users say of it.
+    /// The `doc` and `must_use` attributes.
     pub(super) docs: Vec<Attribute>,
-    /// Which lints it allows, and whether it is deprecated.
+    /// The `allow` and `deprecated` attributes.
     pub(super) lints: Vec<Attribute>,
     pub(super) has_context: bool,
     pub(super) arguments: Vec<Argument>,
     pub(super) output: Type,
-    /// Whether the handle has a method that sends many of it at once.
+    /// Whether the handle gets a `_many` variant.
     pub(super) has_many: bool,
-    /// Whether it can be sent, by what its signature says.
+    /// Whether the signature allows a call to be sent over the network.
     pub(super) travels: bool,
-    /// Whether the handle can have a method with its signature.
+    /// Whether the handle can have a stub with this signature.
     pub(super) stands_in: bool,
-    /// Whether nothing was wrong with it.
+    /// Whether the method was parsed without errors.
     pub(super) sound: bool,
 }
 
-/// Reads a method as far as it makes sense, with what is wrong with it, and takes the attributes off that the compiler
-/// would not know; `None` if it has none.
+/// Parses a method, collects its errors, and removes the attributes that the compiler would not
+/// recognize. Returns `None` if the method has neither `#[command]` nor `#[query]`.
 pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>)> {
     let mut errors = Vec::new();
     let mut kind = None;
@@ -156,7 +154,7 @@ fn kind_of(attribute: &Attribute) -> Option<Kind> {
     }
 }
 
-/// An error at a function of the state that is called like one that the attribute adds.
+/// Returns an error if `ident` clashes with a function that the attribute adds to the state.
 pub(super) fn taken(ident: &Ident) -> Option<syn::Error> {
     let name = ident.unraw().to_string();
     TAKEN.contains(&name.as_str()).then(|| {
@@ -166,7 +164,7 @@ pub(super) fn taken(ident: &Ident) -> Option<syn::Error> {
     })
 }
 
-/// The attributes of these names, to stand in front of another item.
+/// Copies the attributes with the given names as outer attributes, for use on another item.
 fn outer(attributes: &[Attribute], names: &[&str]) -> Vec<Attribute> {
     let named = attributes.iter().filter(|attribute| {
         let path = attribute.path();
@@ -179,10 +177,10 @@ fn outer(attributes: &[Attribute], names: &[&str]) -> Vec<Attribute> {
     outer.collect()
 }
 
-/// The lints that a method allows, which what is generated of it may trip too, and whether it is deprecated.
+/// Copies `deprecated` and the allowed lints, which the generated code may trigger too.
 fn lints(attributes: &[Attribute]) -> Vec<Attribute> {
     let expected = outer(attributes, &["expect"]).into_iter();
-    // Nothing is to be expected of what its author did not write.
+    // Turn `expect` into `allow`, because the generated code may not trigger the lint.
     let expected = expected.filter_map(|attribute| {
         let Meta::List(list) = &attribute.meta else {
             return None;
@@ -195,7 +193,8 @@ fn lints(attributes: &[Attribute]) -> Vec<Attribute> {
     lints
 }
 
-/// An error at each command or query that is called like the `_many` of another, which then has none.
+/// Returns an error for each method that clashes with a command's `_many` variant, and disables
+/// that variant.
 pub(super) fn clashes(methods: &mut [Method]) -> Vec<syn::Error> {
     let mut errors = Vec::new();
     for at in 0..methods.len() {

@@ -1,4 +1,4 @@
-//! `#[group]` on an `impl` block: which commands and queries it has, and what is made of them.
+//! `#[group]` on an `impl` block: collects the commands and queries and expands them.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -21,7 +21,6 @@ use crate::{
     path::Runtime,
 };
 
-/// Expands the attribute.
 pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     let (runtime, mut errors) = parse_options(args);
     let (mut methods, mut taken) = (Vec::new(), Vec::new());
@@ -40,7 +39,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     }
     errors.extend(method::clashes(&mut methods));
     let state = state(&block).map_err(|error| errors.push(error)).ok();
-    // Of a state that borrows its own attribute says that it cannot.
+    // If the state has a lifetime, the attribute on the state reports the error.
     let state = state.filter(|state| !borrows(&block.generics, state));
     let error = error::combined(errors).map(|error| error.to_compile_error());
     let Some(state) = state else {
@@ -62,7 +61,6 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
     }
 }
 
-/// Parses the options.
 fn parse_options(args: TokenStream) -> (Runtime, Vec<syn::Error>) {
     let mut runtime = Runtime::default();
     let names = Names {
@@ -108,14 +106,14 @@ fn borrows(generics: &Generics, state: &Path) -> bool {
     lifetimes.0
 }
 
-/// What is needed to write the parts.
+/// The inputs for code generation.
 pub(super) struct Expansion<'a> {
     pub(super) methods: &'a [Method],
     pub(super) state: Path,
-    /// The parameters of the block, with what its commands need of them as conditions.
+    /// The block's generics, with the bounds that its commands need.
     pub(super) generics: Generics,
     pub(super) is_generic: bool,
-    /// Functions of the state that stand in the place of what would be added, beside the error that says so.
+    /// User functions that clash with generated functions. An error replaces each generated one.
     pub(super) taken: Vec<String>,
     pub(super) root: TokenStream,
     pub(super) private: TokenStream,
@@ -169,7 +167,8 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// The state's name with something behind, and its arguments behind others.
+    /// Returns the path of a handle type: the state's name plus `suffix`, with the generic
+    /// arguments `before` ahead of the state's arguments.
     pub(super) fn handle(&self, suffix: &str, before: TokenStream) -> TokenStream {
         let mut path = self.state.clone();
         let Some(last) = path.segments.last_mut() else {
@@ -212,12 +211,12 @@ fn mentions(ty: &Type, parameters: &[Ident]) -> bool {
 }
 
 impl Method {
-    /// The name by which members know it.
+    /// The name that identifies the method between members.
     pub(super) fn name(&self) -> String {
         self.ident.unraw().to_string()
     }
 
-    /// The types of its arguments as they travel.
+    /// The owned argument types, as sent over the wire.
     pub(super) fn owned(&self) -> Vec<TokenStream> {
         let owned = self.arguments.iter().map(|argument| {
             let ty = &argument.ty;
@@ -234,7 +233,7 @@ impl Method {
         quote!((#(#owned,)*))
     }
 
-    /// All types that travel.
+    /// The owned argument types and the return type.
     fn travelling(&self) -> Vec<Type> {
         let owned = self.owned().into_iter().map(|ty| parse_quote!(#ty));
         owned.chain([self.output.clone()]).collect()

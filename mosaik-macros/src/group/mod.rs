@@ -18,7 +18,7 @@ use crate::common::{
     item::{beside, variable},
 };
 
-/// Expands the attribute on `item`. Errors come first, then an expansion that causes no more of them.
+/// Expands the attribute. Emits any errors first, then an expansion that causes no further errors.
 pub(crate) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     match syn::parse2(item.clone()) {
         Ok(Item::Impl(block)) => methods::group(args, block),
@@ -27,7 +27,7 @@ pub(crate) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     }
 }
 
-/// The type inside parentheses, or the groups that macros put around what they are given.
+/// Removes parentheses and the invisible groups that macros put around their arguments.
 fn peeled(ty: &syn::Type) -> &syn::Type {
     match ty {
         syn::Type::Group(group) => peeled(&group.elem),
@@ -36,8 +36,8 @@ fn peeled(ty: &syn::Type) -> &syn::Type {
     }
 }
 
-/// The parameters of a type that borrows the handle: those of the state behind a lifetime and, if it is a batch, what
-/// that returns.
+/// Returns the generics of a type that borrows the handle: a lifetime, the outputs (for a batch
+/// only), then the state's parameters.
 fn borrowing(state: &Generics, is_batch: bool) -> Generics {
     let mut generics = state.clone();
     generics.params.insert(0, parse_quote!('__group));

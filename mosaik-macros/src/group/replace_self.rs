@@ -1,11 +1,11 @@
-//! Writes the state out where a user's types say `Self`, which is something else in what is generated.
+//! Replaces `Self` with the state type, because `Self` means another type in generated code.
 
 use syn::{Type, visit_mut::VisitMut as _};
 
 use super::method::Method;
 use crate::common::replace_self::ReplaceSelf;
 
-/// In the types of a method.
+/// Replaces `Self` in the argument types and the return type.
 pub(super) fn in_method(method: &mut Method, own: &Type) {
     let mut replace = ReplaceSelf(own);
     for argument in &mut method.arguments {

@@ -1,4 +1,4 @@
-//! What the signature of a command or query may be, with an error at each token that it may not have.
+//! Validates the signature of a command or query and reports an error at each invalid token.
 
 use syn::{
     FnArg, Ident, Lifetime, Pat, PatIdent, ReceiverKind, ReturnType, Safety, Signature, Token,
@@ -7,30 +7,28 @@ use syn::{
 
 use super::{method::Kind, peeled, valid, variable};
 
-/// Most arguments of a command or query.
 const MOST_ARGUMENTS: usize = 12;
 
-/// An argument.
 pub(super) struct Argument {
     pub(super) ident: Ident,
     pub(super) ty: Type,
-    /// What it borrows, if it is `&T`.
+    /// `T`, if the type is `&T`.
     pub(super) borrowed: Option<Type>,
 }
 
-/// A signature, as far as it makes sense.
+/// The usable parts of a signature, and its errors.
 pub(super) struct Parsed {
-    /// Whether a command wants the context.
+    /// Whether the command takes a `&Ctx`.
     pub(super) has_context: bool,
     pub(super) arguments: Vec<Argument>,
-    /// Whether its arguments and what it returns can travel.
+    /// Whether the arguments and the return value can be sent over the network.
     pub(super) travels: bool,
-    /// Whether a method of the handle can have this signature, even if it cannot travel.
+    /// Whether the handle can have a stub with this signature, even if a call cannot be sent.
     pub(super) stands_in: bool,
     pub(super) errors: Vec<syn::Error>,
 }
 
-/// Reads a signature, and takes the attributes off that the compiler would not know.
+/// Parses a signature and removes the attributes that the compiler would not recognize.
 pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
     let excepted = exceptions(signature);
     let signature = &*signature;
@@ -93,7 +91,7 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
     }
 }
 
-/// Removes `#[nondeterministic_ok]` from arguments; returns which had it.
+/// Removes `#[nondeterministic_ok]` and returns the positions of the arguments that had it.
 fn exceptions(signature: &mut Signature) -> Vec<usize> {
     let mut found = Vec::new();
     for (at, input) in signature.inputs.iter_mut().enumerate() {
@@ -110,7 +108,7 @@ fn exceptions(signature: &mut Signature) -> Vec<usize> {
     found
 }
 
-/// Errors at the collections of no order in what a command is given or returns.
+/// Returns an error for each unordered collection in a command's argument type or return type.
 fn unordered(ty: &Type, way_out: &str) -> Vec<syn::Error> {
     let found = valid::unordered(ty).into_iter();
     let errors = found.map(|(found, instead)| {
@@ -122,7 +120,7 @@ fn unordered(ty: &Type, way_out: &str) -> Vec<syn::Error> {
     errors.collect()
 }
 
-/// `async`, `unsafe`, `extern` and generics.
+/// Rejects `async`, `unsafe`, `extern` and generics.
 fn modifiers(kind: Kind, signature: &Signature, errors: &mut Vec<syn::Error>) {
     if let Some(token) = &signature.asyncness {
         errors.push(syn::Error::new(
@@ -155,7 +153,7 @@ fn modifiers(kind: Kind, signature: &Signature, errors: &mut Vec<syn::Error>) {
     }
 }
 
-/// What is wrong with how a method takes the state.
+/// Checks that a command takes `&mut self` and a query takes `&self`.
 fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
     let Some(receiver) = signature.receiver() else {
         let text = format!("a {kind} takes `{}`", kind.receiver());
@@ -180,7 +178,8 @@ fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
     Some(syn::Error::new_spanned(receiver, text))
 }
 
-/// Whether an argument is the context of a command; it is wrong elsewhere.
+/// Returns `None` if the argument is not a `Ctx`. A `Ctx` is an error unless it is a command's
+/// first argument and a shared reference.
 fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
     let ty = peeled(ty);
     let inner = match ty {
@@ -207,7 +206,7 @@ fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
     }
 }
 
-/// The argument at `at`, as far as it makes sense, and what is wrong with it.
+/// Parses the argument at position `at` and collects its errors.
 fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<syn::Error>) {
     let ty = peeled(ty);
     let mut errors = Vec::new();
@@ -256,7 +255,7 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
     (argument, errors)
 }
 
-/// Finds what cannot travel in a type.
+/// Collects the parts of a type that cannot be sent over the network.
 #[derive(Default)]
 struct Travel {
     references: Vec<Token![&]>,
@@ -265,7 +264,7 @@ struct Travel {
 }
 
 impl Travel {
-    /// An error at each; `borrows` is what those get that borrow.
+    /// Returns an error for each part. `borrows` is the message for references and lifetimes.
     fn errors(self, borrows: &str) -> Vec<syn::Error> {
         let references = self.references.iter().map(Spanned::span);
         let spans = references.chain(self.lifetimes.iter().map(Lifetime::span));
@@ -281,7 +280,7 @@ impl Travel {
 impl<'ast> Visit<'ast> for Travel {
     fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
         self.references.push(reference.and_token);
-        // One error a reference: its lifetime is none of its own.
+        // Skip the lifetime, so that each reference causes only one error.
         self.visit_type(&reference.elem);
     }
 

@@ -12,10 +12,9 @@ use crate::common::{
     replace_self,
 };
 
-/// What an item of another kind gets.
+/// The error message for an unsupported kind of item.
 const COMPLAINT: &str = "`#[group]` declares the state of a group: it stands on a struct or an enum, and on its `impl` block";
 
-/// Expands the attribute.
 pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     let mut declared = match item::parse(item.clone(), COMPLAINT) {
         Ok(declared) => declared,
@@ -28,7 +27,7 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     let item = &declared.item;
     let error = error::combined(errors).map(|error| error.to_compile_error());
     if declared.generics.lifetimes().next().is_some() {
-        // Nothing that borrows can be the state of a group.
+        // A type with a lifetime cannot be the state of a group.
         return quote!(#error #derives #item);
     }
     let expansion = Expansion::new(&declared, &options);
@@ -48,12 +47,11 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
     }
 }
 
-/// What is needed to write the parts.
+/// The inputs for code generation.
 struct Expansion<'a> {
     declared: &'a Declared,
     options: &'a Options,
     visibility: &'a Visibility,
-    /// The parameters of the state.
     generics: Generics,
     root: TokenStream,
     private: TokenStream,
@@ -61,7 +59,7 @@ struct Expansion<'a> {
     client: Ident,
     local: Ident,
     batch: Ident,
-    /// The state, with its arguments.
+    /// The state type, with its generic arguments.
     state: TokenStream,
 }
 
@@ -88,7 +86,7 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// `impl DeclaredGroup`, and a submission to the registry.
+    /// Generates `impl DeclaredGroup` and the submission to the registry.
     fn declaration(&self) -> TokenStream {
         let Self { root, private, .. } = self;
         let (ident, options) = (&self.declared.ident, self.options);
@@ -134,31 +132,31 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// The handle of a member.
+    /// Generates the member handle.
     fn member(&self) -> TokenStream {
         let (root, state) = (&self.root, &self.state);
         let doc = format!(
             "A member of the group whose state is [`{}`], with a method for each command and query.\n\n\
-             Clones share it. It dereferences to what all groups have in common.",
+             Clones refer to the same member. Dereferences to `mosaik::Group`.",
             self.declared.ident
         );
         self.handle(&self.handle, &quote!(#root::Group<#state>), &doc)
     }
 
-    /// The handle of a client.
+    /// Generates the client handle.
     fn client(&self) -> TokenStream {
         let (root, state) = (&self.root, &self.state);
         let doc = format!(
-            "A client of the group whose state is [`{}`], with a method for each command and query, which a member \
-             answers: this node holds no state.\n\n\
-             Clones share it. It dereferences to what all clients have in common.",
+            "A client of the group whose state is [`{}`], with a method for each command and query. This node \
+             holds no state, so a member answers each call.\n\n\
+             Clones refer to the same client. Dereferences to `mosaik::groups::GroupClient`.",
             self.declared.ident
         );
         let client = quote!(#root::groups::GroupClient<#state>);
         self.handle(&self.client, &client, &doc)
     }
 
-    /// A handle around what all groups have in common.
+    /// Generates a newtype that dereferences to the runtime's generic handle `inner`.
     fn handle(&self, handle: &Ident, inner: &TokenStream, doc: &str) -> TokenStream {
         let visibility = self.visibility;
         let defined = &self.generics;
@@ -200,7 +198,7 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// The queries on the state as it is here.
+    /// Generates the type that runs queries on the local state.
     fn local(&self) -> TokenStream {
         let Self {
             root,
@@ -210,9 +208,9 @@ impl<'a> Expansion<'a> {
             ..
         } = self;
         let doc = format!(
-            "The queries of [`{}`], as the state on this node answers them.\n\n\
-             While that is being restored, after a start or after a command that panicked, they are answered from \
-             the state that a group begins with; `local` of the group itself tells.",
+            "Runs the queries of [`{}`] on this node's state.\n\n\
+             While the state is being restored, after a start or a panicking command, queries see \
+             the initial state. Use `Group::local` to detect this case.",
             self.declared.ident
         );
         let generics = borrowing(&self.generics, false);
@@ -256,7 +254,7 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// Commands that are gathered for one entry.
+    /// Generates the type that collects commands for one log entry.
     fn batch(&self) -> TokenStream {
         let Self {
             private,
@@ -266,9 +264,9 @@ impl<'a> Expansion<'a> {
             ..
         } = self;
         let doc = format!(
-            "Commands of [`{}`] to be applied as one log entry, with nothing in between: await it.\n\n\
-             It returns a tuple of what they return, of up to 12. One that returns an `Err` does not undo the others; \
-             if one panics, none is applied.",
+            "A batch of up to 12 commands of [`{}`], applied consecutively as one log entry.\n\n\
+             Await the batch to get a tuple of the results. A command that returns an `Err` does not undo the others. \
+             If a command panics, none is applied.",
             self.declared.ident
         );
         let generics = borrowing(&self.generics, true);
@@ -307,7 +305,7 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// `IntoFuture` for a batch, whose methods say what it returns.
+    /// Generates `IntoFuture` for a batch. The commands in the batch determine the output type.
     fn awaiting(&self) -> TokenStream {
         let Self {
             root, batch, state, ..

@@ -1,4 +1,4 @@
-//! What keeps an item from being the state of a group.
+//! Checks that an item can be the state of a group.
 
 use syn::{Attribute, Ident, Type, visit::Visit};
 
@@ -7,7 +7,6 @@ use crate::common::{item::Declared, serde};
 /// Collections whose order differs from one process to the next.
 const UNORDERED: [(&str, &str); 2] = [("HashMap", "BTreeMap"), ("HashSet", "BTreeSet")];
 
-/// What is wrong with the item.
 pub(super) fn check(declared: &Declared) -> Vec<syn::Error> {
     let mut errors = declared
         .lifetimes("the state of a group outlives whoever made it, so it must own what it holds");
@@ -27,7 +26,7 @@ pub(super) fn check(declared: &Declared) -> Vec<syn::Error> {
     errors
 }
 
-/// The collections of no order in a type, and what to use instead.
+/// Returns the unordered collections in a type, each with its ordered replacement.
 pub(super) fn unordered(ty: &Type) -> Vec<(Ident, &'static str)> {
     let mut unordered = Unordered::default();
     unordered.visit_type(ty);
@@ -39,7 +38,7 @@ pub(super) fn is_exception(attribute: &Attribute) -> bool {
     attribute.path().is_ident("nondeterministic_ok")
 }
 
-/// Finds the collections of no order in a type.
+/// Finds the unordered collections in a type.
 #[derive(Default)]
 struct Unordered {
     found: Vec<(Ident, &'static str)>,

@@ -1,4 +1,4 @@
-//! The fields of the struct, and what is wrong with them.
+//! Parses and validates the fields of the struct.
 
 use quote::ToTokens;
 use syn::{
@@ -9,34 +9,31 @@ use syn::{
 use super::literal;
 use crate::common::item::Declared;
 
-/// What the struct looks like.
 pub(super) enum Shape {
-    /// Collections with names.
+    /// Named fields, each of which is a collection.
     Named(Vec<Field>),
-    /// One collection.
+    /// One unnamed collection.
     Newtype(Box<Field>),
 }
 
-/// A collection.
+/// A field that holds a collection.
 pub(super) struct Field {
     pub(super) name: Ident,
     pub(super) visibility: Visibility,
-    /// Its documentation, and whether it is deprecated.
+    /// The `doc` and `deprecated` attributes.
     pub(super) attributes: Vec<Attribute>,
     pub(super) ty: Type,
-    /// The name of the command that writes to it.
+    /// The name of the command that writes to this collection.
     command: LitStr,
 }
 
 impl Field {
-    /// The name of the command that writes to it.
     pub(super) fn command(&self) -> &LitStr {
         &self.command
     }
 }
 
 impl Shape {
-    /// Every collection.
     pub(super) fn fields(&self) -> &[Field] {
         match self {
             Self::Named(fields) => fields,
@@ -45,10 +42,10 @@ impl Shape {
     }
 }
 
-/// The shape of what is declared.
+/// Parses the fields of the declared item.
 ///
 /// # Errors
-/// When it is no struct of collections.
+/// Fails if the item is not a struct of collections.
 pub(super) fn of(declared: &Declared) -> Result<Shape, Vec<syn::Error>> {
     let Item::Struct(item) = &declared.item else {
         let Item::Enum(item) = &declared.item else {
@@ -118,7 +115,7 @@ fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn
     })))
 }
 
-/// What is wrong with the attributes of a field.
+/// Returns an error for each unsupported attribute of a field.
 fn attributes(attributes: &[Attribute]) -> Vec<syn::Error> {
     let wrong = attributes.iter().filter_map(|attribute| {
         let complaint = match attribute.path().to_token_stream().to_string().as_str() {
@@ -133,7 +130,7 @@ fn attributes(attributes: &[Attribute]) -> Vec<syn::Error> {
     wrong.collect()
 }
 
-/// Types of std that somebody may take for a collection here, and what there is instead.
+/// Types from std that a user may write by mistake, each with the collection to use instead.
 const INSTEAD: [(&[&str], &str); 8] = [
     (&["HashMap"], "Map"),
     (&["BTreeMap"], "SortedMap"),
@@ -165,7 +162,7 @@ const INSTEAD: [(&[&str], &str); 8] = [
     ),
 ];
 
-/// What is wrong with a type that is clearly no collection. Others are for the compiler to judge.
+/// Returns an error if the type is clearly not a collection. The compiler checks all other types.
 fn mistaken(ty: &Type) -> Option<syn::Error> {
     let Type::Path(path) = ty else {
         return None;
@@ -179,7 +176,7 @@ fn mistaken(ty: &Type) -> Option<syn::Error> {
     Some(syn::Error::new_spanned(ty, complaint))
 }
 
-/// The attributes that the fields of the handles have, too.
+/// Returns the attributes that are copied to the fields of the handles.
 fn kept(attributes: &[Attribute]) -> Vec<Attribute> {
     let kept = |attribute: &&Attribute| {
         let path = attribute.path();

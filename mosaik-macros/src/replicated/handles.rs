@@ -8,7 +8,7 @@ use super::{Expansion, at, fields::Field, list};
 use crate::common::item::variable;
 
 impl Expansion<'_> {
-    /// How to take part, and all types.
+    /// Generates the constructors and all handle types.
     pub(super) fn handles(&self, fields: &[Field]) -> TokenStream {
         let (entry, writer) = (self.entry(), self.writer(fields));
         let (reader, view) = (self.reader(fields), self.view(fields));
@@ -16,7 +16,7 @@ impl Expansion<'_> {
         quote!(#entry #writer #reader #view #transaction #transacting)
     }
 
-    /// How to take part.
+    /// Generates the constructors `writer`, `reader` and `builder`.
     fn entry(&self) -> TokenStream {
         let Self {
             root,
@@ -31,19 +31,22 @@ impl Expansion<'_> {
         quote! {
             #[allow(dead_code, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #store #conditions {
-                /// Handles that read and write the collections. This node is a member of the store's group, and votes if
-                /// chosen. Once it follows the store as a reader, a writer is refused: open that first.
+                /// Returns handles that read and write the collections.
+                ///
+                /// This node joins the store's group and may be chosen as a voter. If the node
+                /// already follows the store as a reader, the writer is refused, so open the writer
+                /// first.
                 pub fn writer(network: &#root::Network) -> #writer {
                     Self::builder(network).writer()
                 }
 
-                /// Handles that read the collections. This node follows the store's group, and never votes, unless it is
-                /// a member already.
+                /// Returns handles that read the collections. Unless this node is already a member,
+                /// it observes the store's group and never votes.
                 pub fn reader(network: &#root::Network) -> #reader {
                     Self::builder(network).reader()
                 }
 
-                /// Options for the store, which begin as they are declared.
+                /// Returns a builder that starts with the declared options.
                 pub fn builder(network: &#root::Network) -> #root::collections::Builder<#writer, #reader> {
                     #private::Entered::<#content>::builder(network.groups())
                 }
@@ -51,7 +54,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// A type with a field for each collection.
+    /// Generates a struct with a field for each collection.
     fn with_fields(
         &self,
         ident: &Ident,
@@ -84,7 +87,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// `Deref` to `target`, by way of a field.
+    /// Generates `Deref` to `target` through the field expression `by`.
     fn deref(&self, ident: &Ident, target: &TokenStream, by: &TokenStream) -> TokenStream {
         let (parameters, arguments, conditions) = self.generics.split_for_impl();
         quote! {
@@ -99,7 +102,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// `Clone`, field by field, and `Debug`, as what a field shows or as the name alone.
+    /// Generates a field-wise `Clone`, and a `Debug` whose body is `debug`.
     fn clone_and_debug(
         &self,
         ident: &Ident,
@@ -142,7 +145,7 @@ impl Expansion<'_> {
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let doc = format!(
             "Reads and writes the collections of [`{}`].\n\n\
-             Clones are the same store. It dereferences to what reads them.",
+             Clones refer to the same store. Dereferences to the reader.",
             self.declared.ident
         );
         let of = quote!(#root::collections::Writer);
@@ -175,7 +178,7 @@ impl Expansion<'_> {
         }
     }
 
-    /// The method that runs transactions.
+    /// Generates the writer's `transaction` method.
     fn transacting(&self, fields: &[Field]) -> TokenStream {
         let Self {
             root,
@@ -202,15 +205,18 @@ impl Expansion<'_> {
         quote! {
             #[allow(dead_code, deprecated, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #ident #arguments #conditions {
-                /// Reads and writes the collections as if nobody else did meanwhile: all that `body` writes is applied
-                /// together, and only if what it has read is still the same then; else `body` is called again. Returns
-                /// what it returns; with `None` or an `Err` from it nothing is written, and `None` is returned.
+                /// Reads and writes the collections in an isolated transaction.
+                ///
+                /// If the values that `body` read are unchanged, its writes are applied atomically
+                /// and its value is returned. Otherwise `body` is called again. If `body` returns
+                /// `None` or an `Err`, nothing is written and `None` is returned.
                 ///
                 /// See `mosaik::collections::transaction` for what counts as read.
                 ///
                 /// # Errors
-                /// `GroupError::Contended` if others were faster again and again until the store's `command_timeout`:
-                /// nothing was written. After `GroupError::Timeout` the writes are still under way, and their outcome is a
+                /// Returns `GroupError::Contended` if every attempt conflicted until the store's
+                /// `command_timeout`. In that case nothing was written. After
+                /// `GroupError::Timeout`, the writes are still in flight. Their outcome is a
                 /// `bool`: whether they were applied.
                 pub fn transaction<__Body, __Outcome>(
                     &self,
@@ -246,7 +252,7 @@ impl Expansion<'_> {
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let doc = format!(
             "Reads the collections of [`{}`].\n\n\
-             Clones are the same store. It dereferences to what all stores have in common.",
+             Clones refer to the same store. Dereferences to `mosaik::collections::Store`.",
             self.declared.ident
         );
         let of = quote!(#root::collections::Reader);
@@ -279,8 +285,8 @@ impl Expansion<'_> {
 
             #[allow(dead_code, deprecated, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #ident #arguments #conditions {
-                /// The collections as this node has them now, all at the same version, to be looked at for as long as is
-                /// wanted, without any copy.
+                /// Returns a view of this node's collections, all at the same version. The view
+                /// copies nothing and may be kept indefinitely.
                 pub fn view(&self) -> #view #arguments {
                     let (__version, #listed) = #private::views_of::<#content>(self);
                     #view {
@@ -297,7 +303,7 @@ impl Expansion<'_> {
         let ident = self.beside("View");
         let (parameters, arguments, conditions) = self.generics.split_for_impl();
         let doc = format!(
-            "The collections of [`{}`] as they were at one moment: whatever is written later does not show in them.",
+            "A consistent view of the collections of [`{}`]. Later writes do not change the view.",
             self.declared.ident
         );
         let of = quote!(#root::collections::View);
@@ -317,7 +323,7 @@ impl Expansion<'_> {
 
             #[allow(dead_code, unreachable_pub)]
             impl #parameters #ident #arguments #conditions {
-                /// The version of the store that this is.
+                /// Returns the store version that this view shows.
                 pub fn version(&self) -> #root::Version {
                     self.__version
                 }

@@ -16,13 +16,12 @@ use crate::common::{
     replace_self,
 };
 
-/// What an item of another kind gets.
+/// The error message for an unsupported kind of item.
 const COMPLAINT: &str =
     "`#[replicated]` stands on a struct whose fields are collections of `mosaik::collections`";
-/// What a lifetime gets.
+/// The error message for a lifetime parameter.
 const BORROWS: &str = "what is replicated outlives whoever wrote it, so it must own what it holds";
 
-/// Expands the attribute.
 pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     let declared = match item::parse(item.clone(), COMPLAINT) {
         Ok(declared) => declared,
@@ -49,7 +48,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     };
     quote! {
         #error
-        // It says what there is, and is never made.
+        // The struct only describes the layout and is never instantiated.
         #[allow(dead_code, missing_debug_implementations)]
         #item
         #content
@@ -58,22 +57,22 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
     }
 }
 
-/// What is needed to write the parts.
+/// The inputs for code generation.
 struct Expansion<'a> {
     declared: &'a Declared,
     options: &'a Options,
     shape: &'a Shape,
     visibility: &'a Visibility,
-    /// The parameters of the struct.
     generics: Generics,
-    /// The same, on the condition that what the fields hold may be replicated.
+    /// `generics`, plus the bounds that make the fields replicable.
     replicated: Generics,
     root: TokenStream,
     private: TokenStream,
-    /// The struct, with its arguments.
+    /// The struct's type, with its generic arguments.
     store: TokenStream,
-    /// What stands for the struct where it says what it consists of, with the same arguments. It is private: what a
-    /// collection holds may be so, too, and then nothing public may tell.
+    /// The marker type that describes the struct's collections, with the same generic arguments.
+    /// The marker is private because element types may be private and must not appear in a public
+    /// impl.
     content: TokenStream,
 }
 
@@ -90,13 +89,13 @@ impl<'a> Expansion<'a> {
         let mut replicated = generics.clone();
         let predicates = &mut replicated.make_where_clause().predicates;
         if declared.is_generic() {
-            // That all of it is replicated would hide from the compiler what it consists of.
+            // A `Replicated` bound on the whole store would hide its field types from the compiler.
             predicates.push(parse_quote!(#store: 'static));
             for Field { ty, .. } in shape.fields() {
                 predicates.push(parse_quote!(#ty: #private::Stored));
             }
         } else {
-            // Where it says what is wrong, it is wrong in the struct.
+            // If the bound does not hold, the error should point at the struct.
             let predicate = quote!(#content: #private::Replicated);
             let predicate = at(ident.span(), predicate);
             predicates.push(parse_quote!(#predicate));
@@ -115,12 +114,11 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// The name of a type that is made for the struct.
     fn beside(&self, suffix: &str) -> Ident {
         item::beside(&self.declared.ident, suffix)
     }
 
-    /// What stands for the struct: whatever is generated asks it what it consists of.
+    /// Generates the marker type through which generated code finds the struct's collections.
     fn content(&self) -> TokenStream {
         let Self { store, .. } = self;
         let ident = content_of(&self.declared.ident);
@@ -133,7 +131,7 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    /// `impl DeclaredStore`, and a submission to the registry.
+    /// Generates `impl DeclaredStore` and the submission to the registry.
     fn declaration(&self) -> TokenStream {
         let Self {
             root,
@@ -198,12 +196,12 @@ impl<'a> Expansion<'a> {
     }
 }
 
-/// The name of what stands for the struct.
+/// Returns the name of the struct's marker type.
 fn content_of(ident: &Ident) -> Ident {
     Ident::new(&format!("__{}Collections", ident.unraw()), ident.span())
 }
 
-/// A list, each with what follows it: `(first, (second, ()))`.
+/// Builds a list of nested pairs: `(first, (second, ()))`.
 fn list<T: quote::ToTokens>(
     items: impl IntoIterator<Item = T, IntoIter: DoubleEndedIterator>,
 ) -> TokenStream {
@@ -211,7 +209,7 @@ fn list<T: quote::ToTokens>(
     items.fold(quote!(()), |rest, first| quote!((#first, #rest)))
 }
 
-/// The tokens as if they stood at `span`, for errors to be shown there, once.
+/// Sets the span of all tokens, so that an error is reported once, at `span`.
 fn at(span: Span, tokens: TokenStream) -> TokenStream {
     let tokens = tokens.into_iter().map(|mut token| {
         if let TokenTree::Group(group) = &token {
@@ -223,7 +221,7 @@ fn at(span: Span, tokens: TokenStream) -> TokenStream {
     tokens.collect()
 }
 
-/// A string literal at a name.
+/// Creates a string literal with the span of `at`.
 fn literal(text: &str, at: &Ident) -> LitStr {
     LitStr::new(text, at.span())
 }

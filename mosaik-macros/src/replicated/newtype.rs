@@ -1,4 +1,4 @@
-//! What a struct gets that names one collection.
+//! The expansion for a newtype around one collection.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -6,7 +6,7 @@ use quote::quote;
 use super::{Expansion, fields::Field};
 
 impl Expansion<'_> {
-    /// How to take part.
+    /// Generates the constructors `writer`, `reader` and `builder`.
     pub(super) fn newtype(&self, field: &Field) -> TokenStream {
         let Self {
             root,
@@ -24,19 +24,19 @@ impl Expansion<'_> {
         quote! {
             #[allow(dead_code, private_bounds, private_interfaces, unreachable_pub, clippy::all, clippy::pedantic)]
             impl #parameters #store #conditions {
-                /// A handle that reads and writes the collection. This node is a member of the store's group, and
-                /// votes if chosen.
+                /// Returns a handle that reads and writes the collection. This node joins the
+                /// store's group and may be chosen as a voter.
                 pub fn writer(network: &#root::Network) -> #writer {
                     Self::builder(network).writer()
                 }
 
-                /// A handle that reads the collection. This node follows the store's group, and never votes, unless
-                /// it is a member already.
+                /// Returns a handle that reads the collection. Unless this node is already a
+                /// member, it observes the store's group and never votes.
                 pub fn reader(network: &#root::Network) -> #reader {
                     Self::builder(network).reader()
                 }
 
-                /// Options for the store, which begin as they are declared.
+                /// Returns a builder that starts with the declared options.
                 pub fn builder(network: &#root::Network) -> #root::collections::Builder<#writer, #reader> {
                     #private::builder_of_one::<#content, #ty>(network.groups())
                 }

@@ -7,7 +7,6 @@ use syn::ext::IdentExt;
 use super::options::Options;
 use crate::common::{declaration, derives, item::Declared};
 
-/// The whole expansion.
 pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
     let item = &declared.item;
     let derives = derives::missing(declared, options.skip, &options.runtime);
@@ -76,7 +75,8 @@ fn submission(declared: &Declared, options: &Options) -> TokenStream {
         };
     }
     let ident = ident.unraw().to_string();
-    // The inner block keeps the marker's name from the user's types; the runtime expects it there.
+    // The inner block keeps `Marker` from shadowing a user's type. The runtime expects this
+    // nesting.
     quote! {
         const _: () = {
             enum Marker {}

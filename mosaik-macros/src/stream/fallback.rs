@@ -1,4 +1,4 @@
-//! What is emitted beside an error, so that it stays the only one.
+//! The code that is emitted with an error to prevent follow-up errors.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -6,7 +6,7 @@ use quote::quote;
 use super::{expand::expand, options::Options, valid::is_key};
 use crate::common::{derives, item::Declared};
 
-/// The error, and the item as it would be without the mistake.
+/// Emits the error, then expands the item without its invalid parts.
 pub(crate) fn fallback(error: &syn::Error, declared: &Declared, options: &Options) -> TokenStream {
     let error = error.to_compile_error();
     let mut declared = declared.clone();
@@ -15,7 +15,7 @@ pub(crate) fn fallback(error: &syn::Error, declared: &Declared, options: &Option
         let expansion = expand(&declared, options);
         return quote!(#error #expansion);
     }
-    // Nothing that borrows can implement `Declared`.
+    // A type with a lifetime cannot implement `Declared`.
     let derives = derives::missing(&declared, options.skip, &options.runtime);
     let item = &declared.item;
     quote!(#error #derives #item)

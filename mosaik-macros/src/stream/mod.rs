@@ -9,11 +9,11 @@ use proc_macro2::TokenStream;
 
 use crate::common::{error, item};
 
-/// What an item of another kind gets.
+/// The error message for an unsupported kind of item.
 const COMPLAINT: &str =
     "`#[stream]` declares the datums of a stream: it stands on a struct or an enum";
 
-/// Expands the attribute on `item`. Errors come first, then an expansion that causes no more of them.
+/// Expands the attribute. Emits any errors first, then an expansion that causes no further errors.
 pub(crate) fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
     let declared = match item::parse(item.clone(), COMPLAINT) {
         Ok(declared) => declared,

@@ -13,7 +13,6 @@ use crate::{
     path::Runtime,
 };
 
-/// The options there are.
 const VALID: [&str; 11] = [
     "name",
     "capacity",
@@ -28,27 +27,27 @@ const VALID: [&str; 11] = [
     "crate",
 ];
 
-/// Options of a later version.
+/// Options reserved for a later version.
 const LATER: [&str; 4] = ["history", "require", "producer_require", "consumer_require"];
 
-/// Those that may be given several times.
+/// Options that may be given more than once.
 const REPEATED: [&str; 1] = ["ticket"];
 
-/// What the attribute says; what it does not say is left to the runtime's defaults.
+/// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) name: Option<LitStr>,
     pub(crate) schema: Option<LitStr>,
     pub(crate) runtime: Runtime,
-    /// The derives that are opted out of.
+    /// The derives that the user opted out of.
     pub(crate) skip: Derives,
     /// Settings of `TopicOptions`: the setter's name and its argument, in the order of the source.
     pub(crate) settings: Vec<(Ident, u64)>,
-    /// What checks tickets.
+    /// Expressions that evaluate to ticket validators.
     pub(crate) tickets: Vec<Expr>,
 }
 
-/// Parses the options as far as they make sense.
+/// Parses the options and collects all errors.
 pub(crate) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
     let mut options = Options::default();
     let names = Names {
@@ -89,7 +88,7 @@ impl Options {
 
     fn setting(&mut self, meta: &ParseNestedMeta<'_>, value: u64) {
         if let Some(key) = meta.path.get_ident() {
-            // The key's span would have lints of the user's code look at a call that is not theirs.
+            // With the key's span, lints would treat the generated call as user code.
             let setter = Ident::new(&key.to_string(), Span::mixed_site());
             self.settings.push((setter, value));
         }

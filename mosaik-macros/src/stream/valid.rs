@@ -1,10 +1,10 @@
-//! What makes an item one that a stream can have.
+//! Checks that an item can be the datum type of a stream.
 
 use syn::{Attribute, Ident};
 
 use crate::common::{item::Declared, serde};
 
-/// The one lag policy there is.
+/// Accepts `block`, the only lag policy.
 pub(crate) fn lag(policy: &Ident) -> syn::Result<()> {
     match policy.to_string().as_str() {
         "block" => Ok(()),
@@ -19,7 +19,6 @@ pub(crate) fn lag(policy: &Ident) -> syn::Result<()> {
     }
 }
 
-/// What keeps the item from being a datum.
 pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
     let mut errors = declared.lifetimes(
         "a datum outlives whoever sends it, so it must own what it holds: use `String` for \
