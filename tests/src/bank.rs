@@ -1,4 +1,4 @@
-//! A bank, declared.
+//! A bank declared with `#[mosaik::group]`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use mosaik::{Ctx, PeerId};
 
 use crate::machines::Overdrawn;
 
-/// Accounts, in cents.
+/// Account balances, in cents.
 #[mosaik::group(name = "bank", founders = 3)]
 #[derive(Debug, Default)]
 pub struct Bank {
@@ -23,10 +23,10 @@ impl Bank {
         *balance
     }
 
-    /// Moves money between accounts, if there is enough.
+    /// Moves money between accounts.
     ///
     /// # Errors
-    /// When there is not.
+    /// Fails if the balance of `from` is insufficient.
     #[command]
     pub fn transfer(&mut self, from: String, to: String, cents: u64) -> Result<(), Overdrawn> {
         let balance = self.accounts.get(&from).copied().unwrap_or(0);
@@ -36,13 +36,13 @@ impl Bank {
         Ok(())
     }
 
-    /// Who sent it.
+    /// Returns the peer that sent this command.
     #[command]
     pub fn whoami(&mut self, ctx: &Ctx) -> PeerId {
         ctx.caller()
     }
 
-    /// Panics, with all accounts gone.
+    /// Clears all accounts and then panics.
     ///
     /// # Panics
     /// Always.
@@ -52,19 +52,19 @@ impl Bank {
         panic!("broken on purpose")
     }
 
-    /// What an account has.
+    /// Returns the balance of an account, if it exists.
     #[query]
     pub fn balance(&self, account: &str) -> Option<u64> {
         self.accounts.get(account).copied()
     }
 
-    /// Whether an account has nothing.
+    /// Whether an account is missing or has a zero balance.
     #[query]
     pub fn is_empty(&self, account: &str) -> bool {
         self.balance(account).unwrap_or(0) == 0
     }
 
-    /// What all accounts have together.
+    /// Returns the sum of all balances.
     #[query]
     pub fn total(&self) -> u64 {
         self.accounts.values().sum()

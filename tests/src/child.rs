@@ -20,15 +20,15 @@ impl Child {
     /// Starts the program of this package called `name`.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the program cannot be started.
     pub fn start(name: &str, args: &[&str]) -> Self {
         Self::run(&program(name), args)
     }
 
-    /// Starts the running program once more.
+    /// Starts another instance of the current executable.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the program cannot be started.
     pub fn again(args: &[&str]) -> Self {
         let program = std::env::current_exe().expect("a running program");
         Self::run(&program, args)
@@ -40,10 +40,10 @@ impl Child {
         Self::command(command)
     }
 
-    /// Starts a program.
+    /// Starts `command` with piped standard input and output.
     ///
     /// # Panics
-    /// When it cannot be started.
+    /// Panics if the program cannot be started.
     pub fn command(mut command: Command) -> Self {
         let started = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut process =
@@ -60,15 +60,15 @@ impl Child {
         Self { process, lines }
     }
 
-    /// The number of its process.
+    /// Returns the operating system's process id.
     pub fn id(&self) -> u32 {
         self.process.id()
     }
 
-    /// The next line that it prints; `None` once it has ended.
+    /// Returns the next output line, or `None` once the process has exited.
     ///
     /// # Panics
-    /// When nothing comes within [`DEADLINE`].
+    /// Panics if no line arrives within [`DEADLINE`].
     pub fn line(&self) -> Option<String> {
         match self.lines.recv_timeout(DEADLINE) {
             Ok(line) => Some(line),
@@ -77,10 +77,10 @@ impl Child {
         }
     }
 
-    /// The first line that holds `text`, skipping others.
+    /// Returns the next line that contains `text`, skipping other lines.
     ///
     /// # Panics
-    /// When none comes, or the program ends before.
+    /// Panics if the output stalls or the process exits first.
     pub fn expect(&self, text: &str) -> String {
         let mut seen = vec![];
         while let Some(line) = self.line() {
@@ -89,22 +89,22 @@ impl Child {
             }
             seen.push(line);
         }
-        panic!("ended without `{text}`, but with {seen:#?}");
+        panic!("exited without printing `{text}`; output: {seen:#?}");
     }
 
-    /// Writes a line to its input.
+    /// Writes a line to the child's standard input.
     ///
     /// # Panics
-    /// When it does not read any more.
+    /// Panics if the child has closed its input.
     pub fn tell(&mut self, line: &str) {
         let stdin = self.process.stdin.as_mut().expect("a piped stdin");
-        writeln!(stdin, "{line}").expect("a program that reads");
+        writeln!(stdin, "{line}").expect("the child's stdin should be open");
     }
 
-    /// Kills it at once, as `kill -9` does.
+    /// Kills the process immediately, like `kill -9`.
     ///
     /// # Panics
-    /// When the operating system refuses.
+    /// Panics if the operating system reports an error.
     pub fn kill(&mut self) {
         self.process.kill().expect("a process to kill");
         self.process.wait().expect("a process to wait for");
@@ -113,7 +113,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // It may have ended by itself; either way it is gone afterwards.
+        // The process may have exited already.
         if self.process.kill().is_ok() {
             drop(self.process.wait());
         }

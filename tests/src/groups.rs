@@ -1,4 +1,4 @@
-//! A group under faults: clients on every host, and a history that is checked.
+//! Simulates a group under faults, with clients on every host, and checks their history.
 
 use std::{
     cell::Cell,
@@ -23,61 +23,61 @@ use mosaik::{
 
 use crate::machines::{Change, Registers};
 
-/// Registers that clients use at once.
+/// Number of registers that the clients share.
 const KEYS: u64 = 8;
-/// Commands of each client at most.
+/// Maximum number of commands per client.
 const COMMANDS: u64 = 150;
-/// More clients than there are hosts.
+/// Spacing between the client ids of one host. Larger than the number of hosts.
 const CLIENTS: u64 = 1000;
-/// What a client of a crowded group does at once.
+/// Number of concurrent operations per client in a crowded campaign.
 const CROWD: u64 = 40;
-/// How long nothing has to happen before a lazy group rests.
+/// Idle time after which a lazy group quiesces.
 const HASTE: Duration = Duration::from_millis(100);
-/// How long a packet takes between hosts that are far from each other.
+/// One-way latency between distant hosts.
 const OCEAN: Duration = Duration::from_millis(60);
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
-/// Time that all may take to be well again after the last fault.
+/// How long the group may take to recover after the last fault.
 const MEND: Duration = Duration::from_secs(90);
 
-/// Whether a group rests, as far as this member knows.
+/// Whether this member sees the group as quiesced.
 pub fn rests<M: StateMachine>(group: &Group<M>) -> bool {
     group.explain().to_string().contains("rests")
 }
 
-/// A group under faults.
+/// The topology and workload of a simulated group.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Hosts that take part as writers.
+    /// Number of hosts that join as writers.
     pub writers: usize,
-    /// Hosts that observe.
+    /// Number of hosts that join as observers.
     pub observers: usize,
-    /// Hosts that hold no replica.
+    /// Number of hosts that hold no replica.
     pub clients: usize,
-    /// Members that found the group.
+    /// Number of members that found the group.
     pub founders: usize,
     /// Whether the log is on disk.
     pub durable: bool,
-    /// Whether clients pause long enough for the group to rest.
+    /// Whether clients pause long enough for the group to quiesce.
     pub lazy: bool,
-    /// Whether the hosts are far from each other.
+    /// Whether the links between hosts have high latency.
     pub far: bool,
-    /// What each client does at once: many commands of a node go together.
+    /// Number of concurrent operations per client. A node batches concurrent commands.
     pub at_once: u64,
 }
 
-/// A kind of campaign: who takes part, and what goes wrong.
+/// A kind of campaign: a group and the faults to inject.
 #[derive(Clone, Debug)]
 pub struct Kind {
-    /// What it is called.
+    /// The name that `campaign --kind` selects.
     pub name: &'static str,
-    /// Who takes part.
+    /// The topology and workload.
     pub plan: Plan,
-    /// What goes wrong.
+    /// The faults to inject.
     pub nemesis: Nemesis,
 }
 
-/// What goes wrong often, and for short.
+/// Frequent, short faults.
 fn hasty() -> Nemesis {
     Nemesis {
         every: Duration::from_secs(2),
@@ -87,7 +87,7 @@ fn hasty() -> Nemesis {
     }
 }
 
-/// The same, but nothing crashes.
+/// Frequent, short faults without crashes.
 fn no_crash() -> Nemesis {
     Nemesis {
         crash: 0,
@@ -97,13 +97,14 @@ fn no_crash() -> Nemesis {
 
 /// The campaigns that groups have to survive.
 ///
-/// In each, fewer writers take part than twice the founders: from there on a partition may let two charters be
-/// founded before either is heard of, one of which then gives way with all that it acknowledged.
+/// Each campaign has fewer writers than twice the founders. With more writers, both sides of a
+/// partition could found a charter. One charter would later be abandoned, along with its
+/// acknowledged commands.
 pub fn kinds() -> Vec<Kind> {
     let lazy = |plan| Plan { lazy: true, ..plan };
     let far = |plan| Plan { far: true, ..plan };
     let clients = |clients, plan| Plan { clients, ..plan };
-    // Nobody's log in memory survives a crash: one at a time.
+    // An in-memory log does not survive a crash, so crash only one host at a time.
     let alone = Nemesis {
         partition: 0,
         one_way: 0,
@@ -113,7 +114,7 @@ pub fn kinds() -> Vec<Kind> {
         ..hasty()
     };
     let no_crash = no_crash();
-    // Elections take seconds here.
+    // Elections between distant hosts take seconds.
     let patient = Nemesis {
         every: Duration::from_secs(10),
         longest: Duration::from_secs(20),
@@ -155,7 +156,7 @@ pub fn kinds() -> Vec<Kind> {
     kinds
 }
 
-/// Those in which many commands of a node go together.
+/// The campaigns in which a node batches many concurrent commands.
 fn crowds() -> [Kind; 2] {
     let crowded = |plan| Plan {
         at_once: CROWD,
@@ -200,7 +201,7 @@ fn kind(name: &'static str, plan: Plan, nemesis: Nemesis) -> Kind {
     }
 }
 
-/// Runs a campaign of a kind; returns what was seen.
+/// Runs a campaign and returns the number of seeds run and the operation counts.
 pub fn campaign(kind: &Kind, seeds: Range<u64>) -> (u64, Seen) {
     let Plan {
         writers, founders, ..
@@ -217,7 +218,7 @@ pub fn campaign(kind: &Kind, seeds: Range<u64>) -> (u64, Seen) {
     (seeds, seen.get())
 }
 
-/// What a run has seen.
+/// The operation counts of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     /// Commands that were acknowledged.
@@ -229,7 +230,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Both together.
+    /// Returns the field-wise sum.
     pub fn and(self, other: Self) -> Self {
         Self {
             acknowledged: self.acknowledged + other.acknowledged,
@@ -239,16 +240,16 @@ impl Seen {
     }
 }
 
-/// What is asked of registers.
+/// An operation on the registers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// Change one.
+    /// Adds to a register.
     Change(Change),
-    /// Read the one with this key.
+    /// Reads the register with this key.
     Get(u64),
 }
 
-/// What registers are supposed to do.
+/// The sequential specification of the registers, for the linearizability check.
 #[derive(Clone, Copy, Debug)]
 pub struct Sequential;
 
@@ -281,7 +282,6 @@ impl Model for Sequential {
     }
 }
 
-/// What a host uses the group by.
 #[derive(Clone)]
 enum Handle {
     Member(Group<Registers>),
@@ -339,24 +339,24 @@ impl Handle {
     }
 }
 
-/// What the tasks of a run share.
+/// State shared by the tasks of a run.
 #[derive(Clone)]
 struct Run {
     world: World,
     plan: Plan,
     history: History<Op, u64>,
     ids: Arc<AtomicU64>,
-    /// The handle of each host's present process.
+    /// The handle of each host's current process.
     handles: Arc<Mutex<BTreeMap<String, Handle>>>,
     acknowledged: Arc<Mutex<Vec<u64>>>,
-    /// Why it was not well when it was last looked at.
+    /// The reason why the last health probe failed.
     amiss: Arc<Mutex<String>>,
 }
 
-/// Runs one world with a schedule of faults, and checks all that is promised.
+/// Runs one world with a schedule of faults and checks all guarantees.
 ///
 /// # Panics
-/// When anything promised does not hold.
+/// Panics if a guarantee is violated.
 pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     let run = Run {
         world: world.clone(),
@@ -383,25 +383,26 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         schedule.carry_out(world).await;
         let mended = tokio::time::timeout(MEND, run.mended(&hosts)).await;
         let amiss = run.amiss.lock().unwrap().clone();
-        assert!(mended.is_ok(), "not well again: {amiss}; {}", run.explain());
+        assert!(mended.is_ok(), "did not recover: {amiss}; {}", run.explain());
         run.check_states(&hosts).await;
     });
     run.check_history()
 }
 
-/// Disks lose what was not synced, and everything; nobody sets one back to an older image.
+/// Panics on a rollback. A simulated disk may lose unsynced data or all data, but is never restored
+/// to an older image.
 async fn nothing_went_back(mut events: Events) {
     while let Some(event) = events.next().await {
         if let Event::RolledBack(why) = event {
-            panic!("what was acknowledged is not there: {why}");
+            panic!("acknowledged data was rolled back: {why}");
         }
     }
 }
 
 impl Run {
-    /// The life of one process: a member, and a client that uses it.
+    /// Runs one process: a member, and a client that uses it.
     async fn live(self, host: Host, n: usize) {
-        // The handle of a process that was killed says nothing any more.
+        // The handle of a killed process no longer responds.
         self.handles.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
         let durable = if self.plan.durable {
@@ -434,8 +435,8 @@ impl Run {
         std::future::pending::<()>().await;
     }
 
-    /// A node, once there is one: a disk that is full or broken lets none be built, and whatever supervises
-    /// processes starts them again.
+    /// Builds a node. A full or broken disk makes the build fail, so this retries like a process
+    /// supervisor.
     async fn network(&self, host: &Host) -> Network {
         loop {
             let mut builder = host.builder("groups", &self.world.hosts());
@@ -464,7 +465,7 @@ impl Run {
         }
     }
 
-    /// Reads or changes a register; what became of it is in the history.
+    /// Reads or changes a register and records the outcome in the history.
     async fn operate(&self, group: &Handle, client: u64) {
         let key = self.world.random(0..KEYS * self.plan.at_once);
         if self.world.random(0..3) > 0 {
@@ -488,7 +489,7 @@ impl Run {
         let pending = self.history.invoke(client, Op::Change(change.clone()));
         let mut result = group.execute(change).await;
         if let Err(GroupError::Timeout(pending)) = result {
-            // Half of the clients wait on; the others never hear of it.
+            // Half of the clients keep waiting. The others never learn the outcome.
             result = if self.world.random(0..2) == 0 {
                 pending.outcome().await
             } else {
@@ -514,7 +515,7 @@ impl Run {
         }
     }
 
-    /// Whether a command of each host goes through; if not, why not.
+    /// Executes one command from each host, and returns the reason for the first failure.
     async fn probe(&self, hosts: &[Host]) -> Result<(), String> {
         let groups = self.handles.lock().unwrap().clone();
         if groups.len() < hosts.len() {
@@ -524,7 +525,7 @@ impl Run {
             if !group.is_online() {
                 return Err(format!("{name} is not online"));
             }
-            // The handle of a process that is dead by now never gets an answer.
+            // The handle of a killed process never gets an answer.
             let change = self.change(group, CLIENTS - 1 - n as u64, 0);
             let result = tokio::time::timeout(Duration::from_secs(10), change).await;
             let result = result.map_err(|_| format!("{name}: no answer"))?;
@@ -533,12 +534,13 @@ impl Run {
         Ok(())
     }
 
-    /// All replicas hold the same, every acknowledged command once.
+    /// Checks that all replicas are equal and have applied each acknowledged command exactly once.
     async fn check_states(&self, hosts: &[Host]) {
         let handles: Vec<_> = self.handles.lock().unwrap().values().cloned().collect();
         assert_eq!(handles.len(), hosts.len());
         let groups: Vec<_> = handles.into_iter().filter_map(Handle::member).collect();
-        // A query on each brings each up to date with all that was acknowledged before; clients go on meanwhile.
+        // A read brings each replica up to date with all acknowledged commands. The clients keep
+        // running meanwhile.
         let mut states = Vec::new();
         let acknowledged = loop {
             let acknowledged = self.acknowledged.lock().unwrap().clone();
@@ -603,11 +605,13 @@ impl Run {
     }
 }
 
-/// Three members and so many who only observe: each sees what is done, also after a member that many follow has
-/// crashed. Returns the virtual time that a command took until all had seen it, before and after.
+/// Simulates three voters and `count` observers, and checks that a command reaches all of them.
+///
+/// The check is repeated after a crash of a voter that many observers follow. Returns the virtual
+/// propagation time before and after the crash.
 ///
 /// # Panics
-/// When anything of that does not hold.
+/// Panics if a check fails.
 pub fn followers(count: usize) -> (Duration, Duration) {
     let world = World::new(count as u64);
     world.set_limit(Duration::from_secs(600));
@@ -619,7 +623,7 @@ pub fn followers(count: usize) -> (Duration, Duration) {
             host.start(move |host| {
                 let (world, groups) = (world.clone(), groups.clone());
                 async move {
-                    // All know the first three, and find each other through them.
+                    // All hosts bootstrap from the first three.
                     let known = &world.hosts()[..3];
                     let network = host.builder("followers", known).build().await.unwrap();
                     let builder = network.groups().builder("registers").founders(3);
@@ -646,9 +650,9 @@ pub fn followers(count: usize) -> (Duration, Duration) {
             all.push(group);
         }
         let members = all[0].members();
-        assert_eq!(members.len(), 3, "who observes is no member: {members:?}");
+        assert_eq!(members.len(), 3, "observers are listed as members: {members:?}");
         let before = spread(&world, &all, 1).await;
-        // One that does not lead, so that only those who follow it have to look for another.
+        // Crash a follower, so that only its observers have to find another source.
         let gone = all[..3]
             .iter()
             .position(|group| !group.is_leader())
@@ -660,7 +664,7 @@ pub fn followers(count: usize) -> (Duration, Duration) {
     })
 }
 
-/// How long it takes until everybody has seen a command.
+/// Returns the time until all replicas have applied a command.
 async fn spread(world: &World, groups: &[Group<Registers>], id: u64) -> Duration {
     let change = Change { id, key: 0, add: 1 };
     let began = world.elapsed();

@@ -1,4 +1,4 @@
-//! What the test suites share: nodes that keep to themselves, deadlines, child processes.
+//! Helpers shared by the test suites: isolated nodes, deadlines and child processes.
 
 pub mod bank;
 mod child;
@@ -31,29 +31,31 @@ use mosaik::{
     sim::{Host, World},
 };
 
-/// Far above what any step takes, even on a busy machine: a step that takes longer hangs.
+/// The time after which a step counts as hung. Far above the time needed even on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A network name that no other test of this machine uses.
+/// Returns a network name that no other test on this machine uses.
 pub fn unique(name: &str) -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("{name} {} {number}", std::process::id())
 }
 
-/// Reports the number of seeds that a test has tried, on standard error: `cargo test` captures only what macros print.
+/// Reports the number of seeds that a test has tried.
+///
+/// Writes directly to standard error, because `cargo test` captures only the print macros.
 pub fn report_seeds(what: &str, seeds: u64) {
     static TOTAL: AtomicU64 = AtomicU64::new(0);
     let total = TOTAL.fetch_add(seeds, Ordering::Relaxed) + seeds;
     let line = format!("simulated seeds: {total} so far, {seeds} of them with {what}\n");
-    // A closed standard error does not make the test wrong.
+    // A closed standard error should not fail the test.
     drop(std::io::stderr().write_all(line.as_bytes()));
 }
 
-/// Options of a node on loopback that finds only the peers it is given.
+/// Returns a builder for a loopback node that finds only the peers it is given.
 pub fn loopback(network: &str) -> Builder {
     static HOOK: Once = Once::new();
-    // The hook of `cargo test` prints backtraces while a panic unwinds, which holds a group up for seconds.
+    // The panic hook of `cargo test` prints backtraces, which stalls a group for seconds.
     HOOK.call_once(|| drop(std::panic::take_hook()));
     Network::builder(network)
         .offline()
@@ -61,30 +63,30 @@ pub fn loopback(network: &str) -> Builder {
         .bind(std::net::SocketAddr::from(([127, 0, 0, 1], 0)))
 }
 
-/// A node on loopback, with `peers` to start from.
+/// Builds a loopback node that bootstraps from `peers`.
 ///
 /// # Panics
-/// When it cannot be built.
+/// Panics if the node cannot be built.
 pub async fn node(network: &str, peers: &[&Network]) -> Network {
     let peers = peers.iter().map(|peer| peer.local().addr());
     let built = loopback(network).bootstrap(peers).build().await;
     built.expect("a node on loopback")
 }
 
-/// A node on a simulated host, which knows where all hosts of the world are.
+/// Builds a node on a simulated host, with the addresses of all hosts in the world.
 ///
 /// # Panics
-/// When it cannot be built.
+/// Panics if the node cannot be built.
 pub async fn simulated(world: &World, host: &Host) -> Network {
     let built = host.run(host.builder("simulated", &world.hosts()).build());
     let built = built.await.expect("a host that does not crash");
     built.expect("a node on a simulated host")
 }
 
-/// The outcome of `future`, which must be there within [`DEADLINE`].
+/// Awaits `future` with a timeout of [`DEADLINE`].
 ///
 /// # Panics
-/// When it is not.
+/// Panics if the timeout expires.
 #[track_caller]
 pub fn within<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let caller = std::panic::Location::caller();

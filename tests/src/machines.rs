@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use mosaik::groups::{Ctx, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// Counts.
+/// A counter to which each command adds an amount.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counter {
     value: u64,
 }
 
 impl Counter {
-    /// How far it has counted.
+    /// Returns the sum of all applied amounts.
     pub fn value(&self) -> u64 {
         self.value
     }
@@ -43,49 +43,49 @@ impl StateMachine for Counter {
     }
 }
 
-/// Accounts, between which money is moved and never made.
+/// Accounts whose total is preserved by transfers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     accounts: BTreeMap<String, u64>,
-    /// What was ever paid in.
+    /// The sum of all deposits.
     paid_in: u64,
 }
 
-/// What a ledger is asked to do.
+/// A command for the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Booking {
-    /// Pays in; the output is the new balance.
+    /// Adds to an account. The output is the new balance.
     Deposit {
-        /// To which account.
+        /// The account to credit.
         account: String,
-        /// How much.
+        /// The amount to add.
         cents: u64,
     },
-    /// Moves money, if there is enough.
+    /// Moves money, if the balance is sufficient.
     Transfer {
-        /// From which account.
+        /// The account to debit.
         from: String,
-        /// To which account.
+        /// The account to credit.
         to: String,
-        /// How much.
+        /// The amount to move.
         cents: u64,
     },
-    /// Panics.
+    /// Clears all accounts and then panics.
     Break,
 }
 
-/// An account has less than was to be taken from it.
+/// The error for a transfer that exceeds the account's balance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overdrawn {
-    /// What it has.
+    /// The available balance, in cents.
     pub balance: u64,
 }
 
 impl Ledger {
-    /// The sum of all accounts, which is what was paid in.
+    /// Returns the sum of all balances.
     ///
     /// # Panics
-    /// When it is not.
+    /// Panics if the sum differs from the sum of all deposits.
     pub fn total(&self) -> u64 {
         let total = self.accounts.values().sum();
         assert_eq!(total, self.paid_in, "money was made or lost");
@@ -138,39 +138,39 @@ impl StateMachine for Ledger {
     }
 }
 
-/// Numbers under keys, and the log of everything that was done.
+/// Numeric registers, with a log of all applied commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registers {
     values: BTreeMap<u64, u64>,
-    /// The unique number of every command that was applied, in order.
+    /// The id of every applied command, in order.
     applied: Vec<u64>,
-    /// What the leader's clock and chance gave, folded: must be the same everywhere.
+    /// A digest of the leader's timestamps and random numbers. Must be equal on all replicas.
     context: u64,
 }
 
-/// What a register is asked to do; each command has a number of its own.
+/// A command that adds to a register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Tells it from every other.
+    /// An id that is unique among all commands.
     pub id: u64,
-    /// Which register.
+    /// The register to change.
     pub key: u64,
-    /// What is added.
+    /// The amount to add.
     pub add: u64,
 }
 
 impl Registers {
-    /// The value of a register.
+    /// Returns the value of a register, which is 0 initially.
     pub fn get(&self, key: u64) -> u64 {
         self.values.get(&key).copied().unwrap_or(0)
     }
 
-    /// The numbers of the commands that were applied, in order.
+    /// Returns the ids of the applied commands, in order.
     pub fn applied(&self) -> &[u64] {
         &self.applied
     }
 
-    /// What depends on clock and chance.
+    /// Returns a digest of the timestamps and random numbers that the commands received.
     pub fn context(&self) -> u64 {
         self.context
     }

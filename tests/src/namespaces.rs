@@ -8,16 +8,16 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-/// Where the hosts are: this, and their number from 1 on.
+/// The prefix of all host addresses. The last octet is the host's index plus 1.
 const SUBNET: &str = "10.77.0.";
-/// An address that no host has: what is sent there goes nowhere, and nobody is told.
+/// A MAC address that no host has. Packets sent to it are dropped silently.
 const NOWHERE: &str = "02:00:00:00:ff:ff";
 
-/// Runs this program again with each of these arguments, at once, in namespaces that vanish with it. There the variable
-/// `mark` is set.
+/// Runs this program once per argument list, in parallel, each in its own temporary namespaces. The
+/// environment variable `mark` is set in the new processes.
 ///
 /// # Errors
-/// When one of them fails.
+/// Fails if any run fails.
 pub fn enter(mark: &str, runs: &[&[&str]]) -> anyhow::Result<()> {
     let mut started = Vec::new();
     for args in runs {
@@ -37,18 +37,18 @@ pub fn enter(mark: &str, runs: &[&[&str]]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The hosts' network. Gone when it is dropped.
+/// The hosts' network, which is torn down on drop.
 #[derive(Debug)]
 pub struct Net {
-    /// What keeps the namespace of each host.
+    /// One process per host that keeps the host's namespace alive.
     holders: Vec<Child>,
 }
 
 impl Net {
-    /// So many hosts that reach each other.
+    /// Creates `hosts` hosts that can reach each other.
     ///
     /// # Errors
-    /// When the system makes no namespaces or no bridge.
+    /// Fails if the namespaces or the bridge cannot be created.
     pub fn new(hosts: usize) -> anyhow::Result<Self> {
         let net = Self::bare(hosts)?;
         for host in 0..hosts {
@@ -59,10 +59,10 @@ impl Net {
         Ok(net)
     }
 
-    /// So many hosts whose interfaces, `host0` and so on, are down and have no address.
+    /// Creates `hosts` hosts whose interfaces (`host0` and so on) are down and have no address.
     ///
     /// # Errors
-    /// When the system makes no namespaces or no bridge.
+    /// Fails if the namespaces or the bridge cannot be created.
     pub fn bare(hosts: usize) -> anyhow::Result<Self> {
         ip("link set lo up")?;
         ip("link add bridge type bridge")?;
@@ -87,7 +87,7 @@ impl Net {
         Ok(net)
     }
 
-    /// Waits until a host's namespace is there.
+    /// Waits until a host's namespace exists.
     fn wait_for(&mut self, host: usize) -> anyhow::Result<()> {
         use std::io::Read as _;
         let mut ready = [0; 5];
@@ -95,7 +95,7 @@ impl Net {
         Ok(output.read_exact(&mut ready)?)
     }
 
-    /// What runs a program on a host.
+    /// Returns a command that runs its arguments as a program on `host`.
     pub fn on(&self, host: usize) -> Command {
         let mut command = Command::new("nsenter");
         let pid = self.holders[host].id().to_string();
@@ -103,19 +103,19 @@ impl Net {
         command
     }
 
-    /// Pulls a host's cable, or puts it back.
+    /// Connects or disconnects a host's network link.
     ///
     /// # Errors
-    /// When `ip` fails.
+    /// Fails if `ip` fails.
     pub fn plug(&self, host: usize, plugged: bool) -> anyhow::Result<()> {
         let state = if plugged { "up" } else { "down" };
         ip(&format!("link set port{host} {state}"))
     }
 
-    /// Has what `from` sends to `to` go nowhere, or arrive again. Neither is told.
+    /// Starts or stops silently dropping the packets that `from` sends to `to`.
     ///
     /// # Errors
-    /// When `ip` fails.
+    /// Fails if `ip` fails.
     pub fn mute(&self, from: usize, to: usize, mute: bool) -> anyhow::Result<()> {
         let address = address(to);
         let change = if mute {
@@ -129,7 +129,7 @@ impl Net {
     /// Runs `ip` on a host.
     ///
     /// # Errors
-    /// When it fails.
+    /// Fails if `ip` fails.
     pub fn ip(&self, host: usize, args: &str) -> anyhow::Result<()> {
         let mut command = self.on(host);
         command.arg("ip");
@@ -140,30 +140,30 @@ impl Net {
 impl Drop for Net {
     fn drop(&mut self) {
         for holder in &mut self.holders {
-            // It ends with this process's namespaces in any case.
+            // If the kill fails, the holder still ends with this process's namespaces.
             drop(holder.kill());
             drop(holder.wait());
         }
     }
 }
 
-/// A host's address.
+/// Returns a host's IPv4 address.
 pub fn address(host: usize) -> String {
     format!("{SUBNET}{}", host + 1)
 }
 
-/// Runs `ip` where the bridge is.
+/// Runs `ip` in the bridge's namespace.
 ///
 /// # Errors
-/// When it fails.
+/// Fails if `ip` fails.
 pub fn ip(args: &str) -> anyhow::Result<()> {
     run(&mut Command::new("ip"), args)
 }
 
-/// Runs a program with these arguments.
+/// Runs `command` with the space-separated `args`.
 ///
 /// # Errors
-/// When it cannot be run or fails; with what it said.
+/// Fails if the program cannot start or does not succeed. The error includes its standard error.
 pub fn run(command: &mut Command, args: &str) -> anyhow::Result<()> {
     let command = command.args(args.split(' '));
     let output = command

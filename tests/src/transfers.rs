@@ -1,9 +1,12 @@
-//! Money that is moved between accounts by transactions, and the check that they were strictly serializable.
+//! Transactional transfers between accounts, and a checker for strict serializability.
 //!
-//! Each transfer writes down what it has read, in a list that is a part of the same store. So the order in which
-//! transfers took effect is known, and everything can be checked along it: that each has read what those before it
-//! left, that none is missing or stands there twice, and that none took effect before it was asked for, or after one
-//! that began when it was done. Reads say how long the list was.
+//! Each transfer appends the balances that it read to a list in the same store. The list gives the
+//! order in which the transfers took effect. Reads record the length of the list. The checker
+//! verifies that:
+//! - each transfer read the balances that the earlier transfers left;
+//! - no transfer is missing or duplicated;
+//! - no transfer took effect before it was invoked;
+//! - if one transfer completed before another was invoked, they took effect in that order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,45 +19,44 @@ use mosaik::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Accounts there are.
+/// The number of accounts.
 pub const ACCOUNTS: u64 = 6;
-/// What is in each at first.
+/// The initial balance of each account.
 pub const EACH: u64 = 100;
 
-/// Accounts, and what was moved between them.
+/// Accounts and the transfers between them.
 #[mosaik::replicated(name = "transfers", founders = 3)]
 pub struct Bank {
-    /// What is in each account; `EACH` where nothing is said.
+    /// The balance of each account. A missing entry means `EACH`.
     pub accounts: Map<u64, u64>,
-    /// All transfers, in their order.
+    /// All transfers, in the order in which they took effect.
     pub moved: List<Transfer>,
 }
 
 /// A transfer that took effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// Whose it is.
+    /// The id of the call that made the transfer.
     pub id: u64,
-    /// From where.
+    /// The debited account.
     pub from: u64,
-    /// Where to.
+    /// The credited account.
     pub to: u64,
-    /// How much.
+    /// The amount moved.
     pub cents: u64,
-    /// What was in both accounts.
+    /// The balances of `from` and `to` before the transfer.
     pub before: (u64, u64),
 }
 
 impl BankTransaction {
-    /// What is in an account.
     fn balance(&self, account: u64) -> u64 {
         self.accounts.get(&account).unwrap_or(EACH)
     }
 
-    /// Moves money, if there is enough.
+    /// Moves money and appends the transfer to the list.
     ///
     /// # Errors
-    /// What is there, if that is not enough.
+    /// If the balance is insufficient, returns the state that was read.
     pub fn transfer(&mut self, id: u64, from: u64, to: u64, cents: u64) -> Result<(), Saw> {
         let before = (self.balance(from), self.balance(to));
         let Some(rest) = before.0.checked_sub(cents) else {
@@ -75,7 +77,7 @@ impl BankTransaction {
         Ok(())
     }
 
-    /// Looks at everything.
+    /// Reads all balances and the number of transfers.
     pub fn look(&self) -> Saw {
         Saw {
             len: self.moved.len(),
@@ -87,7 +89,7 @@ impl BankTransaction {
 }
 
 impl BankWriter {
-    /// Moves money, and says what became of it.
+    /// Runs a transfer in a transaction and returns the outcome.
     pub async fn try_transfer(&self, id: u64, from: u64, to: u64, cents: u64) -> Fate {
         let mut refused = None;
         let done = self.transaction(|bank| {
@@ -105,7 +107,7 @@ impl BankWriter {
         }
     }
 
-    /// Looks at everything, and says what was seen.
+    /// Reads all balances in a transaction and returns the outcome.
     pub async fn try_look(&self, id: u64) -> Fate {
         let saw = self.transaction(|bank| Some(bank.look()));
         match saw.await {
@@ -116,55 +118,55 @@ impl BankWriter {
 }
 
 impl BankView {
-    /// The accounts that something is said of, in their order.
+    /// Returns the stored accounts and their balances, sorted by account.
     pub fn entries(&self) -> Vec<(u64, u64)> {
         let entries = self.accounts.ascending();
         entries.map(|(key, value)| (*key, *value)).collect()
     }
 
-    /// What is there altogether: it never changes.
+    /// Returns the sum of all balances, which must never change.
     pub fn sum(&self) -> u64 {
         let balance = |account| self.accounts.get(&account).copied().unwrap_or(EACH);
         (0..ACCOUNTS).map(balance).sum()
     }
 }
 
-/// What a transaction saw that wrote nothing.
+/// The state that a read-only transaction observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saw {
-    /// How many transfers there were.
+    /// The length of the transfer list.
     pub len: usize,
-    /// What was in accounts.
+    /// The balances that were read, by account.
     pub balances: BTreeMap<u64, u64>,
 }
 
-/// What became of a call.
+/// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
-    /// The transfer of this number took effect.
+    /// The transfer with this id took effect.
     Moved(u64),
-    /// What became of the transfer of this number is not known.
+    /// The transfer with this id may or may not have taken effect.
     Unknown(u64),
-    /// The transfer of this number did not take effect, as something went wrong.
+    /// The transfer with this id failed without effect.
     Failed(u64),
-    /// The transfer of this number was not made, for what it saw.
+    /// The transfer with this id was refused because the observed balance was insufficient.
     Refused(u64, Saw),
-    /// This was seen.
+    /// A read observed this state.
     Saw(Saw),
 }
 
-/// A call: when it was made, when it returned, and what became of it.
+/// One call in the history.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Call {
-    /// When it was made.
+    /// The time at which the call started.
     pub invoked: u64,
-    /// When it returned.
+    /// The time at which the call returned.
     pub completed: u64,
-    /// What became of it.
+    /// The outcome that the caller saw.
     pub fate: Fate,
 }
 
-/// Why transfers were not strictly serializable.
+/// A violation of strict serializability.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(String);
 
@@ -182,16 +184,16 @@ macro_rules! ensure {
     };
 }
 
-/// Checks calls against the list of transfers that they left. Calls that never returned are listed as
-/// [`Fate::Unknown`], with the greatest time there is.
+/// Checks the calls against the resulting list of transfers. A call that never returned must be
+/// listed as [`Fate::Unknown`], with `u64::MAX` as its completion time.
 ///
 /// # Errors
-/// What is wrong, with the first that is.
+/// Returns the first violation found.
 pub fn check(calls: &[Call], moved: &[Transfer]) -> Result<(), Violation> {
     let states = replay(moved)?;
     let places: BTreeMap<u64, usize> = moved.iter().map(|each| each.id).zip(0..).collect();
     let mut known = BTreeSet::new();
-    // When the transfer at each place was asked for, and when it was known to have taken effect.
+    // For each list position: when the transfer was invoked, and when its effect was first known.
     let mut times = vec![(0, u64::MAX); moved.len()];
     for call in calls {
         let (id, is_there) = match call.fate {
@@ -216,10 +218,10 @@ pub fn check(calls: &[Call], moved: &[Transfer]) -> Result<(), Violation> {
         }
     }
     let unknown = places.keys().find(|id| !known.contains(id));
-    ensure!(unknown.is_none(), "nobody asked for {unknown:?}");
+    ensure!(unknown.is_none(), "no call made transfer {unknown:?}");
     for call in calls {
         if let Fate::Saw(saw) | Fate::Refused(_, saw) = &call.fate {
-            // Whoever has seen a transfer knows that it has taken effect.
+            // A transfer that a read observed took effect before that read completed.
             for (_, completed) in times.iter_mut().take(saw.len) {
                 *completed = call.completed.min(*completed);
             }
@@ -234,7 +236,7 @@ pub fn check(calls: &[Call], moved: &[Transfer]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The balances before each transfer and after the last; each has read those that it says.
+/// Returns the balances before each transfer and after the last. Checks each transfer's reads.
 fn replay(moved: &[Transfer]) -> Result<Vec<BTreeMap<u64, u64>>, Violation> {
     let mut now: BTreeMap<u64, u64> = (0..ACCOUNTS).map(|account| (account, EACH)).collect();
     let mut states = vec![now.clone()];
@@ -252,20 +254,20 @@ fn replay(moved: &[Transfer]) -> Result<Vec<BTreeMap<u64, u64>>, Violation> {
     Ok(states)
 }
 
-/// None stands behind one that was asked for after it was done.
+/// Checks real-time order: no transfer completed before one of its predecessors was invoked.
 fn check_order(times: &[(u64, u64)]) -> Result<(), Violation> {
     let mut latest = 0;
     for (place, (invoked, completed)) in times.iter().enumerate() {
         ensure!(
             *completed >= latest,
-            "what is at {place} was done at {completed}, before one ahead of it was asked for"
+            "transfer at {place} completed at {completed}, before a predecessor was invoked"
         );
         latest = latest.max(*invoked);
     }
     Ok(())
 }
 
-/// What was seen was there, at a moment of the call.
+/// Checks that the observed state existed at some instant during the call.
 fn check_seen(
     call: &Call,
     saw: &Saw,
@@ -280,20 +282,20 @@ fn check_seen(
     };
     ensure!(
         state.is_some_and(is_there),
-        "{call:?} has seen what never was: {state:?}"
+        "{call:?} read a state that never existed: {state:?}"
     );
     let (before, after) = times.split_at(saw.len);
     let early = before.iter().find(|(invoked, _)| *invoked > call.completed);
     ensure!(
         early.is_none(),
-        "{call:?} has seen what was asked for later: {early:?}"
+        "{call:?} read a transfer that was invoked later: {early:?}"
     );
     let missed = after
         .iter()
         .find(|(_, completed)| *completed < call.invoked);
     ensure!(
         missed.is_none(),
-        "{call:?} has missed what was done before: {missed:?}"
+        "{call:?} has missed a completed transfer: {missed:?}"
     );
     Ok(())
 }
@@ -345,7 +347,7 @@ mod tests {
             assert!(found.contains(why), "{found}");
         };
         wrong(&right, &moved[..1], "but it is at None");
-        wrong(&right[..1], &moved, "nobody asked");
+        wrong(&right[..1], &moved, "no call made");
         let twice = [moved[0].clone(), transfer(1, 10, (40, 160))];
         wrong(&right, &twice, "twice");
         wrong(
@@ -360,21 +362,21 @@ mod tests {
         );
         let failed = [first.clone(), call(3, 6, Fate::Failed(2))];
         wrong(&failed, &moved, "but it is at Some(1)");
-        // The second was done before the first was asked for.
+        // The second transfer completed before the first was invoked.
         let reversed = [call(5, 6, Fate::Moved(1)), call(1, 2, Fate::Moved(2))];
-        wrong(&reversed, &moved, "before one ahead");
+        wrong(&reversed, &moved, "before a predecessor");
         let with = |fate, invoked, completed| {
             let mut calls = right.clone();
             calls.push(call(invoked, completed, fate));
             calls
         };
-        wrong(&with(Fate::Saw(saw(1, 100)), 2, 5), &moved, "never was");
-        wrong(&with(Fate::Saw(saw(3, 10)), 2, 9), &moved, "never was");
+        wrong(&with(Fate::Saw(saw(1, 100)), 2, 5), &moved, "never existed");
+        wrong(&with(Fate::Saw(saw(3, 10)), 2, 9), &moved, "never existed");
         wrong(&with(Fate::Saw(saw(0, 100)), 5, 6), &moved, "has missed");
         wrong(
             &with(Fate::Saw(saw(2, 10)), 1, 2),
             &moved,
-            "asked for later",
+            "invoked later",
         );
         wrong(
             &with(Fate::Refused(4, saw(1, 40)), 7, 8),
@@ -382,7 +384,7 @@ mod tests {
             "has missed",
         );
 
-        // The second is under way all the while: seen by one, then not by another.
+        // While the second transfer is in flight, one read sees it and a later read does not.
         let under_way = [
             first,
             call(2, 90, Fate::Moved(2)),

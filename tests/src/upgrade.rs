@@ -1,4 +1,4 @@
-//! What the programs of the upgrade tests have in common: one bank, of which each knows a version.
+//! Code shared by the upgrade test programs, each of which implements one version of a bank.
 
 use std::{fmt::Debug, ops::Deref, sync::Arc, time::Duration};
 
@@ -11,37 +11,38 @@ use tokio::{
     sync::watch,
 };
 
-/// How long no command may take. Members come and go, on a machine that has other things to do.
+/// The command timeout. Allows for members that join and leave on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A version of the bank, as its handle shows it.
+/// The handle of one version of the bank.
 pub trait Version: Deref<Target = Group<Self::State>> + Clone + Send + Sync + 'static {
-    /// What it replicates.
+    /// The replicated state.
     type State: Send + Sync + 'static;
 
-    /// Takes part.
+    /// Joins the group with `patience` as the command timeout.
     fn join(network: &Network, patience: Duration) -> Self;
 
     /// Adds to an account; returns the new balance.
     fn deposit(&self, account: String) -> impl Future<Output = Result<u64, GroupError>> + Send;
 
-    /// What an account has.
+    /// Returns the balance of an account, if it exists.
     fn balance(
         &self,
         account: String,
     ) -> impl Future<Output = Result<Option<u64>, GroupError>> + Send;
 
-    /// What only this version can do.
+    /// Calls the commands and queries that only this version has.
     fn special(&self) -> impl Future<Output = Result<u64, GroupError>> + Send;
 }
 
-/// Runs a member, which does what it is told until it is killed: `program NETWORK DIR BOOTSTRAP…`.
+/// Runs a member that is controlled by standard input. Usage: `program NETWORK DIR BOOTSTRAP…`.
 ///
-/// It reads lines: `deposit ACCOUNT`, `balance ACCOUNT`, `special`, `lead PEER`, `members`, `voters`,
-/// `explain`, `load` (deposits one after the other), `unload`, `leave`, `stop`. It says by itself when it is online, and why it is closed.
+/// The input lines are `deposit ACCOUNT`, `balance ACCOUNT`, `special`, `lead PEER`, `members`,
+/// `voters`, `explain`, `load` (sequential deposits), `unload`, `leave` and `stop`. The member also
+/// prints when the group is online, and why it was closed.
 ///
 /// # Errors
-/// When it cannot start, or is told something else.
+/// Fails if the node cannot start or an input line is invalid.
 pub async fn run<V: Version>() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [network, dir, bootstrap @ ..] = args.as_slice() else {
@@ -108,7 +109,7 @@ fn say<T: Debug>(what: &str, result: Result<T, GroupError>) {
     }
 }
 
-/// Deposits, one after the other.
+/// A background task that makes sequential deposits.
 struct Load {
     stop: Arc<watch::Sender<bool>>,
     task: tokio::task::JoinHandle<String>,

@@ -1,4 +1,4 @@
-//! Types with attributes of serde that make it write other things than it reads, and groups that hold them.
+//! Types whose serde attributes make serialization asymmetric, and groups that hold them.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 /// The side of an order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Side {
-    /// To buy.
+    /// A buy order.
     Buy,
-    /// Never leaves the program.
+    /// A variant that is never serialized.
     #[serde(skip)]
     Internal,
-    /// To sell.
+    /// A sell order.
     Sell,
-    /// Nothing any more.
+    /// A cancellation.
     Cancel,
 }
 
-/// Who gave an order.
+/// The client that placed an order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Client {
-    /// Who it is.
+    /// The key under which the client's last order is stored.
     pub id: u8,
-    /// Where it sits, if anywhere.
+    /// The client's desk. Not serialized if `None`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub desk: Option<u8>,
-    /// What it pays; seven is left out.
+    /// The client's fee. Not serialized if it is 7.
     #[serde(skip_serializing_if = "is_seven")]
     pub fee: u8,
 }
@@ -52,7 +52,7 @@ pub struct Desk {
 
 #[mosaik::group]
 impl Desk {
-    /// Takes an order; returns what the last one of the client was.
+    /// Stores an order and returns the side of the client's previous order.
     #[command]
     pub fn order(&mut self, side: Side, client: Client) -> Option<Side> {
         let last = self.orders.insert(client.id, (side, client));
@@ -66,7 +66,7 @@ impl Desk {
     }
 }
 
-/// What cannot be carried, though its schema is stated.
+/// A state that the wire format cannot carry, although its schema is stated.
 #[mosaik::group(name = "dynamic", schema = "v1")]
 #[derive(Debug, Default)]
 pub struct Dynamic {
@@ -75,7 +75,7 @@ pub struct Dynamic {
 
 #[mosaik::group]
 impl Dynamic {
-    /// Puts a value.
+    /// Replaces the stored value.
     #[command]
     pub fn put(&mut self, value: String) {
         self.last = value.into();

@@ -1,4 +1,4 @@
-//! A member of the upgrade tests: the bank as it was first.
+//! A member for the upgrade tests: the first version of the bank.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +22,7 @@ impl Bank {
         *balance
     }
 
-    /// What an account has.
+    /// Returns the balance of an account, if it exists.
     #[query]
     pub fn balance(&self, account: &str) -> Option<u64> {
         self.accounts.get(account).copied()

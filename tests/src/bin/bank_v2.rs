@@ -1,4 +1,4 @@
-//! A member of the upgrade tests: the bank with a command and a query more.
+//! A member for the upgrade tests: the bank with an additional command and query.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +22,7 @@ impl Bank {
         *balance
     }
 
-    /// Takes from an account what there is, if it is not more than that; returns what is left.
+    /// Withdraws up to `cents` and returns the remaining balance.
     #[command]
     pub fn withdraw(&mut self, account: String, cents: u64) -> u64 {
         let balance = self.accounts.entry(account).or_default();
@@ -30,13 +30,13 @@ impl Bank {
         *balance
     }
 
-    /// What an account has.
+    /// Returns the balance of an account, if it exists.
     #[query]
     pub fn balance(&self, account: &str) -> Option<u64> {
         self.accounts.get(account).copied()
     }
 
-    /// What all accounts have together.
+    /// Returns the sum of all balances.
     #[query]
     pub fn total(&self) -> u64 {
         self.accounts.values().sum()
@@ -60,7 +60,7 @@ impl Version for BankGroup {
     }
 
     async fn special(&self) -> Result<u64, GroupError> {
-        // One, of what everybody has together.
+        // Withdraw one cent, then read the total.
         self.withdraw("load".into(), 1).await?;
         self.total().await
     }

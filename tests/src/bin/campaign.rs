@@ -1,8 +1,9 @@
 //! Runs groups under faults, seed after seed: `cargo run -p mosaik-tests --release --bin campaign -- --seeds N
 //! [--first SEED] [--kind NAME]`.
 //!
-//! The seeds are shared out among all kinds of campaigns, unless one is named. A seed that fails ends it, with the
-//! command that repeats just that run. `--followers N` runs one world of a group with so many observers instead.
+//! Unless `--kind` is given, the seeds are divided among all kinds of campaigns. A failing seed
+//! ends the program and prints the command that reproduces the run. `--followers N` instead
+//! simulates one group with `N` observers.
 
 use std::time::Instant;
 

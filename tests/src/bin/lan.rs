@@ -1,8 +1,11 @@
-//! Nodes that share nothing but the name of their network meet on a LAN: `cargo run -p mosaik-tests --bin lan`. Linux
-//! only, as root or with unprivileged user namespaces.
+//! Checks that nodes on a LAN discover each other from the network name alone.
 //!
-//! Two hosts live in network namespaces of their own, joined by a bridge. They have no default route and are told no
-//! address. One produces, and the other one has to receive a datum. `lan CASE` runs one of the [`CASES`].
+//! Run `cargo run -p mosaik-tests --bin lan`. Linux only, as root or with unprivileged user
+//! namespaces.
+//!
+//! Two hosts run in separate network namespaces, joined by a bridge. The hosts have no default
+//! route and get no peer address. One host produces, and the other must receive a datum. `lan CASE`
+//! runs one of the [`CASES`].
 
 use std::{
     env,
@@ -19,32 +22,32 @@ use mosaik_tests::{
     namespaces::{Net, address, enter, ip},
 };
 
-/// What the LAN is like.
+/// The LAN setups to test.
 const CASES: [&str; 7] = [
     // The hosts have an IPv4 address each.
     "ipv4",
-    // They have an IPv6 address each, and no IPv4.
+    // The hosts have an IPv6 address each, and no IPv4.
     "ipv6",
-    // One host is connected only after both nodes have looked in vain.
+    // One host is connected only after both nodes have searched without success.
     "late",
-    // The bridge drops multicast: nobody is found, and the node says why.
+    // The bridge drops multicast. No peer is found, and the node reports why.
     "blocked",
-    // The nodes are of networks of different names.
+    // The nodes use different network names.
     "strangers",
-    // One host's cable is pulled for some seconds while a subscription is under way.
+    // One host's link goes down for a few seconds during a subscription.
     "unplugged",
     // The nodes do not use multicast. They meet through a DHT that runs on the bridge.
     "dht",
 ];
 /// The address of the bridge, where the DHT runs.
 const BRIDGE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
-/// For how long the cable is pulled.
+/// How long the link stays down.
 const UNPLUGGED: Duration = Duration::from_secs(6);
-/// How long after that the subscription may take to go on, on a busy machine.
+/// How long the subscription may take to resume once the link is up, on a busy machine.
 const BACK: Duration = Duration::from_secs(5);
-/// Set in the namespaces that all this goes on in.
+/// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "MOSAIK_LAN";
-/// What the line of the source in `explain()` begins with.
+/// The prefix of the LAN discovery line in `explain()`.
 const LINE: &str = "LAN: ";
 
 fn main() -> anyhow::Result<()> {
@@ -61,7 +64,6 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
-/// Runs one case.
 fn run(case: &str) -> anyhow::Result<()> {
     ensure!(CASES.contains(&case), "there is no case `{case}`");
     let net = Net::bare(2)?;
@@ -130,7 +132,8 @@ fn start_dht() -> anyhow::Result<Testnet> {
     Ok(Testnet::builder(10).bind_address(BRIDGE).build()?)
 }
 
-/// A node that prints what `explain()` says of the LAN, each second. With nodes of a `dht` it uses only that DHT.
+/// Runs a node that prints the LAN line of `explain()` every second. If `dht` lists bootstrap
+/// nodes, the node uses only that DHT.
 #[tokio::main]
 async fn node(network: &str, role: &str, dht: &[&str]) -> anyhow::Result<()> {
     let node = Network::builder(network).offline();
@@ -138,7 +141,7 @@ async fn node(network: &str, role: &str, dht: &[&str]) -> anyhow::Result<()> {
         [] => node.lan(true),
         dht => node.dht_bootstrap(dht.iter().copied()),
     };
-    // The hosts share the file system, so another node could be found there.
+    // The hosts share a file system, so local rendezvous would bypass the LAN.
     let node = node.local_rendezvous(false).build().await?;
     let explaining = node.clone();
     tokio::spawn(async move {
@@ -156,7 +159,7 @@ async fn node(network: &str, role: &str, dht: &[&str]) -> anyhow::Result<()> {
         "produce" => {
             let producer = topic.produce();
             producer.send(7).await?;
-            // Until it is killed.
+            // Run until killed.
             std::future::pending().await
         }
         "consume" => match topic.consume().next().await {
@@ -170,7 +173,7 @@ async fn node(network: &str, role: &str, dht: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Pulls the cable of the consumer's host, and puts it back.
+/// Disconnects the consumer's host, then reconnects it.
 fn unplug(net: &Net, consumer: &Child) -> anyhow::Result<()> {
     consumer.expect("got 7");
     net.plug(1, false)?;
@@ -191,7 +194,7 @@ fn unplug(net: &Net, consumer: &Child) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends the numbers from 0 on until it is killed.
+/// Sends consecutive numbers, starting at 0, until the process is killed.
 async fn count(numbers: &Producer<u64>) -> anyhow::Result<()> {
     for number in 0.. {
         numbers.send(number).await?;
@@ -200,7 +203,7 @@ async fn count(numbers: &Producer<u64>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the numbers that arrive, none of which may be missing, and how many peers are listed.
+/// Prints the received numbers and the catalog size. Fails if a number is missing.
 async fn check(node: &Network, mut numbers: Consumer<u64>) -> anyhow::Result<()> {
     let mut catalogs = node.discovery().watch();
     tokio::spawn(async move {

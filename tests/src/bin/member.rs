@@ -1,8 +1,9 @@
-//! A member of the process tests: replicates a counter and a ledger, and does what it is told until it is killed.
+//! A member for the process tests: replicates a counter and a ledger, controlled by standard input.
 //!
-//! `member NETWORK DIR FOUNDERS BOOTSTRAP…`, with `-` as DIR for a volatile member. It reads lines: `add N`,
-//! `deposit ACCOUNT CENTS`, `transfer FROM TO CENTS`, `break`, `count`, `balance ACCOUNT`, `total`, `leader`,
-//! `explain`, `load N` (as many increments, many at a time), `stop`.
+//! Usage: `member NETWORK DIR FOUNDERS BOOTSTRAP…`, with `-` as DIR for a volatile member. The
+//! input lines are `add N`, `deposit ACCOUNT CENTS`, `transfer FROM TO CENTS`, `break`, `count`,
+//! `balance ACCOUNT`, `total`, `leader`, `explain`, `load N` (`N` concurrent increments) and
+//! `stop`.
 
 use mosaik::{Group, PeerId};
 use mosaik_tests::machines::{Booking, Counter, Ledger};
@@ -88,7 +89,8 @@ async fn book(ledger: &Group<Ledger>, words: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Increments the counter `count` times, up to 64 at a time, and prints every tenth that is acknowledged.
+/// Increments the counter `count` times, up to 64 at a time, and prints every tenth
+/// acknowledgement.
 async fn load(counter: &Group<Counter>, count: u64) -> anyhow::Result<()> {
     use futures::StreamExt as _;
     let increments = futures::stream::iter(0..count).map(|_| counter.execute(1));

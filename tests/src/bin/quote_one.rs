@@ -1,4 +1,4 @@
-//! A peer of the schema test whose `Quote` holds a nested type with a `u64`: produces one.
+//! A peer for the schema test whose `Quote` has a nested type with a `u64` field.
 
 use mosaik::*;
 
@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
     println!("ticket {}", network.local().ticket());
     let producer = (role == "produce").then(|| Quote::producer(&network));
     let consumer = (role == "consume").then(|| Quote::consumer(&network));
-    // Says what it waits for, whenever that changes, until it is killed.
+    // Print each new schema mismatch that `explain()` reports, until killed.
     let mut told = String::new();
     loop {
         let explained = network.explain().to_string();

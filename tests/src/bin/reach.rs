@@ -1,7 +1,10 @@
-//! How nodes are reached from outside their local network: `cargo run -p mosaik-tests --bin reach`. Linux only, as root or
-//! with unprivileged user namespaces.
+//! Checks how nodes are reached from outside their local network.
 //!
-//! Hosts live in network namespaces of their own, joined by a bridge. `reach CASE` runs one of the [`CASES`].
+//! Run `cargo run -p mosaik-tests --bin reach`. Linux only, as root or with unprivileged user
+//! namespaces.
+//!
+//! The hosts run in separate network namespaces, joined by a bridge. `reach CASE` runs one of the
+//! [`CASES`].
 
 use std::{
     env,
@@ -18,14 +21,13 @@ use mosaik_tests::{
     namespaces::{Net, address, enter},
 };
 
-/// What is tried.
 const CASES: [&str; 2] = [
-    // A node that uses nothing outside has a relay all the same, because it was given one.
+    // An offline node still uses a relay that is configured explicitly.
     "relay",
-    // Two nodes find each other through a directory, and what one sends does not arrive at the other.
+    // Two nodes find each other through a directory, but all packets between them are dropped.
     "apart",
 ];
-/// Set in the namespaces that all this goes on in.
+/// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "MOSAIK_REACH";
 /// The port of the relay.
 const PORT: u16 = 3340;
@@ -84,7 +86,7 @@ fn apart() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As much of a relay as a node needs to choose it: something that answers.
+/// Runs a fake relay. An HTTP reply is enough for a node to select it.
 fn serve() -> anyhow::Result<()> {
     let listener = TcpListener::bind(("0.0.0.0", PORT))?;
     println!("serving");
@@ -109,7 +111,7 @@ fn answer(mut client: TcpStream) -> std::io::Result<()> {
     client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 }
 
-/// A node that prints the line of `explain()` that a case is about, once it is there.
+/// Runs a node that prints the `explain()` line relevant to `case`, once the line appears.
 #[tokio::main]
 async fn node(case: &str, at: &str) -> anyhow::Result<()> {
     let builder = Network::builder("reach").offline();

@@ -1,19 +1,18 @@
-//! This program once more, as a child that does a part of what is measured.
+//! Runs this program as a child process that performs part of a benchmark.
 
 use mosaik::Network;
 use mosaik_tests::{Child, loopback};
 
 use crate::{collections, discovery, groups};
 
-/// The first argument of a child. The second says for which subject it works, and what follows, what it does.
+/// The first argument of a child. The second names the subject, and the rest describe the job.
 pub(crate) const CHILD: &str = "--child";
 
-/// Starts a child that works for a subject.
 pub(crate) fn start(subject: &str, args: &[&str]) -> Child {
     Child::again(&[&[CHILD, subject], args].concat())
 }
 
-/// Does what a child is told.
+/// Dispatches the child's job to its subject.
 pub(crate) async fn run(args: &[String]) -> anyhow::Result<()> {
     match args {
         [subject, args @ ..] if subject == groups::SUBJECT => groups::child(args).await,
@@ -23,12 +22,12 @@ pub(crate) async fn run(args: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// A node of a child.
+/// Builds the child's node.
 pub(crate) async fn build(name: &str, bootstrap: &[String]) -> anyhow::Result<Network> {
     Ok(loopback(name).bootstrap(bootstrap).build().await?)
 }
 
-/// The next line that the parent writes; none once it is gone.
+/// Reads the next line from the parent. Returns `None` when standard input closes.
 pub(crate) async fn line() -> anyhow::Result<Option<String>> {
     let line = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().transpose());
     Ok(line.await??)

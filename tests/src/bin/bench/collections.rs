@@ -1,9 +1,11 @@
-//! Replicated maps beside what they are made of: plain groups, and the maps of std under a lock.
+//! Compares replicated maps with plain groups and with std maps behind a lock.
 //!
-//! Three writers of this process, on loopback over iroh, with default options, unless a row says otherwise. Keys are
-//! numbers, and values have 100 bytes. After each row what all three hold is compared with what was acknowledged. A
-//! row that cannot be measured, or where something is lost or there twice, is reported, and fails the run once all
-//! others are measured. No other figure does.
+//! Unless a row says otherwise, three writers run in this process, over iroh on loopback, with
+//! default options. Keys are numbers, and values have 100 bytes. After each row, all three replicas
+//! are checked against the acknowledged writes.
+//!
+//! If a row cannot be measured, or loses or duplicates data, it is reported. The run then fails
+//! after the other rows are measured. A missed target does not fail the run.
 
 mod child;
 mod gets;
@@ -53,7 +55,7 @@ const SECTIONS: [Section; 6] = [
     },
 ];
 
-/// Measures what the plan wants.
+/// Runs the sections that the plan selects.
 pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     sections::run(plan, SUBJECT, &SECTIONS).await
 }

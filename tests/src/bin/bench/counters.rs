@@ -1,4 +1,4 @@
-//! A group that counts.
+//! A replicated counter for the group benchmarks.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::{
     nodes::Nodes,
 };
 
-/// A group that counts, and what it has acknowledged.
+/// A counter group that tracks its acknowledged increments.
 #[derive(Debug)]
 pub(crate) struct Counters {
     groups: Vec<Group<Counter>>,
@@ -19,7 +19,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Makes a group of the nodes.
+    /// Founds the group on the given nodes.
     pub(crate) async fn start(nodes: &Nodes, durable: Durability) -> anyhow::Result<Self> {
         let name = format!("counter, {durable:?}");
         Ok(Self {
@@ -33,30 +33,28 @@ impl Counters {
         &self.groups
     }
 
-    /// The member that leads.
     pub(crate) fn leader(&self) -> anyhow::Result<Group<Counter>> {
         let leader = self.groups.iter().find(|group| group.is_leader());
         leader.cloned().context("nobody leads")
     }
 
-    /// A member that does not.
     pub(crate) fn follower(&self) -> anyhow::Result<Group<Counter>> {
         self.leader()?;
         let follower = self.groups.iter().find(|group| !group.is_leader());
         follower.cloned().context("everybody leads")
     }
 
-    /// How far it must have counted.
+    /// The expected value of the counter.
     pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged
     }
 
-    /// Notes what was acknowledged in another way than through this.
+    /// Records increments that were executed directly on a group handle.
     pub(crate) fn note(&mut self, acknowledged: u64) {
         self.acknowledged += acknowledged;
     }
 
-    /// Counts one by one for `span`, through `group`; the median time.
+    /// Increments sequentially through `group` for `span`, and returns the median latency.
     pub(crate) async fn in_turn(
         &mut self,
         group: &Group<Counter>,
@@ -75,7 +73,7 @@ impl Counters {
         Ok(measure::median_duration(&mut times))
     }
 
-    /// Counts for `span` through `group`, with so many commands in flight; what was done a second.
+    /// Increments concurrently through `group` for `span`, and returns the commands per second.
     pub(crate) async fn load(
         &mut self,
         group: &Group<Counter>,
@@ -96,7 +94,7 @@ impl Counters {
         Ok(self.done(load.await?))
     }
 
-    /// The same with batches of so many commands.
+    /// Like `load`, but with `batch` commands per call.
     pub(crate) async fn load_batches(
         &mut self,
         group: &Group<Counter>,
@@ -123,7 +121,7 @@ impl Counters {
         load.rate()
     }
 
-    /// Checks that each member has counted what was acknowledged.
+    /// Checks that each member's counter equals the number of acknowledged increments.
     pub(crate) async fn check(&self) -> anyhow::Result<()> {
         for group in &self.groups {
             let counted = group.query(()).await?;

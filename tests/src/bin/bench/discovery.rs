@@ -1,6 +1,7 @@
 //! Discovery in networks of 10 to 100 nodes, and while short-lived peers come and go.
 //!
-//! Bytes are those of the loopback interface, with the headers of all layers. Other programs that use loopback add to them.
+//! Byte counts come from the loopback interface. They include all headers and any loopback traffic
+//! of other programs.
 
 mod churn;
 mod growth;
@@ -35,7 +36,7 @@ const SECTIONS: [Section; 2] = [
     },
 ];
 
-/// Measures what the plan wants.
+/// Runs the sections that the plan selects.
 pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     sections::run(plan, SUBJECT, &SECTIONS).await
 }
@@ -90,7 +91,7 @@ impl NodeProcess {
         Ok(Self { child, addr })
     }
 
-    /// Bytes that the process holds.
+    /// Returns the resident memory of the process, in bytes.
     fn memory(&mut self) -> anyhow::Result<f64> {
         self.child.tell("memory");
         Ok(self.child.line().context("the node has ended")?.parse()?)

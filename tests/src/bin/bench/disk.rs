@@ -1,4 +1,4 @@
-//! The reference for what is durable: the disk's own sync.
+//! The reference for durable groups: the disk's sync latency.
 
 use std::{
     fs::File,
@@ -14,8 +14,8 @@ const APPEND: usize = 100;
 
 /// The median time of appending 100 B to a file in `dir` and syncing it.
 ///
-/// While others keep all processors busy, Linux may let each sync wait for the next tick, 4 ms: then this says
-/// more about them than about the disk.
+/// If all processors are busy, Linux may delay each sync until the next tick (4 ms). The result
+/// then reflects the load more than the disk.
 pub(crate) async fn sync(dir: &Path, samples: usize) -> anyhow::Result<Duration> {
     let path = dir.join("sync");
     let syncing = tokio::task::spawn_blocking(move || {

@@ -1,8 +1,10 @@
-//! Groups beside what they are made of: the raw transport, the disk, openraft alone.
+//! Compares groups with their building blocks: the raw transport, the disk and plain openraft.
 //!
-//! Three nodes of this process, on loopback over iroh, with default options, unless a row says otherwise. After
-//! each row what the members hold is compared with what was acknowledged. A row that cannot be measured, or
-//! where something is lost, is reported, and fails the run once all others are measured. No other figure does.
+//! Unless a row says otherwise, three nodes run in this process, over iroh on loopback, with
+//! default options. After each row, the replicas are checked against the acknowledged commands.
+//!
+//! If a row cannot be measured or loses data, it is reported. The run then fails after the other
+//! rows are measured. A missed target does not fail the run.
 
 mod active;
 mod catch_up;
@@ -76,7 +78,7 @@ const SECTIONS: [Section; 11] = [
     },
 ];
 
-/// Measures what the plan wants.
+/// Runs the sections that the plan selects.
 pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     sections::run(plan, SUBJECT, &SECTIONS).await
 }

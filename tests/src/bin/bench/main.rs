@@ -1,11 +1,15 @@
-//! Measures mosaik beside references of the same run: `cargo run --release -p mosaik-tests --bin bench`, with
-//! `-- streams`, `-- groups`, `-- collections` or `-- discovery` for one subject,
-//! `-- "32 B"` for the rows whose name holds that, and `-- --quick` for a short run.
+//! Benchmarks mosaik against references that are measured in the same run.
 //!
-//! Every row prints the reference, ours, and the ratio, which is the figure that counts: machines differ. What
-//! is durable is measured in the directory for temporary files; say `TMPDIR` if that is no disk.
+//! Run `cargo run --release -p mosaik-tests --bin bench`, optionally with:
+//! - `-- streams`, `-- groups`, `-- collections` or `-- discovery` for one subject;
+//! - `-- "32 B"` for the rows whose name contains that text;
+//! - `-- --quick` for a short run.
 //!
-//! With `--features mimalloc` it allocates memory by that, in place of the system's allocator, and so do the references.
+//! Every row prints the reference, mosaik's figure and their ratio. Machines differ, so the ratio
+//! matters most. Durable rows use the temporary directory. If that directory is not on a disk, set
+//! `TMPDIR`.
+//!
+//! With `--features mimalloc`, mosaik and the references use mimalloc, not the system allocator.
 
 mod child;
 mod collections;

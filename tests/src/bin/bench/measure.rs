@@ -1,4 +1,4 @@
-//! How things are measured: medians, and loads of so many callers for so long.
+//! Measurement helpers: medians and timed concurrent loads.
 
 use std::{
     future::Future,
@@ -7,23 +7,22 @@ use std::{
 
 use futures::future::try_join_all;
 
-/// What a load achieved.
+/// The results of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// What all callers report together.
+    /// The sum of the counts that the callers return.
     pub(crate) done: u64,
-    /// How long they took.
     pub(crate) took: Duration,
 }
 
 impl Load {
-    /// What was done a second.
+    /// Returns `done` per second.
     pub(crate) fn rate(self) -> f64 {
         self.done as f64 / self.took.as_secs_f64()
     }
 }
 
-/// Lets `callers` work at once, each on a task of its own, until the time that they are given.
+/// Runs `callers` concurrent tasks and passes each the deadline, `span` from now.
 pub(crate) async fn load<F>(
     callers: usize,
     span: Duration,
@@ -40,7 +39,7 @@ where
     Ok(Load { done, took })
 }
 
-/// Calls one after another for `span`, on a task; how long each took.
+/// Makes sequential calls on one task for `span`, and returns their latencies.
 pub(crate) async fn in_turn<F>(
     span: Duration,
     mut call: impl FnMut() -> F + Send + 'static,
@@ -63,13 +62,13 @@ where
     calling.await?
 }
 
-/// The middle of many figures; 0 of none.
+/// Returns the median, or zero if `values` is empty.
 pub(crate) fn median(values: &mut [f64]) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// The middle of many durations; 0 of none.
+/// Returns the median, or zero if `values` is empty.
 pub(crate) fn median_duration(values: &mut [Duration]) -> Duration {
     values.sort();
     values.get(values.len() / 2).copied().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Three nodes, and groups of them.
+//! Starts three nodes and founds groups on them.
 
 use std::path::Path;
 
@@ -10,7 +10,6 @@ use mosaik::{
 };
 use mosaik_tests::{DEADLINE, loopback, unique};
 
-/// How many there are.
 pub(crate) const MEMBERS: usize = 3;
 
 /// Nodes of this process that know each other.
@@ -21,7 +20,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Starts three, with a folder each in `dir` if there is one.
+    /// Starts three nodes. If `dir` is given, each node gets a data directory in it.
     pub(crate) async fn start(dir: Option<&Path>) -> anyhow::Result<Self> {
         let mut nodes = Self {
             name: unique("bench"),
@@ -35,7 +34,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Builds one more, which knows the first and is none of these.
+    /// Builds an extra node that bootstraps from the first node and is not added to this set.
     pub(crate) async fn build(&self, dir: Option<&Path>) -> anyhow::Result<Network> {
         let first = self.networks.first().map(|first| first.local().addr());
         let mut builder = loopback(&self.name).bootstrap(first);
@@ -45,7 +44,7 @@ impl Nodes {
         Ok(builder.build().await?)
     }
 
-    /// Makes a group of the three; all are online when this returns.
+    /// Founds a group on the three nodes and waits until all members are online.
     pub(crate) async fn join<M: StateMachine>(
         &self,
         group: &str,
@@ -62,17 +61,16 @@ impl Nodes {
         Ok(groups)
     }
 
-    /// The name of their network.
+    /// The network name.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// The nodes.
     pub(crate) fn networks(&self) -> &[Network] {
         &self.networks
     }
 
-    /// Shuts all down, at once.
+    /// Shuts all nodes down concurrently.
     pub(crate) async fn stop(self) {
         join_all(self.networks.iter().map(Network::shutdown)).await;
     }

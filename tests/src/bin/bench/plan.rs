@@ -1,8 +1,8 @@
-//! What is to be measured, and how long.
+//! Selects the rows to measure and the length of the run.
 
 use std::time::Duration;
 
-/// What the command line asks for.
+/// The parsed command line.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     quick: bool,
@@ -10,7 +10,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Reads arguments: `--quick`, names of subjects, and parts of names of rows.
+    /// Parses `--quick`, subject names, and substrings of row names.
     pub(crate) fn parse(args: impl IntoIterator<Item = String>) -> anyhow::Result<Self> {
         let (flags, wanted): (Vec<_>, Vec<_>) =
             args.into_iter().partition(|arg| arg.starts_with("--"));
@@ -23,28 +23,26 @@ impl Plan {
         })
     }
 
-    /// Whether the run is to be short.
     pub(crate) fn is_quick(&self) -> bool {
         self.quick
     }
 
-    /// Whether a row of a subject is wanted.
     pub(crate) fn wants(&self, subject: &str, row: &str) -> bool {
         let wants = |wanted: &String| wanted == subject || row.contains(wanted.as_str());
         self.wanted.is_empty() || self.wanted.iter().any(wants)
     }
 
-    /// How often what varies is repeated; odd.
+    /// The number of repetitions of a noisy measurement, always odd.
     pub(crate) fn rounds(&self) -> usize {
         if self.quick { 3 } else { 5 }
     }
 
-    /// How often what takes seconds is repeated; odd.
+    /// The number of repetitions of a measurement that takes seconds, always odd.
     pub(crate) fn few_rounds(&self) -> usize {
         if self.quick { 1 } else { 3 }
     }
 
-    /// How long a load lasts each time.
+    /// The duration of each load.
     pub(crate) fn span(&self) -> Duration {
         if self.quick {
             Duration::from_millis(300)
@@ -53,7 +51,7 @@ impl Plan {
         }
     }
 
-    /// How often something that takes less than a millisecond is repeated for a median.
+    /// The number of samples for the median of a sub-millisecond operation.
     pub(crate) fn samples(&self) -> usize {
         if self.quick { 1_000 } else { 5_000 }
     }

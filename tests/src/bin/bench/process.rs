@@ -1,16 +1,16 @@
-//! What this process uses, as Linux tells it.
+//! Reads this process's resource usage from `/proc`. Linux only.
 
 use std::{fs, time::Duration};
 
 use anyhow::Context as _;
 
-/// Ticks a second in which Linux tells processor time to programs.
+/// Clock ticks per second, the unit in which Linux reports processor time.
 const TICKS: u32 = 100;
 
 /// Processor time that this process has used.
 pub(crate) fn cpu() -> anyhow::Result<Duration> {
     let stat = fs::read_to_string("/proc/self/stat").context("only Linux tells")?;
-    // The name of the program, in parentheses, may hold anything.
+    // The program name, in parentheses, may contain any character.
     let (_, fields) = stat.rsplit_once(')').context("no name of a program")?;
     let mut fields = fields.split_whitespace().skip(11);
     let mut ticks = || anyhow::Ok(fields.next().context("too few fields")?.parse::<u32>()?);
@@ -18,17 +18,17 @@ pub(crate) fn cpu() -> anyhow::Result<Duration> {
     Ok(Duration::from_secs(1) * ticks / TICKS)
 }
 
-/// Bytes of memory that this process holds.
+/// Resident memory of this process, in bytes.
 pub(crate) fn memory() -> anyhow::Result<u64> {
     status("VmRSS:")
 }
 
-/// The most bytes of memory that this process has held so far.
+/// Peak resident memory of this process, in bytes.
 pub(crate) fn peak() -> anyhow::Result<u64> {
     status("VmHWM:")
 }
 
-/// A size in the status of this process.
+/// Reads a size from `/proc/self/status`, in bytes.
 fn status(name: &str) -> anyhow::Result<u64> {
     let status = fs::read_to_string("/proc/self/status").context("only Linux tells")?;
     let line = status.lines().find_map(|line| line.strip_prefix(name));

@@ -1,4 +1,5 @@
-//! The reference: iroh alone. One connection and one stream a consumer, framed data in 64 KiB writes.
+//! The reference: plain iroh, with one connection and one stream per consumer. Framed data is sent
+//! in 64 KiB writes.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ const ALPN: &[u8] = b"mosaik/bench/raw";
 /// Bytes of one write.
 const WRITE: usize = 64 * 1024;
 
-/// Sends `datums` of `size` bytes to each consumer; how long until all have them.
+/// Sends `datums` datums of `size` bytes to each consumer, and returns the time until all arrive.
 pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::Result<Duration> {
     let producer = endpoint().await?;
     let mut receiving = vec![];
@@ -41,7 +42,7 @@ pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::R
             })
         })
         .collect();
-    // Where our producer runs too: on the thread of the benchmark itself.
+    // Send on the benchmark's own thread, as the mosaik producer does.
     try_join_all(
         sending
             .into_iter()
@@ -81,7 +82,7 @@ async fn send(connection: Connection, size: usize, datums: u64) -> anyhow::Resul
     Ok(())
 }
 
-/// Takes `datums`, which must come in order.
+/// Receives `datums` datums and checks their order.
 async fn count(stream: &mut iroh::endpoint::RecvStream, datums: u64) -> anyhow::Result<()> {
     let mut buffer = BytesMut::with_capacity(2 * WRITE);
     let mut got = 0;
@@ -108,7 +109,7 @@ async fn count(stream: &mut iroh::endpoint::RecvStream, datums: u64) -> anyhow::
     Ok(())
 }
 
-/// The median round trip of 32 bytes, a thousand a second.
+/// Returns the median round-trip time of 32-byte messages, sent at 1,000 per second.
 pub(crate) async fn ping(samples: usize) -> anyhow::Result<Duration> {
     let (near, far) = (endpoint().await?, endpoint().await?);
     let (out, back) = connect(&near, &far).await?;

@@ -1,4 +1,4 @@
-//! The sections of a subject, one after the other.
+//! Runs the sections of a subject in order.
 
 use std::panic::AssertUnwindSafe;
 
@@ -7,13 +7,14 @@ use futures::{FutureExt as _, future::BoxFuture};
 
 use crate::{plan::Plan, table};
 
-/// Rows that share what they are measured on.
+/// Rows that share one setup.
 pub(crate) struct Section {
     pub(crate) name: &'static str,
     pub(crate) run: fn(&Plan) -> BoxFuture<'_, anyhow::Result<()>>,
 }
 
-/// Measures those that the plan wants. What fails is reported, and fails the run once all others are measured.
+/// Runs the selected sections. A failure is reported immediately, but fails the run only after the
+/// other sections are measured.
 pub(crate) async fn run(plan: &Plan, subject: &str, sections: &[Section]) -> anyhow::Result<()> {
     let wanted = |section: &&Section| plan.wants(subject, section.name);
     let mut failed = vec![];
@@ -21,7 +22,7 @@ pub(crate) async fn run(plan: &Plan, subject: &str, sections: &[Section]) -> any
         if n == 0 {
             table::print_head(subject);
         }
-        // What the helpers of the tests cannot do, they panic about.
+        // The test helpers panic on failure.
         let measured = AssertUnwindSafe((section.run)(plan)).catch_unwind().await;
         match measured {
             Ok(Ok(())) => continue,

@@ -1,7 +1,7 @@
-//! Streams beside the raw transport: what consumers get, and how late.
+//! Compares the throughput and latency of streams with the raw transport.
 //!
-//! Rows are repeated, raw and ours in turn, and the medians are compared. Nothing may be lost or out of
-//! order, and a row below its floor fails a full run.
+//! Each row alternates between the raw transport and mosaik, and compares the medians. No datum may
+//! be lost or reordered. A row below its floor fails a full run.
 
 mod ours;
 
@@ -14,14 +14,14 @@ use crate::{measure::median, plan::Plan, raw};
 /// The subject's name on the command line.
 const SUBJECT: &str = "streams";
 
-/// One measurement: what one consumer gets.
+/// One throughput measurement.
 #[derive(Clone, Copy, Debug)]
 struct Row {
     name: &'static str,
     /// Bytes of a datum.
     size: usize,
     consumers: usize,
-    /// Datums in a full run.
+    /// Datums per consumer in a full run.
     datums: u64,
     /// Lowest accepted share of the raw figure.
     floor: f64,
@@ -58,10 +58,10 @@ const ROWS: &[Row] = &[
     },
 ];
 
-/// The row of another kind.
+/// The name of the latency row, which is not in `ROWS`.
 const LATENCY: &str = "one way, 32 B, 1 k/s";
 
-/// Measures what the plan wants.
+/// Measures the rows that the plan selects.
 pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let rows: Vec<_> = ROWS
         .iter()
@@ -86,7 +86,7 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         let ratio = ours.as_secs_f64() / half.as_secs_f64();
         println!("{LATENCY}: half the raw round trip {half:?}, mosaik {ours:?}, ratio {ratio:.2}");
     }
-    // A short run on a busy machine says too little to fail anybody.
+    // A quick run on a busy machine is too noisy to enforce the floors.
     ensure!(
         plan.is_quick() || below.is_empty(),
         "below the floor: {below:?}"
@@ -94,7 +94,7 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures and prints a row; the share of the raw figure that we reach.
+/// Measures and prints a row. Returns mosaik's rate as a fraction of the raw rate.
 async fn measure(row: &Row, plan: &Plan) -> anyhow::Result<f64> {
     let datums = if plan.is_quick() {
         row.datums / 4
@@ -121,7 +121,7 @@ async fn measure(row: &Row, plan: &Plan) -> anyhow::Result<f64> {
     Ok(ratio)
 }
 
-/// Datums a second over all consumers.
+/// Datums per second across all consumers.
 fn rate(row: &Row, datums: u64, took: Duration) -> f64 {
     datums as f64 * row.consumers as f64 / took.as_secs_f64()
 }

@@ -1,43 +1,37 @@
-//! The table that is printed.
+//! The table of results.
 
 use std::{fmt, time::Duration};
 
-/// One row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Row<'a> {
-    /// What is measured.
+    /// The row's name.
     pub(crate) case: &'a str,
-    /// What it is compared with, measured in the same run.
+    /// The name and result of the reference, measured in the same run.
     pub(crate) reference: Option<(&'static str, Figure)>,
-    /// What we reach.
+    /// mosaik's result.
     pub(crate) ours: Figure,
-    /// What is to be reached.
     pub(crate) target: Option<Target>,
 }
 
-/// What is measured.
+/// A measured value with its unit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Figure {
-    /// How long something takes.
     Time(Duration),
-    /// How often something is done a second.
+    /// Operations per second.
     Rate(f64),
     /// Bytes.
     Size(f64),
     /// Processor time, in cores.
     Cores(f64),
-    /// How often something happened.
     Count(u64),
-    /// How often something happened for each time that something else did.
+    /// The ratio of two counts.
     Times(f64),
 }
 
-/// What is to be reached.
+/// An inclusive bound that a figure should meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
-    /// This or less.
     AtMost(Figure),
-    /// This or more.
     AtLeast(Figure),
 }
 
@@ -50,7 +44,6 @@ pub(crate) fn print_head(subject: &str) {
 }
 
 impl Row<'_> {
-    /// Prints the row.
     pub(crate) fn print(self) {
         let reference = self
             .reference

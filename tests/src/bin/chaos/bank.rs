@@ -1,4 +1,4 @@
-//! Tellers: in each member somebody moves money in a store of collections, while everything is torn apart.
+//! The transaction workload: each member transfers money in a store while faults are injected.
 
 use std::{
     collections::BTreeMap,
@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 
 use super::record::now;
 
-/// What is appended to the name of a file for what is here.
+/// The extension of this workload's record and state files.
 const SUFFIX: &str = "bank";
 
-/// Moves money, and writes down what becomes of it.
+/// Transfers money and records the outcome of each call.
 pub(crate) struct Teller {
     bank: BankWriter,
     file: Mutex<File>,
 }
 
-/// What a member holds.
+/// The contents of one member's store.
 #[derive(Serialize, Deserialize, PartialEq)]
 struct Held {
     accounts: Vec<(u64, u64)>,
@@ -34,7 +34,7 @@ struct Held {
 }
 
 impl Teller {
-    /// Takes part in the store, and writes beside `record`.
+    /// Joins the store. Calls are recorded in a file next to `record`.
     pub(crate) fn new(network: &Network, durable: bool, record: &str) -> anyhow::Result<Self> {
         let durable = if durable {
             Durability::Required
@@ -53,19 +53,18 @@ impl Teller {
         Ok(Self { bank, file })
     }
 
-    /// Waits until money can be moved.
     pub(crate) async fn online(&self) {
         self.bank.when().online().await;
     }
 
-    /// Moves money once, or looks at all there is.
+    /// Makes one transfer, or reads all balances.
     pub(crate) async fn once(&self, id: u64) -> anyhow::Result<()> {
         ensure!(
             self.bank.view().sum() == ACCOUNTS * EACH,
             "a view of no moment"
         );
         let invoked = now();
-        // Who is killed never says what became of it.
+        // Record the outcome as unknown first, in case this process is killed during the call.
         self.note(id, invoked, u64::MAX, Fate::Unknown(id))?;
         let looks = rand::rng().random_range(0..4) == 0;
         let fate = if looks {
@@ -100,7 +99,7 @@ impl Teller {
         Ok(())
     }
 
-    /// Writes what this member holds beside `path`, with all that was acknowledged before.
+    /// Writes this member's store, including all acknowledged transfers, to a file next to `path`.
     pub(crate) async fn write_state(&self, path: &str) -> anyhow::Result<()> {
         self.bank.refresh().await?;
         let view = self.bank.view();
@@ -117,7 +116,8 @@ fn beside(path: &Path) -> PathBuf {
     path.with_extension(SUFFIX)
 }
 
-/// Checks what tellers wrote beside these records against what members hold, who wrote beside these states.
+/// Checks the recorded calls against the members' final stores. The files are next to `records` and
+/// `states`.
 pub(crate) fn verdict<'a>(
     records: impl IntoIterator<Item = &'a Path>,
     states: impl IntoIterator<Item = PathBuf>,
@@ -125,11 +125,11 @@ pub(crate) fn verdict<'a>(
     let mut calls: BTreeMap<u64, Call> = BTreeMap::new();
     for record in records.into_iter().map(beside) {
         if !record.exists() {
-            // That of a client.
+            // The client has no teller.
             continue;
         }
         for line in fs::read_to_string(&record)?.lines() {
-            // The last line of one that was killed may be cut.
+            // The last line of a killed process may be truncated.
             if let Ok((id, call)) = serde_json::from_str(line) {
                 calls.insert(id, call);
             }

@@ -1,4 +1,4 @@
-//! The processes, and what is done to them.
+//! Starts the processes and injects faults into them.
 
 use std::{
     fs,
@@ -13,17 +13,15 @@ use mosaik_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Members; the client's host comes after theirs.
+/// Number of members. The client runs on the host after the last member.
 pub(crate) const MEMBERS: usize = 5;
-/// Hosts.
 pub(crate) const HOSTS: usize = MEMBERS + 1;
 /// Size of each member's disk.
 const DISK: &str = "96m";
-/// How long anything may take: far more than it does, on a busy machine too.
+/// Timeout for each step, far above the time needed even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How often it is looked whether something has come to pass.
 const LOOK: Duration = Duration::from_millis(50);
-/// Commands after which a host is taken to make progress.
+/// Number of acknowledged commands that count as progress for a host.
 const PROGRESS: u64 = 20;
 
 /// A group of processes.
@@ -32,12 +30,12 @@ pub(crate) struct Cluster {
     dir: PathBuf,
     durable: bool,
     children: Vec<Option<Child>>,
-    /// Where each process that was started records what its clients see, and its host.
+    /// The host and the history file of every process that was started.
     records: Vec<(usize, PathBuf)>,
 }
 
 impl Cluster {
-    /// Starts all, and waits until they work.
+    /// Starts all processes and waits until they are online.
     pub(crate) fn start(dir: &Path, durable: bool) -> anyhow::Result<Self> {
         let mut cluster = Self {
             net: Net::new(HOSTS)?,
@@ -59,7 +57,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// What is known of how the group is doing.
+    /// Collects the `explain()` output of all running hosts.
     pub(crate) fn explain(&mut self) -> String {
         let mut text = String::new();
         for host in 0..HOSTS {
@@ -70,7 +68,7 @@ impl Cluster {
         text
     }
 
-    /// Where the clients of each process recorded what they saw, and on which host it was.
+    /// The host and the history file of every process that was started.
     pub(crate) fn records(&self) -> &[(usize, PathBuf)] {
         &self.records
     }
@@ -79,7 +77,7 @@ impl Cluster {
         self.dir.join(format!("disk-{host}"))
     }
 
-    /// Starts the processes of these hosts, and waits until they are online and the group is whole.
+    /// Starts the processes of these hosts, and waits until they are online and all members vote.
     pub(crate) fn boot(&mut self, hosts: &[usize]) -> anyhow::Result<()> {
         for host in hosts {
             let boot = self.records.len() + 1;
@@ -110,7 +108,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all members vote, as a host sees it.
+    /// Waits until `host` sees all members as voters.
     pub(crate) fn whole(&mut self, host: usize) -> anyhow::Result<()> {
         self.ask(host, &format!("voters {MEMBERS}")).map(drop)
     }
@@ -120,7 +118,7 @@ impl Cluster {
         child.with_context(|| format!("host {host} does not run"))
     }
 
-    /// Tells a process something, and returns what it answers.
+    /// Sends a line to a process and returns the reply.
     pub(crate) fn ask(&mut self, host: usize, line: &str) -> anyhow::Result<String> {
         let word = line.split(' ').next().unwrap_or_default().to_owned();
         let child = self.child(host)?;
@@ -130,7 +128,8 @@ impl Cluster {
         Ok(rest.trim().to_owned())
     }
 
-    /// Who leads, as a host sees it and the leader itself, once one does that is not among `gone`.
+    /// Waits until `seen_by` reports a leader that is not in `gone` and that confirms its
+    /// leadership.
     pub(crate) fn leader(&mut self, seen_by: usize, gone: &[usize]) -> anyhow::Result<usize> {
         let began = Instant::now();
         while began.elapsed() < LIMIT {
@@ -190,14 +189,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends a process a signal.
     pub(crate) fn signal(&mut self, host: usize, signal: Signal) -> anyhow::Result<()> {
         let pid = i32::try_from(self.child(host)?.id())?;
         let pid = Pid::from_raw(pid).context("no process")?;
         Ok(kill_process(pid, signal)?)
     }
 
-    /// Ends a process in good order, with its workers first.
+    /// Stops a process's workers, then shuts the process down gracefully.
     pub(crate) fn shut_down(&mut self, host: usize) -> anyhow::Result<()> {
         self.ask(host, "stop")?;
         self.ask(host, "shutdown")?;
@@ -205,12 +203,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Pulls a host's cable, or puts it back.
+    /// Connects or disconnects a host's network link.
     pub(crate) fn plug(&self, host: usize, plugged: bool) -> anyhow::Result<()> {
         self.net.plug(host, plugged)
     }
 
-    /// Has nothing that the first send arrive at the second, or all of it again.
+    /// Starts or stops dropping all packets from the hosts in `from` to the hosts in `to`.
     pub(crate) fn mute(&self, from: &[usize], to: &[usize], mute: bool) -> anyhow::Result<()> {
         for from in from {
             for to in to {
@@ -220,7 +218,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fills a member's disk, or makes room again.
+    /// Fills a member's disk, or frees the space again.
     pub(crate) fn fill(&self, host: usize, full: bool) -> anyhow::Result<()> {
         let ballast = self.disk(host).join("ballast");
         if !full {
@@ -229,24 +227,24 @@ impl Cluster {
         use std::io::Write as _;
         let mut file = fs::File::create(ballast)?;
         let block = vec![0; 64 * 1024];
-        // Until there is no room for a block, and then for no page of one.
+        // Write large blocks until the disk is full, then fill the remainder page by page.
         for block in [&block[..], &block[..4096]] {
             while file.write_all(block).is_ok() {}
         }
         Ok(())
     }
 
-    /// Where a member writes its state.
+    /// The path of a member's state file.
     fn state(&self, host: usize) -> PathBuf {
         self.dir.join(format!("state-{host}"))
     }
 
-    /// Where all members have written theirs.
+    /// The paths of all members' state files.
     pub(crate) fn states(&self) -> impl Iterator<Item = PathBuf> + '_ {
         (0..MEMBERS).map(|host| self.state(host))
     }
 
-    /// Stops the workers of all, and returns what each member holds.
+    /// Stops all workers and returns each member's state.
     pub(crate) fn finish(&mut self) -> anyhow::Result<Vec<String>> {
         for host in 0..HOSTS {
             self.ask(host, "stop")?;
@@ -263,7 +261,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Nothing of it may keep the folder that it is in.
+    /// Kills the processes and unmounts the disks, so that the directory can be removed.
     fn drop(&mut self) {
         self.children.clear();
         for host in (0..MEMBERS).filter(|_| self.durable) {

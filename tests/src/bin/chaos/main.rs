@@ -1,16 +1,23 @@
-//! Tears a group of real processes apart, and checks that it keeps what it promises:
-//! `cargo run -p mosaik-tests --bin chaos`. Linux only, as root or with unprivileged user namespaces.
+//! Injects faults into a group of real processes and checks the group's guarantees.
 //!
-//! Five members and a client live in network namespaces of their own, joined by a bridge, and change registers all the
-//! while. Leaders are killed, cut off, heard by nobody, deaf or stopped; the network is split; disks fill up; all are
-//! killed at once; each is restarted in turn. In the end the history of all that the clients saw has to be
-//! linearizable, and every command that was acknowledged has to be applied, none twice; nothing that was begun on the
-//! smaller side of a split may have been acknowledged there, and nothing may have failed while each was restarted.
-//! Each member also moves money by transactions in a store of collections, which have to be strictly serializable.
+//! Run `cargo run -p mosaik-tests --bin chaos`. Linux only, as root or with unprivileged user
+//! namespaces.
 //!
-//! Once with logs on disk, and at the same time once with logs in memory, which leaves out what those do not survive.
-//! `chaos durable` or `chaos volatile` runs one of the two, and names behind that only what is called so. `RUST_LOG` shows
-//! what the members log.
+//! Five members and a client run in separate network namespaces, joined by a bridge, and update
+//! registers continuously. Each member also transfers money with transactions in a store. Leaders
+//! are killed, paused, or disconnected in one or both directions. The network is partitioned, disks
+//! fill up, all members are killed at once, and members are restarted in turn.
+//!
+//! At the end, these properties must hold:
+//! - The clients' history is linearizable.
+//! - Every acknowledged command is applied, and no command is applied twice.
+//! - The minority side of a partition acknowledged no operation that started during the partition.
+//! - No operation failed during the rolling restart.
+//! - The transactions are strictly serializable.
+//!
+//! Two runs execute in parallel, one with logs on disk and one with logs in memory. The in-memory
+//! run skips the faults that it cannot survive. `chaos durable` or `chaos volatile` selects one
+//! run, and further arguments select phases by name. Set `RUST_LOG` to see the members' logs.
 
 mod bank;
 mod cluster;
@@ -23,7 +30,7 @@ use std::env;
 
 use mosaik_tests::namespaces::enter;
 
-/// Set in the namespaces that all this goes on in.
+/// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "MOSAIK_TORN";
 
 fn main() -> anyhow::Result<()> {

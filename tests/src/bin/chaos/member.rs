@@ -1,9 +1,15 @@
-//! One process: a member of the group, or a client of it, and workers that use it all the while.
+//! One process: a member or client of the group, with workers that use the group continuously.
 //!
-//! `chaos member HOST HOSTS BOOT RECORD DIR`: DIR is `-` for a log in memory, and `client` for none. It reads lines:
-//! `go` and `stop` start and stop its workers, `count` tells how many commands were acknowledged here, `leader` which
-//! host leads, `voters N` waits for so many, `state FILE` writes the state down, `explain` says how the group is
-//! doing, `shutdown` ends it in good order. Each is answered by a line that begins with the same word.
+//! Usage: `chaos member HOST HOSTS BOOT RECORD DIR`. DIR is `-` for an in-memory log, and `client`
+//! for no log. The process reads these lines, and answers each with a line that starts with the
+//! same word:
+//! - `go` and `stop` start and stop the workers.
+//! - `count` prints the number of commands acknowledged to this process.
+//! - `leader` prints the leader's host.
+//! - `voters N` waits for `N` voters.
+//! - `state FILE` writes the state to a file.
+//! - `explain` prints the group's status.
+//! - `shutdown` exits gracefully.
 
 use std::{
     fmt::Write as _,
@@ -35,25 +41,22 @@ use tracing_subscriber::EnvFilter;
 
 use super::{bank::Teller, record::Recorder};
 
-/// Members that found the group: more than half of the five, so that they found it once.
+/// A majority of the five members, so that the group is founded only once.
 const FOUNDERS: usize = 3;
 /// Workers of each process.
 const WORKERS: u64 = 3;
-/// Registers that all use.
+/// Number of registers, shared by all workers.
 const KEYS: u64 = 64;
-/// Longest pause of a worker between two operations, if they are answered soon.
+/// Maximum pause between a worker's operations when replies are fast.
 const PAUSE: Duration = Duration::from_millis(60);
-/// Longest pause however late they are answered.
+/// Maximum pause when replies are slow.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
-/// Where each host listens.
 const PORT: u16 = 7077;
 
-/// The key of a host.
 pub(crate) fn key(host: usize) -> SecretKey {
     SecretKey::from_bytes([u8::try_from(host + 1).unwrap_or(u8::MAX); 32])
 }
 
-/// What a process uses the group by.
 #[derive(Clone)]
 enum Handle {
     Member(Group<Registers>),
@@ -83,21 +86,20 @@ impl Handle {
     }
 }
 
-/// What the workers share.
+/// State shared by the workers.
 struct Work {
     handle: Handle,
-    /// Of a member.
+    /// `None` on the client.
     teller: Option<Teller>,
     recorder: Recorder,
     ids: AtomicU64,
     acknowledged: AtomicU64,
-    /// Whether they are to go on.
+    /// Whether the workers should run.
     goes: watch::Sender<bool>,
-    /// Held by each while it waits for an answer.
+    /// Each worker holds a read guard while it has an operation in flight.
     busy: RwLock<()>,
 }
 
-/// Runs the process.
 #[tokio::main]
 pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
     let [host, hosts, boot, record, dir] = args else {
@@ -161,7 +163,7 @@ pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
     obey(&network, &work, hosts).await
 }
 
-/// Ends the process if something fails.
+/// Exits the process if `working` fails.
 async fn or_exit(working: impl Future<Output = anyhow::Result<()>>) {
     if let Err(error) = working.await {
         eprintln!("{error:#}");
@@ -169,7 +171,7 @@ async fn or_exit(working: impl Future<Output = anyhow::Result<()>>) {
     }
 }
 
-/// Does what it is told.
+/// Handles the lines from standard input.
 async fn obey(network: &Network, work: &Work, hosts: usize) -> anyhow::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
@@ -223,7 +225,7 @@ async fn obey(network: &Network, work: &Work, hosts: usize) -> anyhow::Result<()
     Ok(())
 }
 
-/// What this member's replica holds, with all that was acknowledged before.
+/// Formats the state of this member's replica, including all acknowledged commands.
 async fn state(handle: &Handle) -> anyhow::Result<String> {
     let Handle::Member(group) = handle else {
         bail!("a client holds no state");
@@ -240,12 +242,13 @@ async fn state(handle: &Handle) -> anyhow::Result<String> {
 }
 
 impl Work {
-    /// Changes and reads registers whenever it may, or only reads: so it never waits for one answer for long.
+    /// Updates and reads registers. If `reads` is set, the worker only reads, so it never waits
+    /// long for one reply.
     async fn work(self: Arc<Self>, client: u64, reads: bool) -> anyhow::Result<()> {
         self.again_and_again(|| self.once(client, reads)).await
     }
 
-    /// Moves money whenever it may.
+    /// Transfers money while the workers are running.
     async fn tell(self: Arc<Self>) -> anyhow::Result<()> {
         let Some(teller) = &self.teller else {
             return Ok(());
@@ -267,7 +270,8 @@ impl Work {
                 once().await?;
             }
             drop(busy);
-            // Rests longer than it waited: where all did nothing but ask, a slow machine would answer too late.
+            // Pause for longer than the call took. Under constant load, a slow machine would time
+            // out.
             let pause = (4 * asked.elapsed()).clamp(PAUSE, LONG_PAUSE);
             let pause = pause.mul_f64(rand::rng().random());
             tokio::time::sleep(pause).await;
@@ -305,7 +309,7 @@ impl Work {
                 self.recorder.ok(id, value)?;
                 self.acknowledged.fetch_add(1, Ordering::Relaxed);
             }
-            // A query changes nothing, however it ends.
+            // A query has no effect, so any error is a definite failure.
             Err(error) if reads => self.recorder.failed(id, &error)?,
             Err(error @ (GroupError::Unavailable(_) | GroupError::Busy)) => {
                 self.recorder.failed(id, &error)?;

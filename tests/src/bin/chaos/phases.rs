@@ -1,4 +1,4 @@
-//! What goes wrong, one after the other.
+//! The sequence of faults.
 
 use std::{thread::sleep, time::Duration};
 
@@ -11,18 +11,18 @@ use super::{
     verdict::{self, Window},
 };
 
-/// How long what is wrong stays so: longer than a lease, an election and the time-out of a command together.
+/// Duration of a fault: longer than a lease, an election and a command timeout combined.
 const FAULT: Duration = Duration::from_secs(8);
 
-/// A run, and what was done when.
+/// A cluster and the time window of each phase.
 struct Run {
     cluster: Cluster,
     windows: Vec<Window>,
-    /// What is to go wrong, if not all.
+    /// The names of the phases to run. If empty, all phases run.
     only: Vec<String>,
 }
 
-/// Runs with logs on disk or in memory: all that goes wrong, or what is called so.
+/// Runs all phases, or the phases named in `only`, with logs on disk or in memory.
 pub(crate) fn run(mode: &str, only: &[&str]) -> anyhow::Result<()> {
     let durable = match mode {
         "durable" => true,
@@ -86,7 +86,8 @@ impl Run {
         self.phase("each restarted in turn", Self::restart_each)
     }
 
-    /// Does something to a group that is well, with its leader, until it is well again.
+    /// Calls `inject` with the leader of a healthy group, then waits until the group is healthy
+    /// again.
     fn phase(
         &mut self,
         name: &'static str,
@@ -112,7 +113,7 @@ impl Run {
         &mut self.windows[last]
     }
 
-    /// All but these.
+    /// Returns all hosts that are not in `without`.
     fn others(without: &[usize]) -> Vec<usize> {
         (0..HOSTS).filter(|host| !without.contains(host)).collect()
     }
@@ -138,7 +139,8 @@ impl Run {
         self.cluster.mute(&larger, smaller, false)
     }
 
-    /// These are cut off from the others now: they acknowledge nothing, and the others go on.
+    /// Records that `smaller` is isolated and must acknowledge nothing, while the other hosts
+    /// continue.
     fn cut_off(&mut self, smaller: &[usize]) -> anyhow::Result<()> {
         let cut = now();
         self.replaced(smaller)?;
@@ -174,7 +176,7 @@ impl Run {
         self.cluster.signal(host, Signal::CONT)
     }
 
-    /// Waits until the others are led by one of them, and go on.
+    /// Waits until the hosts outside `gone` have their own leader and make progress.
     fn replaced(&mut self, gone: &[usize]) -> anyhow::Result<()> {
         let others = Self::others(gone);
         let seen_by = *others.first().context("nobody is left")?;

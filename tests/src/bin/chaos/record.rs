@@ -1,7 +1,7 @@
-//! What clients did and saw, in files that outlive whoever wrote them.
+//! Records the clients' operations in files that survive a killed process.
 //!
-//! A line is written as one, at once, before a command is sent and after it is answered; times are those of the
-//! machine's monotonic clock, in nanoseconds.
+//! One line is written before a command is sent, and one after it is answered. Each line is a
+//! single unbuffered write. Times come from the machine's monotonic clock, in nanoseconds.
 
 use std::{
     collections::BTreeMap,
@@ -16,26 +16,26 @@ use anyhow::{Context as _, bail};
 use mosaik::sim::history::{Operation, OperationId};
 use mosaik_tests::{groups::Op, machines::Change};
 
-/// Now, in nanoseconds.
+/// Reads the monotonic clock, in nanoseconds.
 pub(crate) fn now() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let nanos = now.tv_sec * 1_000_000_000 + now.tv_nsec;
     u64::try_from(nanos).unwrap_or(0)
 }
 
-/// Writes what clients of one process do and see.
+/// Writes the history of one process's clients.
 #[derive(Debug)]
 pub(crate) struct Recorder(Mutex<File>);
 
 impl Recorder {
-    /// Appends to a file.
+    /// Opens `path` for appending.
     pub(crate) fn new(path: &str) -> anyhow::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path);
         let file = file.with_context(|| format!("cannot open {path}"))?;
         Ok(Self(Mutex::new(file)))
     }
 
-    /// A client is about to ask for something.
+    /// Records that a client is about to start an operation.
     pub(crate) fn invoke(&self, id: u64, client: u64, op: &Op) -> anyhow::Result<()> {
         let what = match op {
             Op::Change(change) => format!("change {} {}", change.key, change.add),
@@ -44,18 +44,18 @@ impl Recorder {
         self.write(&format!("invoke {id} {} {client} {what}", now()))
     }
 
-    /// It was done, and returned this.
+    /// Records that an operation succeeded and returned `value`.
     pub(crate) fn ok(&self, id: u64, value: u64) -> anyhow::Result<()> {
         self.write(&format!("ok {id} {} {value}", now()))
     }
 
-    /// It was not done, and this was said about it.
+    /// Records that an operation failed without effect, with its error message.
     pub(crate) fn failed(&self, id: u64, said: &impl Display) -> anyhow::Result<()> {
         let said = said.to_string().replace('\n', " | ");
         self.write(&format!("failed {id} {} {said}", now()))
     }
 
-    /// Nobody knows whether it was done.
+    /// Records that an operation's outcome is unknown.
     pub(crate) fn unknown(&self, id: u64) -> anyhow::Result<()> {
         self.write(&format!("unknown {id} {}", now()))
     }
@@ -66,33 +66,31 @@ impl Recorder {
     }
 }
 
-/// What was asked on one host.
+/// An operation from the history of one host.
 #[derive(Debug)]
 pub(crate) struct Asked {
-    /// The host.
     pub(crate) host: usize,
-    /// What it was, and what came of it.
     pub(crate) operation: Operation<Op, u64>,
-    /// Whether it was said that nobody knows: who was killed says nothing.
+    /// Whether the outcome was recorded as unknown. A killed process records no outcome at all.
     pub(crate) unknown: bool,
-    /// What was said of a failure.
+    /// The error message, if the operation failed.
     pub(crate) said: String,
 }
 
 impl Asked {
-    /// Whether it was answered, but not well.
+    /// Whether the operation returned with a failure or an unknown outcome.
     pub(crate) fn is_trouble(&self) -> bool {
         let answered = self.operation.completed().is_some();
         self.unknown || (answered && self.operation.ret().is_none())
     }
 }
 
-/// Reads what was asked on a host.
+/// Reads one history file of a host.
 pub(crate) fn read(host: usize, path: &Path) -> anyhow::Result<Vec<Asked>> {
     let text = std::fs::read_to_string(path);
     let text = text.with_context(|| format!("cannot read {}", path.display()))?;
     let mut asked: BTreeMap<u64, Asked> = BTreeMap::new();
-    // Who was killed may have written half a line.
+    // A killed process may have written a partial line.
     let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
     for line in whole.lines() {
         let mut words = line.split(' ');

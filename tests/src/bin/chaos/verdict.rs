@@ -1,4 +1,4 @@
-//! What is checked of a run.
+//! Checks the recorded history of a run.
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -12,27 +12,26 @@ use super::{
     record::{self, Asked, now},
 };
 
-/// Milliseconds for which nothing may be acknowledged, on a machine that has other things to do: who is not replaced is
-/// noticed.
+/// Maximum time without an acknowledgement, in milliseconds. The limit tolerates a busy machine but
+/// detects a leader that is never replaced.
 const LONGEST: u64 = 20_000;
 
-/// When something was done to the group, from when it was well until it was well again.
+/// The time span of one phase, from before the fault until the group is healthy again.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// What.
     pub(crate) name: &'static str,
-    /// When it began, in nanoseconds.
+    /// Start time, in nanoseconds.
     pub(crate) begin: u64,
-    /// When it ended.
+    /// End time, in nanoseconds.
     pub(crate) end: u64,
-    /// Hosts that reached no others, and since when and until when.
+    /// The isolated hosts, and the start and end of their isolation.
     pub(crate) cut_off: Option<(Vec<usize>, u64, u64)>,
-    /// Whether nothing that was asked meanwhile may have failed.
+    /// Whether every operation started in this window must succeed.
     pub(crate) flawless: bool,
 }
 
 impl Window {
-    /// One that begins now.
+    /// Creates a window that starts now.
     pub(crate) fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -43,7 +42,7 @@ impl Window {
         }
     }
 
-    /// The longest time within it in which nothing was acknowledged, in nanoseconds.
+    /// Returns the longest time without an acknowledgement in this window, in nanoseconds.
     fn silence(&self, acknowledged: &BTreeSet<u64>) -> u64 {
         let within = acknowledged.range(self.begin..self.end).copied();
         let (mut longest, mut last) = (0, self.begin);
@@ -54,7 +53,7 @@ impl Window {
         longest
     }
 
-    /// Checks that who was cut off acknowledged nothing that was asked of it then.
+    /// Checks that no operation both started and succeeded on a host while it was isolated.
     fn check_cut_off(&self, asked: &[Asked]) -> anyhow::Result<()> {
         let Some((hosts, since, until)) = &self.cut_off else {
             return Ok(());
@@ -77,7 +76,7 @@ impl Window {
         Ok(())
     }
 
-    /// Checks that nothing that was asked meanwhile failed, if so.
+    /// If `flawless` is set, checks that no operation started in this window failed.
     fn check_flawless(&self, asked: &[Asked]) -> anyhow::Result<()> {
         let within = self.begin..self.end;
         let wrong = asked
@@ -92,7 +91,7 @@ impl Window {
     }
 }
 
-/// Checks all that was promised, and prints how long nothing was acknowledged.
+/// Checks all guarantees and prints each phase's longest time without an acknowledgement.
 pub(crate) fn check(
     mode: &str,
     cluster: &Cluster,

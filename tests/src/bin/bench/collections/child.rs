@@ -1,4 +1,4 @@
-//! What a child does for collections: it holds a map, or is a reader of one.
+//! Child process jobs for the collection benchmarks: holding a map, or reading one.
 
 use super::{
     kind::{Hashed, Kind, Sorted},
@@ -6,14 +6,14 @@ use super::{
 };
 use crate::child::build;
 
-/// `REPLICA KIND ENTRIES`: holds so many entries as the only member of a group, and says what memory they take.
+/// `REPLICA KIND ENTRIES`: fills a map in a single-member group and prints its memory usage.
 pub(super) const REPLICA: &str = "replica";
-/// `STD KIND ENTRIES`: the same with the counterpart of the kind.
+/// `STD KIND ENTRIES`: fills the corresponding std map and prints its memory usage.
 pub(super) const STD: &str = "std";
-/// `READER NETWORK ENTRIES TICKET…`: reads the map until it has so many entries, and says what that took.
+/// `READER NETWORK ENTRIES TICKET…`: catches up with the map and prints the time and memory used.
 pub(super) const READER: &str = "reader";
 
-/// Does what a child is told.
+/// Runs the job that `args` describes.
 pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
     match args {
         [role, kind, entries] if role == REPLICA && kind == Hashed::NAME => {

@@ -1,4 +1,4 @@
-//! Reads of what a node holds, beside the maps of std under a lock. Both clone what they find.
+//! Compares local reads with std maps behind a lock. Both sides clone the value.
 
 use std::{
     hint::black_box,
@@ -23,16 +23,15 @@ use crate::{
 };
 
 const ENTRIES: u64 = 100_000;
-/// Share of the counterpart that one thread is to reach.
+/// Target rate of one thread, as a fraction of the std map's rate.
 const OF_STD: f64 = 0.5;
-/// Reads between two looks at the clock.
+/// Number of reads between clock checks.
 const STRIDE: u64 = 1000;
-/// Threads that read while somebody writes.
+/// Number of threads that read concurrently with a writer.
 const READERS: usize = 2;
-/// How often somebody writes then.
+/// Interval between the concurrent writes.
 const TICK: Duration = Duration::from_millis(1);
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     measure::<Hashed>(plan, &nodes).await?;
@@ -127,14 +126,14 @@ impl<K: Kind> Bench<'_, K> {
         self.stores.check().await
     }
 
-    /// Gets through a follower; how often a second.
+    /// Returns the gets per second on a follower.
     async fn gets(&self, threads: usize) -> anyhow::Result<f64> {
         let writer = self.stores.follower()?;
         let get = move |key| K::get(&writer, key);
         repeat(threads, self.plan.span(), strides(get)).await
     }
 
-    /// The same of the counterpart.
+    /// Returns the gets per second on the std map.
     async fn std_gets(&self, threads: usize) -> anyhow::Result<f64> {
         let std = self.std.clone();
         let get = move |key| K::std_get(&std.read(), key);
@@ -152,7 +151,7 @@ impl<K: Kind> Bench<'_, K> {
     }
 }
 
-/// The counterpart of a map, under a lock.
+/// The corresponding std map, behind a lock.
 struct Locked<K: Kind>(RwLock<K::Std>);
 
 impl<K: Kind> Locked<K> {
@@ -172,7 +171,7 @@ impl<K: Kind> Default for Locked<K> {
     }
 }
 
-/// Writes once a tick for `span`; a tick that comes late moves all that follow.
+/// Writes once per tick for `span`. A late tick delays all later ticks.
 async fn every_tick<F: Future<Output = anyhow::Result<()>>>(
     span: Duration,
     write: impl Fn() -> F,
@@ -187,7 +186,7 @@ async fn every_tick<F: Future<Output = anyhow::Result<()>>>(
     Ok(())
 }
 
-/// Does `step` again and again for `span`, on so many threads; what it reports a second, of all.
+/// Repeats `step` on each thread for `span`, and returns the total operations per second.
 async fn repeat(
     threads: usize,
     span: Duration,
@@ -209,7 +208,7 @@ async fn repeat(
     rates.into_iter().sum()
 }
 
-/// Some gets of any keys.
+/// Returns a step that gets `STRIDE` random keys.
 fn strides(
     get: impl Fn(u64) -> Option<Bytes> + Clone,
 ) -> impl Fn(&mut Chance) -> anyhow::Result<u64> + Clone {
@@ -226,7 +225,7 @@ fn strides(
     }
 }
 
-/// What was seen of all entries.
+/// Checksums over the visited entries.
 #[derive(Debug, Default)]
 struct Sum {
     count: u64,
@@ -241,7 +240,7 @@ impl Sum {
         self.bytes += u64::from(value[KEY]);
     }
 
-    /// Checks that all were seen; their number.
+    /// Checks that all entries were visited, and returns their number.
     fn check(&self) -> anyhow::Result<u64> {
         let keys = ENTRIES * (ENTRIES - 1) / 2;
         ensure!(
@@ -252,7 +251,7 @@ impl Sum {
     }
 }
 
-/// Numbers at random, the same in every run. After G. Marsaglia, *Xorshift RNGs* (2003).
+/// A deterministic random number generator. See G. Marsaglia, *Xorshift RNGs* (2003).
 struct Chance(u64);
 
 impl Chance {

@@ -1,8 +1,11 @@
-//! Inserts: one after another, many in flight, many a call.
+//! Sequential, concurrent and bulk inserts.
 //!
-//! The reference is a group that counts, on the same nodes, with as many commands in flight; for many a call, which a
-//! count is no match for, the raw transport that sends as much to two. What is to be reached was set on another machine:
-//! beside it stands the same as a ratio to what the raw transport does, there and here.
+//! The reference is a counter group on the same nodes, with the same number of commands in flight.
+//! A counter is not comparable with bulk inserts, so their reference is the raw transport sending
+//! the same data to two peers.
+//!
+//! The target was set on another machine. An extra row scales the target by the raw transport's
+//! rate on both machines.
 
 use mosaik::groups::Durability;
 
@@ -19,18 +22,18 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Inserts a second with some in flight, to be reached on any node.
+/// Target for concurrent inserts per second, on any node.
 const TARGET: f64 = 1e5;
-/// What the raw transport did where that was set, a second: datums of 1 KiB on one stream.
+/// Raw transport rate on the machine where `TARGET` was set: 1 KiB datums per second on one stream.
 const RAW_THERE: f64 = 416e3;
-/// Bytes of such a datum.
+/// Datum size for `RAW_THERE`, in bytes.
 const RAW_SIZE: usize = 1024;
-/// Entries of a round at most, for the sake of memory.
+/// Maximum number of entries per round, to limit memory usage.
 const MOST: u64 = 500_000;
 /// Entries that the raw transport sends.
 const SENT: u64 = 100_000;
 
-/// So many calls in flight, on one node.
+/// A row that measures concurrent inserts on one node.
 struct Case {
     name: &'static str,
     in_flight: usize,
@@ -78,7 +81,6 @@ const CASES: [Case; 6] = [
     },
 ];
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut bench = Bench {
@@ -143,7 +145,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Checks what is there, and makes room.
+    /// Checks the replicas, then clears the map to free memory.
     async fn check(&mut self) -> anyhow::Result<()> {
         self.counters.check().await?;
         self.stores.check().await?;

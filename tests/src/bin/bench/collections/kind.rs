@@ -1,4 +1,4 @@
-//! The kinds of maps, each beside its counterpart in std, and what they hold.
+//! The map types under test, their std counterparts, and the test entries.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -21,53 +21,44 @@ pub(super) const SIZE: usize = 100;
 
 /// A kind of map.
 pub(super) trait Kind: 'static {
-    /// What it is called.
     const NAME: &'static str;
-    /// What its counterpart is called.
+    /// The name of the corresponding std map.
     const STD: &'static str;
-    /// Its counterpart.
+    /// The corresponding std map.
     type Std: Default + Extend<(u64, Bytes)> + Send + Sync + 'static;
-    /// A handle that reads and writes it.
     type Writer: Clone + Send + Sync + Deref<Target = Self::Reader> + 'static;
-    /// A handle that reads it.
     type Reader: Clone + Send + Sync + Deref<Target = Store> + 'static;
 
-    /// Takes part as one of so many founders.
+    /// Joins the store as one of its founders.
     fn writer(network: &Network, founders: usize) -> Self::Writer;
-    /// Follows what so many have founded.
+    /// Observes the store without voting.
     fn reader(network: &Network, founders: usize) -> Self::Reader;
 
-    /// Puts a value at a key.
     fn insert(
         writer: &Self::Writer,
         key: u64,
         value: Bytes,
     ) -> impl Future<Output = Result<Option<Bytes>, GroupError>> + Send;
-    /// Puts values at keys, all together.
     fn extend(
         writer: &Self::Writer,
         entries: Vec<(u64, Bytes)>,
     ) -> impl Future<Output = Result<u64, GroupError>> + Send;
-    /// Removes all.
     fn clear(writer: &Self::Writer) -> impl Future<Output = Result<u64, GroupError>> + Send;
 
-    /// Number of keys.
     fn len(reader: &Self::Reader) -> usize;
-    /// The value at a key.
     fn get(reader: &Self::Reader, key: u64) -> Option<Bytes>;
-    /// Looks at all entries.
+    /// Visits all entries.
     fn each(reader: &Self::Reader, look: impl FnMut(u64, &Bytes));
 
-    /// The value at a key of the counterpart.
     fn std_get(map: &Self::Std, key: u64) -> Option<Bytes>;
-    /// Looks at all entries of the counterpart.
+    /// Visits all entries of the std map.
     fn std_each(map: &Self::Std, look: impl FnMut(u64, &Bytes));
 }
 
-/// By hash.
+/// `Map`, compared with `HashMap`.
 pub(super) enum Hashed {}
 
-/// By order.
+/// `SortedMap`, compared with `BTreeMap`.
 pub(super) enum Sorted {}
 
 macro_rules! kind {
@@ -146,12 +137,11 @@ kind!(
     BTreeMap
 );
 
-/// The entries with these keys.
 pub(super) fn entries(keys: impl IntoIterator<Item = u64>) -> Vec<(u64, Bytes)> {
     keys.into_iter().map(|key| (key, value(key))).collect()
 }
 
-/// The value of a key.
+/// Returns the test value for `key`, which starts with the key's bytes.
 pub(super) fn value(key: u64) -> Bytes {
     let mut value = vec![7; SIZE];
     let (number, _) = value.split_at_mut(KEY);
@@ -159,12 +149,12 @@ pub(super) fn value(key: u64) -> Bytes {
     value.into()
 }
 
-/// Whether a value begins as that of a key does: enough to see where it does not belong.
+/// Whether `value` starts with `key`. This is enough to detect a misplaced value.
 pub(super) fn belongs(value: &Bytes, key: u64) -> bool {
     value.starts_with(&key.to_le_bytes())
 }
 
-/// Checks that a map holds so many entries, numbered from 0, and nothing else.
+/// Checks that a map holds exactly the entries with the keys `0..expected`.
 pub(super) fn check<K: Kind>(reader: &K::Reader, expected: u64) -> anyhow::Result<()> {
     let (mut count, mut wrong) = (0, vec![]);
     K::each(reader, |key, held| {

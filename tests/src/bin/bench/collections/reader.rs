@@ -1,7 +1,7 @@
-//! A reader, in a process of its own, catches up with a map: how soon, and with how much memory.
+//! Measures the time and memory that a reader in a separate process needs to catch up with a map.
 //!
-//! What it holds once it is settled are the entries, and in memory the snapshot and the log that it got them by, for
-//! others that follow it.
+//! The reader's settled memory includes the entries, and also the snapshot and log that delivered
+//! them. The reader keeps both to serve other observers.
 
 use std::time::{Duration, Instant};
 
@@ -24,13 +24,12 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// How often a reader looks whether it has everything, and how often it says what it has.
+/// How often a reader checks whether it has caught up.
 const LOOK: Duration = Duration::from_millis(2);
 const SAY: Duration = Duration::from_secs(1);
-/// What is to be reached at the peak, of what the reader holds in the end.
+/// Target for peak memory, as a multiple of settled memory.
 const OF_SETTLED: f64 = 2.5;
 
-/// So many entries.
 struct Case {
     name: &'static str,
     entries: u64,
@@ -50,7 +49,6 @@ const CASES: [Case; 2] = [
     },
 ];
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     for case in &CASES {
         let nodes = Nodes::start(None).await?;
@@ -99,14 +97,14 @@ async fn measure(plan: &Plan, case: &Case, nodes: &Nodes) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// What a reader says of itself.
+/// The figures that the reader process reports.
 struct Seen {
     took: Duration,
     peak: f64,
     settled: f64,
 }
 
-/// Lets a child read all.
+/// Starts a child that catches up with the map, and returns its report.
 fn read(nodes: &Nodes, entries: u64) -> anyhow::Result<Seen> {
     let first = nodes.networks().first().context("a node")?;
     let (entries, ticket) = (entries.to_string(), first.local().ticket().to_string());
@@ -119,12 +117,12 @@ fn read(nodes: &Nodes, entries: u64) -> anyhow::Result<Seen> {
         peak: number()?,
         settled: number()?,
     };
-    // It leaves in good order.
+    // Let the child shut down gracefully.
     while reading.line().is_some() {}
     Ok(seen)
 }
 
-/// What the child does: reads until it has so many entries.
+/// Runs in the child: follows the map until it holds `entries` entries.
 pub(super) async fn follow(network: &Network, entries: u64) -> anyhow::Result<()> {
     let before = process::memory()?;
     let started = Instant::now();

@@ -1,7 +1,8 @@
-//! What the entries of one replica take in memory, beside the same map of std.
+//! Compares the memory usage of one replica with the corresponding std map.
 //!
-//! Each fills its map in a process of its own. The replica is the only member of its group, and its log is in memory,
-//! too: a hundred thousand entries are too few for a snapshot, so the log has them all as well.
+//! Each map is filled in a separate process. The replica is the only member of its group and keeps
+//! its log in memory. 100,000 entries are too few to trigger a snapshot, so the log holds all
+//! entries too.
 
 use std::{hint::black_box, time::Duration};
 
@@ -21,13 +22,12 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Share of the counterpart's memory that a replica may take.
+/// Target for a replica's memory, as a multiple of the std map's memory.
 const OF_STD: f64 = 2.5;
 const ENTRIES: u64 = 100_000;
-/// How long a process is left alone before its memory counts.
+/// How long a process idles before its memory is measured.
 pub(super) const SETTLE: Duration = Duration::from_secs(1);
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     measure::<Hashed>(plan)?;
     measure::<Sorted>(plan)
@@ -50,19 +50,19 @@ fn measure<K: Kind>(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Bytes that so many entries take in the counterpart.
+/// Returns the memory usage of a std map of the given length.
 pub(super) fn std_bytes<K: Kind>(entries: u64) -> anyhow::Result<f64> {
     bytes::<K>(STD, entries)
 }
 
-/// Bytes that a child says it holds.
+/// Starts a child and returns the memory usage that it reports.
 fn bytes<K: Kind>(role: &str, entries: u64) -> anyhow::Result<f64> {
     let holding = child::start(SUBJECT, &[role, K::NAME, &entries.to_string()]);
     let line = holding.expect("bytes ");
     Ok(line.trim_start_matches("bytes ").parse()?)
 }
 
-/// What a child does: holds so many entries as the only member of a group.
+/// Runs in the child: stores `count` entries in a single-member group.
 pub(super) async fn hold<K: Kind>(count: u64) -> anyhow::Result<()> {
     let network = child::build(&unique("bench"), &[]).await?;
     let writer = K::writer(&network, 1);
@@ -79,7 +79,7 @@ pub(super) async fn hold<K: Kind>(count: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a child does: holds so many entries in the counterpart.
+/// Runs in the child: stores `count` entries in a std map.
 pub(super) fn hold_std<K: Kind>(count: u64) -> anyhow::Result<()> {
     let before = process::memory()?;
     let mut map = K::Std::default();

@@ -1,4 +1,4 @@
-//! A map on three nodes, and what was acknowledged of it.
+//! A map on three nodes that tracks its acknowledged inserts.
 
 use std::{
     sync::{
@@ -18,21 +18,21 @@ use crate::{
     nodes::{MEMBERS, Nodes},
 };
 
-/// Items of an `extend`.
+/// Number of entries per `extend` call.
 pub(super) const ITEMS: u64 = 1000;
 /// Calls of `extend` in flight.
 const EXTENDING: usize = 16;
 /// How long it may take to fill a map.
 const FILLING: Duration = Duration::from_secs(180);
 
-/// A map with a writer on each node. Keys are given out one after the other, and never twice.
+/// A map with a writer on each node. Keys are allocated sequentially and never reused.
 pub(super) struct Stores<K: Kind> {
     writers: Vec<(PeerId, K::Writer)>,
     keys: Keys,
 }
 
 impl<K: Kind> Stores<K> {
-    /// Founds it; all writers are online when this returns.
+    /// Founds the store and waits until all writers are online.
     pub(super) async fn start(nodes: &Nodes) -> anyhow::Result<Self> {
         let writer = |network| K::writer(network, MEMBERS);
         let writers = nodes.networks().iter();
@@ -48,12 +48,10 @@ impl<K: Kind> Stores<K> {
         })
     }
 
-    /// The writer on the node that leads.
     pub(super) fn leader(&self) -> anyhow::Result<K::Writer> {
         self.find(true).context("nobody leads")
     }
 
-    /// A writer on a node that does not.
     pub(super) fn follower(&self) -> anyhow::Result<K::Writer> {
         self.find(false).context("everybody leads")
     }
@@ -65,12 +63,11 @@ impl<K: Kind> Stores<K> {
         found.map(|(_, writer)| writer.clone())
     }
 
-    /// The keys that were given out.
     pub(super) fn keys(&self) -> &Keys {
         &self.keys
     }
 
-    /// Inserts for `span`, or until there are so many keys, with so many calls in flight.
+    /// Inserts with `in_flight` concurrent calls for `span`, or until the map has `most` keys.
     pub(super) async fn insert(
         &self,
         writer: &K::Writer,
@@ -95,7 +92,7 @@ impl<K: Kind> Stores<K> {
         load.await
     }
 
-    /// The same with many items a call.
+    /// Like `insert`, but with `ITEMS` entries per call.
     pub(super) async fn extend(
         &self,
         writer: &K::Writer,
@@ -119,7 +116,7 @@ impl<K: Kind> Stores<K> {
         load.await
     }
 
-    /// Fills it until there are so many keys.
+    /// Fills the map until it has `most` keys.
     pub(super) async fn fill(&self, most: u64) -> anyhow::Result<()> {
         self.extend(&self.leader()?, FILLING, most).await?;
         let filled = self.keys.given();
@@ -127,7 +124,7 @@ impl<K: Kind> Stores<K> {
         self.check().await
     }
 
-    /// Checks that each node holds what was acknowledged, and nothing else.
+    /// Checks that each node holds exactly the acknowledged entries.
     pub(super) async fn check(&self) -> anyhow::Result<()> {
         for (_, writer) in &self.writers {
             writer.refresh().await?;
@@ -136,7 +133,7 @@ impl<K: Kind> Stores<K> {
         Ok(())
     }
 
-    /// Removes all that is there, and begins with the keys anew.
+    /// Clears the map and restarts the keys at 0.
     pub(super) async fn clear(&mut self) -> anyhow::Result<()> {
         let removed = K::clear(&self.leader()?).await?;
         let expected = std::mem::take(&mut self.keys).given();
@@ -151,12 +148,12 @@ pub(super) async fn online(store: &Store) -> anyhow::Result<()> {
     online.with_context(|| format!("not online: {}", store.explain()))
 }
 
-/// Gives out keys, from 0 on.
+/// Allocates sequential keys, starting at 0.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys(Arc<AtomicU64>);
 
 impl Keys {
-    /// The first of the next `count` keys; none once there are `most`.
+    /// Allocates `count` keys and returns the first. Returns `None` once `most` keys are allocated.
     pub(super) fn take(&self, count: u64, most: u64) -> Option<u64> {
         let next = |given: u64| (given < most).then_some(given + count);
         let taken = self
@@ -165,7 +162,7 @@ impl Keys {
         taken.ok()
     }
 
-    /// How many were given out.
+    /// The number of allocated keys.
     pub(super) fn given(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

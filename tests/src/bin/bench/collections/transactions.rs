@@ -1,4 +1,4 @@
-//! Transactions that move something from one key to another. The reference inserts one key, as often as it can.
+//! Transactions that transfer between two keys. The reference is the rate of single-key inserts.
 
 use std::{
     sync::{
@@ -22,12 +22,11 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Transactions in flight, of all nodes together.
+/// Total number of transactions in flight across all nodes.
 const IN_FLIGHT: u64 = 16;
-/// Two for each of them.
+/// Two accounts per transaction in flight.
 const ACCOUNTS: u64 = 2 * IN_FLIGHT;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut bank = Bank::start(&nodes).await?;
@@ -39,14 +38,14 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Accounts in pairs: something is moved from the first of a pair to the second.
+/// Pairs of accounts. Each transfer goes from the first account of a pair to the second.
 struct Bank {
     writers: Vec<MapWriter<u64, i64>>,
-    /// How often something was moved.
+    /// Number of acknowledged transfers.
     moved: u64,
 }
 
-/// What became of transactions.
+/// Counts transaction attempts and abandoned transactions.
 #[derive(Debug, Default)]
 struct Tries {
     begun: AtomicU64,
@@ -69,7 +68,8 @@ impl Bank {
         Ok(Self { writers, moved: 0 })
     }
 
-    /// Lets each caller move between a pair of its own, or of all.
+    /// Measures transfers. `pair` maps each caller to the first account of its own or a shared
+    /// pair.
     async fn measure(
         &mut self,
         plan: &Plan,
@@ -109,7 +109,7 @@ impl Bank {
         Ok(())
     }
 
-    /// Inserts at keys that are no accounts; how often a second.
+    /// Returns the inserts per second, using keys that are not accounts.
     async fn insert(&self, plan: &Plan) -> anyhow::Result<f64> {
         let callers = Callers::new(&self.writers);
         let load = measure::load(usize::try_from(IN_FLIGHT)?, plan.span(), |until| {
@@ -126,7 +126,7 @@ impl Bank {
         Ok(load.await?.rate())
     }
 
-    /// Moves between accounts; how often a second.
+    /// Returns the transfers per second.
     async fn transfer(
         &mut self,
         plan: &Plan,
@@ -150,7 +150,7 @@ impl Bank {
         Ok(load.rate())
     }
 
-    /// Checks that each node has the same sum as ever, and has moved as often as was acknowledged.
+    /// Checks that each node has an unchanged total and exactly the acknowledged transfers.
     async fn check(&self) -> anyhow::Result<()> {
         for writer in &self.writers {
             writer.refresh().await?;
@@ -172,7 +172,7 @@ impl Bank {
     }
 }
 
-/// Moves once from an account to the next; whether it was not given up.
+/// Transfers once from `account` to the next account. Returns `false` if contention prevented it.
 async fn transfer(
     writer: &MapWriter<u64, i64>,
     account: u64,

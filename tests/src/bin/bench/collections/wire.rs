@@ -1,7 +1,8 @@
-//! What an insert costs the wire, beside what it has to bring to two followers.
+//! Compares the network bytes per insert with the payload that two followers need.
 //!
-//! The figure is that of the loopback interface: it counts the headers of all layers, what followers send back, and
-//! whatever else talks on this machine. The last can only add to it, so the least of several rounds counts.
+//! The figure comes from the loopback interface, so it includes all headers, the followers' replies
+//! and unrelated traffic. Unrelated traffic can only increase the figure, so the minimum of several
+//! rounds is used.
 
 use super::{
     kind::{Hashed, KEY, SIZE},
@@ -15,10 +16,9 @@ use crate::{
 };
 
 const IN_FLIGHT: usize = 64;
-/// Entries of a round at most, for the sake of memory.
+/// Maximum number of entries per round, to limit memory usage.
 const MOST: u64 = 500_000;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut stores: Stores<Hashed> = Stores::start(&nodes).await?;

@@ -19,10 +19,9 @@ const GAP: Duration = Duration::from_millis(250);
 const ROUNDS: u32 = 4;
 /// The factor by which memory may grow after the first round. Tombstones stay for longer than the run takes.
 const MAX_GROWTH: f64 = 1.2;
-/// Most peers that live at once.
+/// Maximum number of concurrent peers.
 const AT_ONCE: usize = 16;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let name = unique("bench");
     let mut resident = NodeProcess::start(&name, None)?;
@@ -45,7 +44,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a peer at a time. The peer leaves as soon as it knows the resident.
+/// Starts a peer at the instant `at`. The peer leaves as soon as it knows the resident.
 async fn visit(name: &str, resident: &PeerAddr, at: Instant) -> anyhow::Result<()> {
     sleep_until(at).await;
     let peer = loopback(name).bootstrap([resident.clone()]).build().await?;

@@ -1,7 +1,7 @@
-//! One network: how fast it forms, what it costs at rest, and how fast it misses a killed node.
+//! Measures how fast a network forms, its idle cost, and how fast it detects a killed node.
 //!
-//! The first node is the bootstrap peer of all others. Nodes that are killed have a process each. The other nodes share
-//! this process, and the figures are theirs.
+//! The first node is the bootstrap peer of all others. Each node that will be killed has its own
+//! process. The measured nodes all run in this process.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,7 @@ struct Crowd {
     nodes: Vec<Network>,
     /// The number of nodes in all processes.
     size: usize,
-    /// Bytes that this process held without nodes.
+    /// Resident memory of this process before any node started, in bytes.
     baseline: u64,
 }
 
@@ -89,7 +89,8 @@ impl Crowd {
     }
 
     async fn rest(&self, plan: &Plan) -> anyhow::Result<()> {
-        // The span covers the refresh interval of entries. The warm-up lets the connections of the start close.
+        // The span covers the refresh interval of entries. The warm-up lets startup connections
+        // close.
         let span = (self.size as u64 * 3 / 2).clamp(30, 75);
         let seconds = if plan.is_quick() { [1, 1] } else { [50, span] };
         let [warm_up, span] = seconds.map(Duration::from_secs);

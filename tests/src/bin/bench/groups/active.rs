@@ -1,4 +1,4 @@
-//! Many groups with one command a second each: their heartbeats must not starve the commands.
+//! Many groups with one command per second each. Their heartbeats must not starve the commands.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{
 /// Time between two commands of a group.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// Measures a hundred groups beside twenty.
+/// Compares 100 groups with 20 groups.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let commands = if plan.is_quick() { 2 } else { 10 };
     let (few, many) = (measure(20, commands).await?, measure(100, commands).await?);

@@ -18,7 +18,6 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// What is to be reached.
 const TARGET: Duration = Duration::from_secs(1);
 const ENTRIES: u64 = 100_000;
 /// Bytes of an entry.
@@ -26,7 +25,6 @@ const SIZE: usize = 100;
 const IN_FLIGHT: u64 = 1000;
 const GROUP: &str = "journal";
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let groups = nodes.join::<Journal>(GROUP, Durability::Volatile).await?;
@@ -48,7 +46,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Executes all entries, many at a time.
+/// Appends `ENTRIES` entries with concurrent commands.
 async fn fill(group: &Group<Journal>) -> anyhow::Result<()> {
     let callers = usize::try_from(IN_FLIGHT)?;
     let filled = measure::load(callers, DEADLINE, |_| {
@@ -66,7 +64,7 @@ async fn fill(group: &Group<Journal>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a node and makes it a member; how long until it holds all that `group` does.
+/// Starts a new member and returns the time until it reaches the version of `group`.
 async fn catch_up(nodes: &Nodes, group: &Group<Journal>) -> anyhow::Result<Duration> {
     let version = group.version();
     let started = Instant::now();
@@ -90,7 +88,7 @@ async fn catch_up(nodes: &Nodes, group: &Group<Journal>) -> anyhow::Result<Durat
     Ok(took)
 }
 
-/// Keeps all that it is told.
+/// A state machine that stores every command.
 #[derive(Default)]
 struct Journal {
     entries: Vec<Bytes>,

@@ -1,4 +1,4 @@
-//! What a child does for groups: it is a member that is killed, a process of idle groups, or one whose memory counts.
+//! Child process jobs for the group benchmarks: members to kill, idle groups and memory usage.
 
 use mosaik_tests::loopback;
 
@@ -8,16 +8,16 @@ use crate::{
     nodes::online,
 };
 
-/// `MEMBER NETWORK TICKET`: takes part in the group that counts until it is killed.
+/// `MEMBER NETWORK TICKET`: runs a member of the counter group until killed.
 pub(super) const MEMBER: &str = "member";
-/// `IDLE NETWORK COUNT FOUNDERS TICKET…`: takes part in idle groups until its input ends.
+/// `IDLE NETWORK COUNT FOUNDERS TICKET…`: runs idle groups until standard input closes.
 pub(super) const IDLE: &str = "idle";
-/// `RESTART NETWORK DIR TICKET…`: takes part in the group that weighs, from a data directory, until it is killed.
+/// `RESTART NETWORK DIR TICKET…`: runs a durable member of the `Weigher` group until killed.
 pub(super) const RESTART: &str = "restart";
-/// `MEMORY COMMANDS`: counts so far with three nodes, and says how much memory that has taken.
+/// `MEMORY COMMANDS`: executes the commands on three nodes and prints the memory used.
 pub(super) const MEMORY: &str = "memory";
 
-/// Does what a child is told.
+/// Runs the job that `args` describes.
 pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
     match args {
         [role, name, bootstrap @ ..] if role == MEMBER => {

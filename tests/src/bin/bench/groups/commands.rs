@@ -1,4 +1,4 @@
-//! Commands in memory: one after another, many in flight, in batches.
+//! Sequential, concurrent and batched commands with an in-memory log.
 
 use std::time::{Duration, Instant};
 
@@ -14,18 +14,17 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Share of openraft in memory that a leader is to reach with many commands in flight.
+/// Target rate of concurrent commands on the leader, as a fraction of in-memory openraft's rate.
 const OF_OPENRAFT: f64 = 0.5;
-/// Share of the leader's rate that a follower is to reach.
+/// Target rate on a follower, as a fraction of the leader's rate.
 const OF_LEADER: f64 = 0.7;
-/// What one command is to cost besides the way to a majority, in openraft's own.
+/// Target latency on top of the round trip to a majority, as a multiple of openraft's latency.
 const OWN_COST: f64 = 1.2;
-/// Commands a second in batches, to be reached.
+/// Target for batched commands per second.
 const BATCHED: f64 = 2.5e6;
 const BATCH: usize = 100;
 const BATCHES: usize = 16;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut bench = Bench {
@@ -150,7 +149,7 @@ impl Bench<'_> {
     }
 }
 
-/// openraft in memory, and what it has acknowledged.
+/// An in-memory openraft cluster and its number of acknowledged commands.
 struct Reference {
     cluster: Cluster,
     acknowledged: u64,

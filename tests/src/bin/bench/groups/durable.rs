@@ -13,12 +13,11 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Commands a second with many in flight, to be reached.
+/// Target for concurrent commands per second.
 const IN_FLIGHT: f64 = 1e5;
-/// Syncs of the disk that measure one.
+/// Number of samples for the disk's sync latency.
 const SYNCS: usize = 200;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let nodes = Nodes::start(Some(dir.path())).await?;

@@ -1,4 +1,4 @@
-//! The process of the leader is killed.
+//! Measures the failover time after the leader's process is killed.
 
 use std::time::{Duration, Instant};
 
@@ -19,15 +19,12 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// What is to be reached.
 const TARGET: Duration = Duration::from_millis(600);
-/// The group that counts.
 const GROUP: &str = "counter";
 const FOUNDERS: usize = 3;
 /// Commands that are acknowledged before the leader is killed.
 const BEFORE: u64 = 100;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     for _ in 0..plan.rounds() {
@@ -45,12 +42,11 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes part in the group that counts.
 pub(super) fn join(network: &Network) -> Group<Counter> {
     network.groups().builder(GROUP).founders(FOUNDERS).join()
 }
 
-/// Kills the leader of three; how long the next command of another then takes.
+/// Kills the leader of three members and returns the latency of a survivor's next command.
 async fn kill() -> anyhow::Result<Duration> {
     let name = unique("bench");
     let first = loopback(&name).build().await?;
@@ -88,7 +84,7 @@ async fn kill() -> anyhow::Result<Duration> {
     Ok(took)
 }
 
-/// Makes this peer the leader.
+/// Makes the peer `id` the leader.
 async fn lead(groups: &[Group<Counter>], id: PeerId) -> anyhow::Result<()> {
     if let Some(leader) = groups.iter().find(|group| group.is_leader()) {
         leader.transfer_leadership(id).await?;
@@ -100,7 +96,7 @@ async fn lead(groups: &[Group<Counter>], id: PeerId) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Counts one further, however often it is refused.
+/// Increments the counter once, retrying while the group is unavailable.
 async fn acknowledged(group: &Group<Counter>) -> anyhow::Result<()> {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -110,7 +106,7 @@ async fn acknowledged(group: &Group<Counter>) -> anyhow::Result<()> {
                 pending.outcome::<u64>().await?;
                 return Ok(());
             }
-            // It was not applied.
+            // The command was not applied, so a retry is safe.
             Err(GroupError::Unavailable(_)) if Instant::now() < deadline => {
                 tokio::task::yield_now().await;
             }

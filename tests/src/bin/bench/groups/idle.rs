@@ -1,4 +1,4 @@
-//! Groups that have nothing to do: what they cost all the same.
+//! Measures the processor time and memory of idle groups.
 
 use std::time::{Duration, Instant};
 
@@ -15,19 +15,19 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Processor time of a process with 1,000 groups, in cores, to be reached.
+/// Target processor time of a process with 1,000 groups, in cores.
 const CORES: f64 = 0.25;
-/// Bytes of a group, to be reached.
+/// Target memory per group, in bytes.
 const SIZE: f64 = 256.0 * 1024.0;
 /// How long processor time is measured.
 const SPAN: Duration = Duration::from_secs(10);
 const QUICK_SPAN: Duration = Duration::from_secs(2);
-/// How long groups may take to rest, and how often it is looked at.
+/// How long the groups may take to quiesce.
 const REST: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(100);
-/// Groups of a child between two lines that say that it makes progress.
+/// Number of groups between two progress lines of a child.
 const PROGRESS: usize = 10;
-/// What a child is told to do.
+/// The input line that makes a child measure its processor time.
 const MEASURE: &str = "measure ";
 
 /// One set of processes.
@@ -50,7 +50,6 @@ const CASES: [Case; 2] = [
     },
 ];
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     for case in &CASES {
         let cost = measure(plan, case)?;
@@ -73,15 +72,15 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What idle groups cost the process that they cost most.
+/// The highest cost of idle groups in any process.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cost {
     cores: f64,
-    /// Of one group.
+    /// Memory per group.
     bytes: f64,
 }
 
-/// Lets processes take part in the same groups.
+/// Starts processes that join the same groups, and collects their costs.
 fn measure(plan: &Plan, case: &Case) -> anyhow::Result<Cost> {
     let (name, count) = (unique("bench"), case.groups.to_string());
     let founders = case.processes.to_string();
@@ -107,7 +106,7 @@ fn measure(plan: &Plan, case: &Case) -> anyhow::Result<Cost> {
     Ok(cost)
 }
 
-/// Waits until all groups rest.
+/// Waits until all groups are quiesced.
 async fn rested(groups: &[Group<Counter>]) {
     for group in groups {
         while !rests(group) {
@@ -116,7 +115,7 @@ async fn rested(groups: &[Group<Counter>]) {
     }
 }
 
-/// Takes part in so many groups, and measures when told to, until the input ends.
+/// Joins `count` groups and measures on request, until standard input closes.
 pub(super) async fn take_part(
     network: &Network,
     count: u32,
@@ -141,7 +140,7 @@ pub(super) async fn take_part(
     println!("online {}", bytes as f64 / f64::from(count));
     while let Some(line) = line().await? {
         let millis = line.strip_prefix(MEASURE).context("not told to measure")?;
-        // Groups rest once nothing has happened for a while.
+        // Groups quiesce after they have been idle for a while.
         tokio::time::timeout(REST, rested(&groups)).await?;
         let (started, before) = (Instant::now(), process::cpu()?);
         tokio::time::sleep(Duration::from_millis(millis.parse()?)).await;

@@ -1,4 +1,4 @@
-//! The leader leaves in good order while another sends commands.
+//! The leader leaves gracefully while a follower sends commands.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +16,11 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Longest time without an acknowledgement, to be reached.
+/// Target for the longest time without an acknowledgement.
 const TARGET: Duration = Duration::from_millis(50);
 /// Commands that are acknowledged before the leader leaves, and after it has left.
 const AROUND: u64 = 500;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (mut gaps, mut failed) = (vec![], 0);
     let rtt = raw::ping(plan.samples() / 5).await?;
@@ -47,7 +46,6 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a client has seen.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     acknowledged: u64,
@@ -56,7 +54,7 @@ struct Seen {
     gap: Duration,
 }
 
-/// Lets the leader leave while a client counts through another.
+/// Shuts the leader down while a client increments the counter through a follower.
 async fn leave() -> anyhow::Result<Seen> {
     let nodes = Nodes::start(None).await?;
     let counters = Counters::start(&nodes, Durability::Volatile).await?;
@@ -89,7 +87,7 @@ async fn leave() -> anyhow::Result<Seen> {
     Ok(seen)
 }
 
-/// Counts one by one until told to stop.
+/// Increments sequentially until `stopped` is set.
 async fn count(
     group: Group<Counter>,
     tell: watch::Sender<Seen>,

@@ -1,4 +1,4 @@
-//! What the logs of a group hold in memory after many commands.
+//! Measures the memory of a group's logs after many commands.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// Bytes of one member's log, to be reached: the 96 MiB that the policy for snapshots lets it have, and what is on
-/// its way.
+/// Target size of one member's log, in bytes: the 96 MiB that the snapshot policy allows, plus data
+/// in flight.
 const TARGET: f64 = 128.0 * 1024.0 * 1024.0;
 const COMMANDS: u64 = 20_000_000;
 const QUICK_COMMANDS: u64 = 2_000_000;
@@ -24,14 +24,13 @@ const IN_FLIGHT: usize = 16;
 /// Members of the group, all in one process.
 const MEMBERS: f64 = 3.0;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let commands = if plan.is_quick() {
         QUICK_COMMANDS
     } else {
         COMMANDS
     };
-    // In a process that has held nothing else.
+    // Use a fresh process, which has no memory left over from other rows.
     let counting = child::start(SUBJECT, &[MEMORY, &commands.to_string()]);
     let line = counting.expect("bytes ");
     let bytes: f64 = line.trim_start_matches("bytes ").parse()?;
@@ -48,7 +47,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the child does: counts so far, and says what that has cost.
+/// Runs in the child: executes `commands` increments and prints the memory used.
 pub(super) async fn count(commands: u64) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut counters = Counters::start(&nodes, Durability::Volatile).await?;

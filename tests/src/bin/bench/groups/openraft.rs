@@ -1,5 +1,7 @@
-//! The reference: openraft alone. Three members in this process that call each other directly, with a log in
-//! memory; the version and, as far as it matters here, the configuration that groups use.
+//! The reference: plain openraft.
+//!
+//! Three members in this process call each other directly and keep their logs in memory. The
+//! openraft version and the relevant configuration are the same as in groups.
 
 mod log;
 mod machine;
@@ -19,7 +21,7 @@ use openraft_rt_tokio::TokioRuntime;
 use self::{log::MemoryLog, machine::Counting, network::Peers};
 
 openraft::declare_raft_types!(
-    /// What openraft is instantiated with.
+    /// The openraft type configuration.
     pub(super) Types:
         D = u64,
         R = u64,
@@ -31,15 +33,15 @@ openraft::declare_raft_types!(
 );
 
 const MEMBERS: u64 = 3;
-/// How long a leader may take to be there.
+/// Timeout for electing a leader.
 const ELECTION: Duration = Duration::from_secs(10);
 
 /// How fast a group notices that its leader is gone.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timing {
-    /// So slowly that no leader is lost to a busy machine.
+    /// Timeouts long enough that a busy machine triggers no election.
     Calm,
-    /// As groups do by default.
+    /// The default timeouts of groups.
     Default,
 }
 
@@ -55,17 +57,17 @@ struct Member {
     counting: Counting,
 }
 
-/// Uses a group through the member that led it when this was made. Clones share it.
+/// A cloneable handle to the member that was the leader when the handle was created.
 #[derive(Clone)]
 pub(super) struct Client(Raft<Types, Counting>);
 
 impl Client {
-    /// Counts one further; what is counted then.
+    /// Increments the counter and returns the new value.
     pub(super) async fn execute(&self) -> anyhow::Result<u64> {
         Ok(self.0.client_write(1).await?.data)
     }
 
-    /// Counts `count` further in one call.
+    /// Submits `count` increments in one call.
     pub(super) async fn execute_all(&self, count: usize) -> anyhow::Result<()> {
         let mut answers = self
             .0
@@ -77,7 +79,7 @@ impl Client {
         Ok(())
     }
 
-    /// Waits until the leader knows that it leads still.
+    /// Waits until the leader has confirmed its leadership (`ReadIndex`).
     pub(super) async fn read(&self) -> anyhow::Result<()> {
         self.0.ensure_linearizable(ReadPolicy::ReadIndex).await?;
         Ok(())
@@ -85,7 +87,7 @@ impl Client {
 }
 
 impl Cluster {
-    /// Starts three members; one leads when this returns.
+    /// Starts three members and waits for a leader.
     pub(super) async fn start(timing: Timing) -> anyhow::Result<Self> {
         let config = Arc::new(config(timing).validate()?);
         let peers = Peers::default();
@@ -112,12 +114,11 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Uses the group.
     pub(super) fn client(&self) -> Client {
         Client(self.members[self.leader].raft.clone())
     }
 
-    /// Checks that every member counts what was acknowledged, once it has heard of it.
+    /// Waits until every member has caught up, and checks that its counter equals `acknowledged`.
     pub(super) async fn check(&self, acknowledged: u64) -> anyhow::Result<()> {
         let client = self.client();
         let last = client.0.write_blank().await?.log_id.index;
@@ -134,7 +135,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// How long the next command takes to be acknowledged, from when the leader stops at once.
+    /// Stops the leader abruptly and returns the time until the next command is acknowledged.
     pub(super) async fn fail_over(mut self) -> anyhow::Result<Duration> {
         let id = u64::try_from(self.leader)?;
         let started = Instant::now();
@@ -148,19 +149,18 @@ impl Cluster {
         Ok(took)
     }
 
-    /// Ends all members.
     pub(super) async fn stop(self) -> anyhow::Result<()> {
         for id in 0..MEMBERS {
             self.peers.remove(id);
         }
         for member in self.members {
-            // A member that stopped before does so again at once.
+            // If the member has already stopped, this returns immediately.
             member.raft.shutdown().await?;
         }
         Ok(())
     }
 
-    /// Which member, other than `gone`, leads and has acknowledged a command.
+    /// Waits until a leader other than `gone` has acknowledged a command, and returns its index.
     async fn elected(&self, gone: Option<u64>) -> anyhow::Result<usize> {
         let asked = usize::from(gone == Some(0));
         let deadline = Instant::now() + ELECTION;
@@ -172,7 +172,7 @@ impl Cluster {
             let leader = usize::try_from(leader)?;
             match self.members[leader].raft.write_blank().await {
                 Ok(_) => return Ok(leader),
-                // It does not lead yet, or any more.
+                // The member is not the leader yet, or no longer.
                 Err(error) if Instant::now() > deadline => return Err(error.into()),
                 Err(_) => tokio::task::yield_now().await,
             }

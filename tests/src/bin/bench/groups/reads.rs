@@ -1,4 +1,4 @@
-//! Reads: of what is acknowledged, through a follower, and of what is here.
+//! Linearizable reads through a follower, and local reads.
 
 use std::{
     hint::black_box,
@@ -21,16 +21,15 @@ use crate::{
 };
 
 const READERS: usize = 64;
-/// Round trips that one read is to take at most.
+/// Target latency of one read, in round trips.
 const ROUND_TRIPS: f64 = 2.6;
-/// Reads a second of all readers, to be reached.
+/// Target for reads per second across all readers.
 const READS: f64 = 1e5;
-/// Local reads a second, to be reached.
+/// Target for local reads per second.
 const LOCAL_READS: f64 = 1e7;
-/// Local reads between two looks at the clock.
+/// Number of local reads between clock checks.
 const STRIDE: u64 = 1000;
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
     let mut counters = Counters::start(&nodes, Durability::Volatile).await?;
@@ -64,7 +63,7 @@ async fn in_turn(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads once what was acknowledged.
+/// Performs one linearizable read and checks the result.
 async fn read(group: Group<Counter>, expected: u64) -> anyhow::Result<()> {
     let counted = group.query(()).await?;
     ensure!(
@@ -138,7 +137,7 @@ async fn local(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads on a thread for `span`; how often a second.
+/// Reads on one thread for `span`, and returns the reads per second.
 async fn repeat(
     span: Duration,
     expected: u64,

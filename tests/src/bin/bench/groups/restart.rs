@@ -1,4 +1,4 @@
-//! Members on disk whose processes are killed: how soon they are back, and with what.
+//! Kills durable members, measures their restart time, and checks that no data is lost.
 
 use std::{
     path::Path,
@@ -22,7 +22,6 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// What is to be reached.
 const TARGET: Duration = Duration::from_secs(2);
 /// Bytes of all commands before the first member is killed.
 const BYTES: u64 = 1 << 30;
@@ -30,19 +29,18 @@ const QUICK_BYTES: u64 = 1 << 27;
 /// Bytes of a command.
 const SIZE: usize = 64 * 1024;
 const IN_FLIGHT: usize = 64;
-/// Commands that a child acknowledges at a time, so that it is seen to make progress.
+/// Number of commands per request to a child, so that the parent sees progress.
 const PORTION: u64 = 512;
 const MEMBERS: usize = 3;
 const GROUP: &str = "weigher";
-/// What a child is told to do.
+/// The input line that makes a child execute commands.
 const FILL: &str = "fill ";
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let name = unique("bench");
     let bytes = if plan.is_quick() { QUICK_BYTES } else { BYTES };
-    // They found together: none is online before all are there.
+    // The members found the group together, so none is online until all have started.
     let mut members = start(&name, dir.path());
     let mut weighed = members
         .iter()
@@ -129,13 +127,13 @@ impl Member {
         }
     }
 
-    /// Waits until it is online; how many bytes it has weighed.
+    /// Waits until the member is online, and returns its byte total.
     fn online(&self) -> anyhow::Result<u64> {
         let line = self.child.expect("online ");
         Ok(line.trim_start_matches("online ").parse()?)
     }
 
-    /// Executes so many commands; their bytes.
+    /// Makes the child execute `commands` commands, and returns their total size in bytes.
     fn fill(&mut self, commands: u64) -> anyhow::Result<u64> {
         self.child.tell(&format!("{FILL}{commands}"));
         let line = self.child.expect("filled ");
@@ -143,7 +141,7 @@ impl Member {
     }
 }
 
-/// What the child does: takes part, until its input ends.
+/// Runs in the child: serves as a member until standard input closes.
 pub(super) async fn take_part(network: &Network) -> anyhow::Result<()> {
     println!("ticket {}", network.local().ticket());
     let builder = network.groups().builder::<Weigher>(GROUP).founders(MEMBERS);
@@ -157,7 +155,7 @@ pub(super) async fn take_part(network: &Network) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Executes so many commands, many at a time; their bytes.
+/// Executes `commands` commands concurrently, and returns their total size in bytes.
 async fn fill(group: &Group<Weigher>, commands: u64) -> anyhow::Result<u64> {
     let callers = IN_FLIGHT.min(usize::try_from(commands)?);
     let each = commands / callers as u64;
@@ -173,7 +171,7 @@ async fn fill(group: &Group<Weigher>, commands: u64) -> anyhow::Result<u64> {
     Ok(filled.await?.done)
 }
 
-/// Weighs what it is told.
+/// A state machine that sums the sizes of its commands.
 #[derive(Default)]
 struct Weigher {
     bytes: u64,

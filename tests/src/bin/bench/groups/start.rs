@@ -1,4 +1,4 @@
-//! How long it takes to start three nodes and to have a group of them.
+//! Measures the time to start three nodes and found a group.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,8 @@ use crate::{
     table::{Figure, Row, Target},
 };
 
-/// What is to be reached.
 const TARGET: Duration = Duration::from_secs(1);
 
-/// Measures.
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     for _ in 0..plan.rounds() {

@@ -1,4 +1,4 @@
-//! The same work through mosaik's streams.
+//! Runs the raw transport's workloads through mosaik's streams.
 
 use std::time::{Duration, Instant};
 
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::measure;
 
-/// 32 bytes as postcard.
+/// A datum that postcard encodes in 32 bytes.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Small {
     number: [u8; 8],
     padding: [u8; 24],
 }
 
-/// Any number of bytes.
+/// A datum of any size.
 #[derive(Clone, Serialize, Deserialize)]
 struct Large {
     number: [u8; 8],
     padding: Bytes,
 }
 
-/// Sends `datums` of `size` bytes to each consumer; how long until all have them.
+/// Sends `datums` datums of `size` bytes to each consumer, and returns the time until all arrive.
 pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::Result<Duration> {
     if size == 32 {
         let make = |number: u64| Small {
@@ -35,10 +35,10 @@ pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::R
         })
         .await
     } else {
-        // The length of the padding takes two bytes, and three from 16 KiB on.
+        // The padding's length prefix takes two bytes, or three for 16 KiB and more.
         let prefix = if size < 16 * 1024 { 2 } else { 3 };
         let padding = Bytes::from(vec![7u8; size - 8 - prefix]);
-        // The same bytes each time: cloning them costs nothing, as little as the raw run's padding.
+        // All datums share one buffer, so the padding is as cheap as in the raw run.
         let make = move |number: u64| Large {
             number: number.to_le_bytes(),
             padding: padding.clone(),
@@ -97,7 +97,7 @@ where
     Ok(last - started)
 }
 
-/// The median one-way latency of 32 bytes, a thousand a second.
+/// Returns the median one-way latency of 32-byte datums, sent at 1,000 per second.
 pub(crate) async fn latency(samples: usize) -> anyhow::Result<Duration> {
     let producing = node(None).await?;
     let producer = producing.streams().topic::<Small>("latency").produce();

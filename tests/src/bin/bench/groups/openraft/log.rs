@@ -25,12 +25,12 @@ struct State {
     vote: Option<VoteOf<Types>>,
     committed: Option<LogIdOf<Types>>,
     purged: Option<LogIdOf<Types>>,
-    /// What follows the purged, without holes.
+    /// The entries after `purged`, without gaps.
     entries: VecDeque<EntryOf<Types>>,
 }
 
 impl State {
-    /// Where the entry of this index is, or would be.
+    /// Maps a log index to a position in `entries`, which may be past the end.
     fn position(&self, index: u64) -> usize {
         let first = self.purged.map_or(0, |purged| purged.index + 1);
         usize::try_from(index.saturating_sub(first)).unwrap_or(usize::MAX)

@@ -27,7 +27,6 @@ struct State {
 }
 
 impl Counting {
-    /// How far it has counted.
     pub(super) fn count(&self) -> u64 {
         self.state().count
     }

@@ -26,7 +26,7 @@ use super::{Types, machine::Counting};
 pub(super) struct Peers(Arc<Mutex<BTreeMap<u64, Raft<Types, Counting>>>>);
 
 impl Peers {
-    /// Lets others call `raft`.
+    /// Makes a member reachable.
     pub(super) fn add(&self, id: u64, raft: Raft<Types, Counting>) {
         self.0
             .lock()
@@ -34,7 +34,7 @@ impl Peers {
             .insert(id, raft);
     }
 
-    /// Lets nobody call a member any more.
+    /// Makes a member unreachable.
     pub(super) fn remove(&self, id: u64) {
         self.0
             .lock()
@@ -54,7 +54,7 @@ impl RaftNetworkFactory<Types> for Peers {
     }
 }
 
-/// The way to one member.
+/// An in-process connection to one member.
 pub(super) struct Direct {
     peers: Peers,
     target: u64,
@@ -68,7 +68,7 @@ impl Direct {
     }
 }
 
-/// Whatever a member says against an answer: it is not there.
+/// Maps any error from a member to `Unreachable`.
 fn unreachable(why: impl Display) -> Unreachable<Types> {
     Unreachable::new(&io::Error::other(why.to_string()))
 }
