@@ -1,4 +1,4 @@
-//! This program once more, as a child: a member, or a server that is one and this as its client.
+//! The child process: either an embedded member, or the client of a server that is the member.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,66 +17,60 @@ use crate::{
     seat::Seat,
 };
 
-/// The first argument of a child; the second is its seat.
+/// The first argument of a child. The second is its `Seat` as JSON.
 pub(crate) const CHILD: &str = "--child";
 /// Far above what any step takes, even on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
-/// Time between two tries of what cannot be done yet.
+/// Delay before a failed read is retried during startup.
 const RETRY: Duration = Duration::from_millis(5);
-/// Time between two writes that look for a new leader.
+/// Interval between the writes that probe for a new leader.
 const PROBE: Duration = Duration::from_millis(5);
 
-/// What a child is asked, a line each, one after another.
+/// A request from the parent, one per line. Requests are handled sequentially.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Writes with so many callers at once.
+    /// Writes with `callers` concurrent callers for `span`.
     Write {
-        /// How many.
         callers: usize,
-        /// For how long.
         span: Duration,
     },
-    /// Reads with so many callers at once.
+    /// Reads with `callers` concurrent callers for `span`.
     Read {
-        /// How many.
         callers: usize,
-        /// For how long.
         span: Duration,
-        /// What every one of them must see.
+        /// The balance that every read must return.
         expected: u64,
     },
     /// Reads once.
     Balance,
-    /// Says whether it leads.
+    /// Asks whether this member is the leader.
     Leads,
-    /// Begins one write after another, without waiting for those before, until one is acknowledged.
+    /// Starts writes periodically, without waiting for earlier writes, until one is acknowledged.
     Probe,
 }
 
-/// What a child says, a line each.
+/// A reply to the parent, one per line.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    /// The first of all: reads are answered.
+    /// The first reply, sent as soon as reads succeed.
     Online {
-        /// The process that is the member.
+        /// The member's process id.
         process: u32,
     },
-    /// To `Write` and `Read`.
+    /// The reply to `Write` and `Read`.
     Load(Load),
-    /// To `Balance`.
     Balance(u64),
-    /// To `Leads`.
     Leads(bool),
-    /// To `Probe`.
+    /// The reply to `Probe`.
     Acknowledged {
-        /// How many writes were begun; one or more are acknowledged.
+        /// The number of writes started. At least one was acknowledged.
         begun: u64,
     },
-    /// To anything.
+    /// The reply to any request that fails.
     Failed(String),
 }
 
-/// Takes part until its input ends; never returns.
+/// Runs a member until standard input closes, then exits the process.
 pub(crate) async fn run(args: Vec<String>) -> anyhow::Result<()> {
     let (requests, inbox) = mpsc::channel(1);
     let ended = tokio::select! {
@@ -87,11 +81,11 @@ pub(crate) async fn run(args: Vec<String>) -> anyhow::Result<()> {
     if let Err(error) = &ended {
         say(&Reply::Failed(format!("{error:#}")))?;
     }
-    // Threads of the peers would be waited for, some of them for ever.
+    // Returning would wait for the compared systems' threads, some of which never end.
     std::process::exit(ended.is_err().into());
 }
 
-/// Passes on what the parent writes, until it is gone.
+/// Forwards the parent's requests until standard input closes.
 async fn listen(requests: mpsc::Sender<Request>) -> anyhow::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
@@ -121,7 +115,6 @@ async fn serve(args: &[String], inbox: mpsc::Receiver<Request>) -> anyhow::Resul
     }
 }
 
-/// Answers requests, one after another.
 async fn answer(member: impl Member, mut inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
     let member = Arc::new(member);
     online(&*member).await?;
@@ -180,10 +173,10 @@ async fn handle<M: Member>(member: &Arc<M>, request: Request) -> anyhow::Result<
     })
 }
 
-/// Begins writes until one is acknowledged; how many.
+/// Starts writes until one is acknowledged, and returns the number started.
 ///
-/// A call that was under way when the leader died may wait for long, in some systems for its own timeout. What
-/// counts is when the cluster serves again.
+/// A call that was in flight when the leader died may hang, in some systems until it times out. New
+/// calls show when the cluster is available again.
 async fn probe<M: Member>(member: &Arc<M>) -> anyhow::Result<u64> {
     let deadline = Instant::now() + DEADLINE;
     let mut ticks = interval(PROBE);
@@ -198,7 +191,7 @@ async fn probe<M: Member>(member: &Arc<M>) -> anyhow::Result<u64> {
                 Err(error) if Instant::now() > deadline => {
                     return Err(error).context("no write was acknowledged");
                 }
-                // The next may be.
+                // A later write may succeed.
                 Err(_) => {}
             },
             _ = ticks.tick() => {
@@ -211,7 +204,7 @@ async fn probe<M: Member>(member: &Arc<M>) -> anyhow::Result<u64> {
 }
 
 fn say(reply: &Reply) -> anyhow::Result<()> {
-    // Alone on its line, whatever a library has printed before.
+    // Start a new line, in case a library has printed a partial line.
     println!("\n{}", serde_json::to_string(reply)?);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Three children that are a cluster, and what it has acknowledged.
+//! A cluster of three child processes that tracks its acknowledged writes.
 
 use std::{
     path::Path,
@@ -23,22 +23,21 @@ use crate::{
     seat::{MEMBERS, Seat},
 };
 
-/// How long a child that was told to end is waited for.
+/// How long to wait for a child to exit after its input is closed.
 const ENDING: Duration = Duration::from_secs(5);
-/// How often is looked.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// A cluster; its processes and files are gone once this is dropped.
+/// A running cluster. Dropping it ends its processes and removes its files.
 pub(crate) struct Cluster {
     members: Vec<Remote>,
-    /// What the balance must be.
+    /// The number of acknowledged writes, which the balance must equal.
     acknowledged: u64,
-    /// After the members, which write to it.
+    /// Dropped after the members, which write to the directory.
     _dir: TempDir,
 }
 
 impl Cluster {
-    /// Starts all members; all answer reads when this returns.
+    /// Starts all members and waits until each answers reads.
     pub(crate) async fn start(system: System) -> anyhow::Result<Self> {
         let dir = TempDir::new()?;
         let path: &Path = dir.path();
@@ -55,7 +54,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Which member leads, and one that does not.
+    /// Returns the indices of the leader and of one follower.
     pub(crate) async fn roles(&mut self) -> anyhow::Result<(usize, usize)> {
         let deadline = Instant::now() + DEADLINE;
         loop {
@@ -86,7 +85,7 @@ impl Cluster {
         Ok(load)
     }
 
-    /// Reads through a member what was acknowledged.
+    /// Reads through a member and checks that each read returns the acknowledged balance.
     pub(crate) async fn read(
         &mut self,
         member: usize,
@@ -102,7 +101,7 @@ impl Cluster {
         self.members[member].load(request).await
     }
 
-    /// Kills a member; how long another then takes to acknowledge a write.
+    /// Kills the member `killed` and returns the time until `asked` acknowledges a write.
     pub(crate) async fn fail_over(
         &mut self,
         killed: usize,
@@ -116,7 +115,7 @@ impl Cluster {
             bail!("not asked for: {reply:?}");
         };
         let balance = self.members[asked].balance().await?;
-        // What was begun and not acknowledged may be applied.
+        // Unacknowledged writes may have been applied too.
         let possible = self.acknowledged + 1..=self.acknowledged + begun;
         ensure!(
             possible.contains(&balance),
@@ -125,7 +124,7 @@ impl Cluster {
         Ok(took)
     }
 
-    /// Checks that each member has what was acknowledged, no more and no less.
+    /// Checks that each member has applied exactly the acknowledged writes.
     pub(crate) async fn check(&mut self) -> anyhow::Result<()> {
         let acknowledged = self.acknowledged;
         for member in &mut self.members {
@@ -138,7 +137,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What all members hold together.
+    /// Returns the total memory usage of all members.
     pub(crate) fn memory(&self) -> anyhow::Result<Memory> {
         let mut sum = Memory::default();
         for member in &self.members {
@@ -148,13 +147,13 @@ impl Cluster {
     }
 }
 
-/// A child, and how to talk to it.
+/// A child process and its pipes.
 struct Remote {
     child: Child,
-    /// None once it is told to end.
+    /// Set to `None` to make the child exit.
     input: Option<ChildStdin>,
     output: Lines<BufReader<ChildStdout>>,
-    /// The process that is the member; the child's own until it says so.
+    /// The member's process id. Until `Reply::Online` arrives, this is the child's id.
     process: u32,
 }
 
@@ -205,7 +204,7 @@ impl Remote {
     }
 
     async fn reply(&mut self) -> anyhow::Result<Reply> {
-        // The child has a deadline of its own, after which it says why.
+        // Wait past the child's own deadline, so that the child can report the reason.
         match timeout(2 * DEADLINE, self.next())
             .await
             .context("no answer")??
@@ -215,7 +214,7 @@ impl Remote {
         }
     }
 
-    /// The next line that is a reply; libraries print others.
+    /// Returns the next reply, skipping lines printed by libraries.
     async fn next(&mut self) -> anyhow::Result<Reply> {
         loop {
             let line = self.output.next_line().await?;
@@ -228,13 +227,13 @@ impl Remote {
 }
 
 impl Drop for Remote {
-    /// Lets the child end what it has started, and waits until nobody writes to the directory any more.
+    /// Lets the child stop its server, and waits until no process writes to the directory.
     fn drop(&mut self) {
         self.input = None;
         let deadline = Instant::now() + ENDING;
         while matches!(self.child.try_wait(), Ok(None)) || process::runs(self.process) {
             if Instant::now() > deadline {
-                // It may have ended just now.
+                // The child may have just exited.
                 let _ = self.child.start_kill();
                 return;
             }

@@ -1,4 +1,4 @@
-//! What a sync costs where the members keep their logs.
+//! Measures the sync latency of the disk that holds the members' logs.
 
 use std::{
     io::{Seek as _, Write as _},
@@ -9,15 +9,15 @@ use crate::measure::quantile;
 
 /// Bytes of one write.
 const WRITE: usize = 100;
-/// Syncs that are timed.
+/// Number of timed syncs.
 const SYNCS: usize = 200;
 
 /// The median time of writing 100 B into a temporary file and syncing it.
 ///
-/// The file has its length beforehand, as logs have, so that a sync is of data alone.
+/// The file is preallocated like a log, so each sync flushes only data.
 pub(crate) async fn sync() -> anyhow::Result<Duration> {
     let syncing = tokio::task::spawn_blocking(|| {
-        // With a name, as the members' files have.
+        // Use a named file, as the members do.
         let mut file = tempfile::NamedTempFile::new()?;
         file.write_all(&[0; WRITE * SYNCS])?;
         file.rewind()?;

@@ -1,13 +1,19 @@
-//! Measures groups beside what one would take instead, etcd and hiqlite, in one run: `cargo run --release` in this
-//! directory, with `-- etcd` or `-- hiqlite` for one of them, and `-- --quick` for a short run.
+//! Compares mosaik groups with etcd and hiqlite in one run.
 //!
-//! What all do is the same: three processes on loopback, each with a member in it or beside it, add to the balance
-//! of one account and read it. Options are the defaults, except that every acknowledged write is on the disks of a
-//! majority, which hiqlite has to be told. Data directories are among the temporary files; say `TMPDIR` if that
-//! is no disk. After each load every member must hold exactly what was acknowledged.
+//! Run `cargo run --release` in this directory. Add `-- etcd` or `-- hiqlite` to select one system,
+//! and `-- --quick` for a short run.
 //!
-//! etcd is a server of its own: Debian has it in `etcd-server`, and its client is built with `protobuf-compiler`. A
-//! peer that is not there is named and left out; `--no-default-features --features hiqlite` builds without etcd.
+//! All systems get the same workload: three processes on loopback add to one account's balance and
+//! read it. Each process embeds a member or is the client of one. After each load, every member
+//! must hold exactly the acknowledged writes.
+//!
+//! All options are defaults, except that every acknowledged write must be on the disks of a
+//! majority. hiqlite needs an option for that. The data goes into the temporary directory. If that
+//! directory is not on a disk, set `TMPDIR`.
+//!
+//! etcd is a separate server (Debian package `etcd-server`), and building its client needs
+//! `protobuf-compiler`. An unavailable system is reported and skipped. To build without etcd, pass
+//! `--no-default-features --features hiqlite`.
 
 mod child;
 mod cluster;
@@ -43,7 +49,7 @@ async fn main() -> anyhow::Result<()> {
     }
 }
 
-/// Measures all systems that are there, one after another, and all once more.
+/// Measures all available systems in turn, once per round.
 async fn compare(plan: &Plan) -> anyhow::Result<()> {
     let systems = present(plan);
     let sync = disk::sync().await?;
@@ -64,7 +70,7 @@ async fn compare(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The systems that are wanted and can be had; says which cannot.
+/// Returns the selected systems that are available, and reports the unavailable ones.
 fn present(plan: &Plan) -> Vec<System> {
     let wanted = System::ALL.into_iter().filter(|system| plan.wants(*system));
     let present = wanted.filter(|system| match system.version() {

@@ -1,4 +1,4 @@
-//! How things are measured: loads of so many callers for so long, quantiles, medians.
+//! Measurement helpers: timed concurrent loads, quantiles and medians.
 
 use std::{
     future::Future,
@@ -8,20 +8,20 @@ use std::{
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-/// What a load achieved.
+/// The results of a load.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Load {
-    /// How many calls were answered.
+    /// Number of completed calls.
     pub(crate) done: u64,
-    /// How many a second.
+    /// Calls per second.
     pub(crate) rate: f64,
-    /// How long half of them took at most.
+    /// Median latency.
     pub(crate) p50: Duration,
-    /// How long all but one in a hundred took at most.
+    /// 99th-percentile latency.
     pub(crate) p99: Duration,
 }
 
-/// Lets `callers` call at once, each on a task of its own and one call after another, for `span`.
+/// Runs `callers` tasks for `span`. Each task makes sequential calls.
 pub(crate) async fn load<F>(
     callers: usize,
     span: Duration,
@@ -44,7 +44,7 @@ where
     })
 }
 
-/// Calls until the time has come, at least once; how long each call took.
+/// Makes sequential calls up to the deadline, at least one, and returns their latencies.
 async fn in_turn<F>(until: Instant, call: impl Fn() -> F) -> anyhow::Result<Vec<Duration>>
 where
     F: Future<Output = anyhow::Result<()>>,
@@ -60,7 +60,7 @@ where
     }
 }
 
-/// The time that this share of all, from 0 to 1, do not exceed; 0 of none.
+/// Returns the quantile `share` (0 to 1), or zero if `times` is empty.
 pub(crate) fn quantile(times: &mut [Duration], share: f64) -> Duration {
     times.sort_unstable();
     let rank = (times.len() as f64 * share).ceil() as usize;
@@ -68,7 +68,6 @@ pub(crate) fn quantile(times: &mut [Duration], share: f64) -> Duration {
     time.copied().unwrap_or_default()
 }
 
-/// The middle of many figures; none of none.
 pub(crate) fn median(values: &[f64]) -> Option<f64> {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);

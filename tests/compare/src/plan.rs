@@ -1,10 +1,10 @@
-//! What is to be measured, and how long.
+//! Selects the systems to measure and the length of the run.
 
 use std::time::Duration;
 
 use crate::peers::System;
 
-/// What the command line asks for.
+/// The parsed command line.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     quick: bool,
@@ -12,7 +12,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Reads arguments: `--quick`, and names of peers.
+    /// Parses `--quick` and system names.
     pub(crate) fn parse(args: impl IntoIterator<Item = String>) -> anyhow::Result<Self> {
         let (flags, peers): (Vec<_>, Vec<_>) =
             args.into_iter().partition(|arg| arg.starts_with("--"));
@@ -30,18 +30,18 @@ impl Plan {
         })
     }
 
-    /// Whether a system takes part. What all are compared with always does.
+    /// Whether a system is selected. The baseline, mosaik, is always selected.
     pub(crate) fn wants(&self, system: System) -> bool {
         let named = self.peers.iter().any(|peer| peer == system.name());
         system == System::Mosaik || self.peers.is_empty() || named
     }
 
-    /// How often everything is measured; odd.
+    /// The number of repetitions, always odd.
     pub(crate) fn rounds(&self) -> usize {
         if self.quick { 1 } else { 3 }
     }
 
-    /// How long a load lasts each time.
+    /// The duration of each load.
     pub(crate) fn span(&self) -> Duration {
         Duration::from_millis(if self.quick { 300 } else { 1000 })
     }

@@ -1,16 +1,16 @@
-//! Processes of this machine, as Linux tells of them.
+//! Inspects and kills local processes. Linux only.
 
 use std::{fs, ops::Add};
 
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Memory that processes hold, in bytes.
+/// Memory usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {
-    /// All of it.
+    /// The resident set size.
     pub(crate) resident: u64,
-    /// Without what is mapped from files, as programs are, of which several processes may share one copy.
+    /// Excludes file mappings such as executables, which several processes may share.
     pub(crate) anonymous: u64,
 }
 
@@ -25,7 +25,6 @@ impl Add for Memory {
     }
 }
 
-/// What a process holds.
 pub(crate) fn memory(id: u32) -> anyhow::Result<Memory> {
     let status = fs::read_to_string(format!("/proc/{id}/status")).context("only Linux tells")?;
     let bytes = |name: &str| {
@@ -39,7 +38,7 @@ pub(crate) fn memory(id: u32) -> anyhow::Result<Memory> {
     })
 }
 
-/// Kills a process as `kill -9` does; nothing of it runs any more when this returns.
+/// Sends `SIGKILL` and waits until the process has exited.
 pub(crate) async fn kill(id: u32) -> anyhow::Result<()> {
     let pid = i32::try_from(id).ok().and_then(Pid::from_raw);
     kill_process(pid.context("no process")?, Signal::KILL)?;
@@ -49,11 +48,11 @@ pub(crate) async fn kill(id: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a process runs. One that nobody has waited for is still listed, as a zombie.
+/// Whether a process is running. A zombie is still listed in `/proc`, but does not count.
 pub(crate) fn runs(id: u32) -> bool {
-    // What cannot be read is gone.
+    // If the file is unreadable, the process is gone.
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-    // The name of the program, in parentheses, may hold anything.
+    // The program name, in parentheses, may contain any character.
     let state = stat.rsplit_once(')').map(|(_, rest)| rest.trim_start());
     state.is_some_and(|state| !state.starts_with(['Z', 'X']))
 }

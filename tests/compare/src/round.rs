@@ -1,4 +1,4 @@
-//! One cluster, from its start until its leader is killed.
+//! One round of measurements, from starting a cluster to killing its leader.
 
 use std::time::Instant;
 
@@ -10,23 +10,23 @@ use crate::{
     table::{Case, Table},
 };
 
-/// Callers at once, of writes and of reads.
+/// Number of concurrent callers, for both writes and reads.
 const MANY: usize = 64;
 const VERY_MANY: usize = 1024;
 
-/// Measures every row once, and notes it as soon as it is known.
+/// Measures every row once and records each result immediately.
 pub(crate) async fn run(system: System, plan: &Plan, table: &mut Table) -> anyhow::Result<()> {
     let mut note = |case, figure: f64| table.note(system, case, figure);
     let span = plan.span();
     let started = Instant::now();
     let mut cluster = Cluster::start(system).await?;
     note(Case::Start, started.elapsed().as_secs_f64());
-    // What idles is measured while it does.
+    // Let the cluster become idle before measuring its memory.
     tokio::time::sleep(span).await;
     let memory = cluster.memory()?;
     note(Case::Memory, memory.resident as f64);
     note(Case::AnonymousMemory, memory.anonymous as f64);
-    // Connections that are made with the first call are there.
+    // Warm up the connections that are opened on first use.
     for member in 0..MEMBERS {
         cluster.write(member, 1, span / 10).await?;
     }

@@ -1,4 +1,4 @@
-//! What a process that takes part is told: which system, which of the three members, and where.
+//! The configuration of a child process: its system, member index, directory and addresses.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -9,33 +9,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::peers::System;
 
-/// Members of a cluster.
+/// Number of members in a cluster.
 pub(crate) const MEMBERS: usize = 3;
 
-/// The place of one member in a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Seat {
-    /// What the cluster is made of.
     pub(crate) system: System,
-    /// Which of the members, from 0.
+    /// The member's index, starting at 0.
     pub(crate) number: usize,
-    /// A directory of the cluster, with room for each member.
+    /// The cluster's directory, with a subdirectory for each member.
     pub(crate) dir: PathBuf,
-    /// Where each member listens.
+    /// The listen addresses of all members.
     pub(crate) addresses: [Addresses; MEMBERS],
 }
 
-/// Where one member listens. mosaik needs neither: its members find each other.
+/// A member's listen addresses. mosaik needs neither, because its members discover each other.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Addresses {
-    /// To clients.
     pub(crate) clients: SocketAddr,
-    /// To other members.
     pub(crate) members: SocketAddr,
 }
 
 impl Seat {
-    /// Places for all members of a cluster in a directory.
+    /// Returns the configurations of all members of a cluster in `dir`.
     pub(crate) fn all(system: System, dir: PathBuf) -> anyhow::Result<Vec<Self>> {
         let addresses = free_addresses()?;
         let seat = |number| Self {
@@ -47,18 +43,16 @@ impl Seat {
         Ok((0..MEMBERS).map(seat).collect())
     }
 
-    /// Its own directory.
     pub(crate) fn own_dir(&self) -> PathBuf {
         self.dir.join(self.number.to_string())
     }
 
-    /// Its own addresses.
     pub(crate) fn own_addresses(&self) -> Addresses {
         self.addresses[self.number]
     }
 }
 
-/// Ports that nobody uses just now, all different since all are held at once.
+/// Finds unused ports. The ports are distinct because all listeners are open at the same time.
 fn free_addresses() -> anyhow::Result<[Addresses; MEMBERS]> {
     let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let mut held = vec![];
@@ -73,7 +67,7 @@ fn free_addresses() -> anyhow::Result<[Addresses; MEMBERS]> {
     });
     let addresses: Vec<_> = addresses.collect::<Result<_, _>>()?;
     let addresses = addresses.try_into();
-    Ok(addresses.expect("as many as there are members"))
+    Ok(addresses.expect("one address pair per member"))
 }
 
 #[cfg(test)]

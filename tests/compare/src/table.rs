@@ -1,43 +1,41 @@
-//! The table that is printed.
+//! The table of results.
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use crate::{measure::median, peers::System};
 
-/// What is measured, a row each.
+/// A measurement, printed as one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Case {
-    /// From no process to three members that answer reads.
+    /// Time from launch until all three members answer reads.
     Start,
-    /// One write after another.
+    /// Latency of sequential writes through the leader.
     LeaderP50,
-    /// The same.
     LeaderP99,
-    /// The same through another member.
+    /// Latency of sequential writes through a follower.
     FollowerP50,
-    /// The same.
     FollowerP99,
-    /// Writes of 64 callers.
+    /// Write rate of 64 callers through the leader.
     LeaderMany,
-    /// The same through another member.
+    /// Write rate of 64 callers through a follower.
     FollowerMany,
-    /// Writes of 1,024 callers.
+    /// Write rate of 1,024 callers through the leader.
     LeaderVeryMany,
-    /// The same through another member.
+    /// Write rate of 1,024 callers through a follower.
     FollowerVeryMany,
-    /// One linearizable read after another.
+    /// Latency of sequential linearizable reads.
     ReadP50,
-    /// Linearizable reads of 64 callers.
+    /// Linearizable read rate of 64 callers.
     ReadMany,
-    /// From `kill -9` of the leader to a write that is acknowledged.
+    /// Time from `kill -9` of the leader to the next acknowledged write.
     FailOver,
-    /// What three idle members hold.
+    /// Resident memory of three idle members.
     Memory,
-    /// The same without what is mapped from files.
+    /// Like `Memory`, but without file mappings.
     AnonymousMemory,
 }
 
-/// What a row's figures are, in seconds, calls a second and bytes.
+/// The unit of a row: seconds, calls per second or bytes.
 #[derive(Clone, Copy, Debug)]
 enum Unit {
     Time,
@@ -101,12 +99,11 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Notes what one round has measured.
     pub(crate) fn note(&mut self, system: System, case: Case, figure: f64) {
         self.figures.entry((system, case)).or_default().push(figure);
     }
 
-    /// Prints the medians, and what one has to know of each system.
+    /// Prints the medians and a footnote for each system.
     pub(crate) fn print(&self, systems: &[System]) {
         print!("\n{}", self.rows(systems));
         println!("\nratio: the figure before it, divided by mosaik's of the same run");
@@ -135,7 +132,7 @@ impl Table {
         text + "\n"
     }
 
-    /// What a system has in a row. Nothing is compared with itself.
+    /// Formats a system's cells in one row. The baseline has no ratio column.
     fn columns(&self, system: System, figure: &str, ratio: &str) -> String {
         match system {
             System::Mosaik => format!(" {figure:>10}"),

@@ -1,4 +1,4 @@
-//! etcd: a server beside this process, and a client of it.
+//! etcd: a separate server process, with this process as its client.
 
 use std::{fs, net::SocketAddr, path::Path, process::Stdio, thread, time::Duration};
 
@@ -12,9 +12,8 @@ use super::{
 };
 use crate::seat::Seat;
 
-/// The server's program.
 const PROGRAM: &str = "etcd";
-/// How often is looked whether the server is there, or gone.
+/// How often to check whether the server has started or exited.
 const LOOK: Duration = Duration::from_millis(5);
 /// Bytes at the end of a server's log that an error shows.
 const LOG_TAIL: usize = 2000;
@@ -33,10 +32,10 @@ pub(super) fn version() -> anyhow::Result<String> {
     Ok(version.trim_start_matches("etcd Version: ").to_owned())
 }
 
-/// The client of one member alone.
+/// A client that connects to only one member.
 pub(crate) struct Etcd {
     client: Client,
-    /// Cloned for each call, as its methods need it alone.
+    /// Cloned for each call, because its methods take `&mut self`.
     keys: KvClient,
     process: u32,
 }
@@ -44,7 +43,8 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts a server with its default options, and waits until it knows a leader.
     ///
-    /// The server is the caller's, who drops it at the end: calls that are under way hold on to the client.
+    /// The caller owns the server and drops it at the end, because in-flight calls keep the client
+    /// alive.
     pub(crate) async fn start(seat: &Seat) -> anyhow::Result<(Server, Self)> {
         let mut server = Server::start(seat)?;
         let process = server.0.id().context("the server has ended")?;
@@ -76,7 +76,7 @@ impl Member for Etcd {
         Ok(())
     }
 
-    /// A key's version says how often it was put: what was added, one by one.
+    /// A key's version counts its puts, so the version gives the balance.
     async fn read(&self) -> anyhow::Result<u64> {
         let answer = self.keys.clone().get(ACCOUNT, None).await?;
         let version = answer.kvs().first().map(|entry| entry.version());
@@ -94,7 +94,7 @@ impl Member for Etcd {
     }
 }
 
-/// A server, which is gone once this is dropped.
+/// A server process that is killed on drop.
 pub(crate) struct Server(Child);
 
 impl Server {
@@ -116,7 +116,7 @@ impl Server {
             .args(["--initial-advertise-peer-urls", &members])
             .args(["--initial-cluster", &cluster.join(",")])
             .args(["--initial-cluster-state", "new"])
-            // The environment may hold other options.
+            // Environment variables could set other options.
             .env_clear()
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -128,7 +128,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may be gone already; either way nobody writes to its directory afterwards.
+        // The server may have exited already. Either way, it no longer writes to its directory.
         if self.0.start_kill().is_ok() {
             while let Ok(None) = self.0.try_wait() {
                 thread::sleep(LOOK);
@@ -145,7 +145,7 @@ fn log(seat: &Seat) -> std::path::PathBuf {
     seat.dir.join(format!("{}.log", seat.number))
 }
 
-/// The end of a file.
+/// Returns the last `LOG_TAIL` bytes of a file.
 fn tail(log: &Path) -> String {
     let text = fs::read(log).unwrap_or_default();
     let tail = &text[text.len().saturating_sub(LOG_TAIL)..];

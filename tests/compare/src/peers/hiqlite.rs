@@ -16,10 +16,10 @@ const CREATE: &str =
 const OPEN: &str = "INSERT INTO accounts VALUES (?1, 0)";
 const PAY_IN: &str = "UPDATE accounts SET balance = balance + ?2 WHERE account = ?1";
 const BALANCE: &str = "SELECT balance FROM accounts WHERE account = ?1";
-/// What the nodes of a cluster prove to each other that they know.
+/// The shared secret with which the nodes authenticate each other.
 const SECRET: &str = "for this machine alone";
 
-/// How often is looked whether the node is there.
+/// How often to check whether the node is healthy.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// A member of the cluster.
@@ -55,7 +55,7 @@ impl Hiqlite {
             ..NodeConfig::default()
         };
         let client = hiqlite::start_node(config).await?;
-        // Its own way to wait looks twice a second.
+        // hiqlite's own wait function polls only twice per second.
         while client.is_healthy_db().await.is_err() {
             tokio::time::sleep(LOOK).await;
         }

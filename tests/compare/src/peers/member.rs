@@ -1,24 +1,23 @@
-//! What every system can do for the program in which, or beside which, its member runs.
+//! The operations that every compared system provides.
 
 use std::future::Future;
 
 /// The account whose balance is replicated.
 pub(crate) const ACCOUNT: &str = "account-00000042";
-/// What every write adds.
+/// The amount that each write adds.
 pub(crate) const AMOUNT: u64 = 1;
 
-/// One member of a cluster, and the way of a program to it.
+/// An application's handle to one member of a cluster.
 pub(crate) trait Member: Send + Sync + 'static {
-    /// Adds [`AMOUNT`] to the balance of [`ACCOUNT`]; done when it is acknowledged.
+    /// Adds [`AMOUNT`] to the balance of [`ACCOUNT`] and waits for the acknowledgement.
     fn write(&self) -> impl Future<Output = anyhow::Result<()>> + Send;
 
-    /// The balance, with all that was acknowledged before.
+    /// Reads the balance, including all previously acknowledged writes.
     fn read(&self) -> impl Future<Output = anyhow::Result<u64>> + Send;
 
-    /// Whether this member leads.
     fn leads(&self) -> impl Future<Output = anyhow::Result<bool>> + Send;
 
-    /// The process that is the member: this one, if it is embedded.
+    /// The member's process id, which is the current process for an embedded member.
     fn process(&self) -> u32 {
         std::process::id()
     }

@@ -1,4 +1,4 @@
-//! What is compared: each system as a program would use it, behind one trait.
+//! The compared systems behind one trait, each used as an application would use it.
 
 #[cfg(feature = "etcd")]
 mod etcd;

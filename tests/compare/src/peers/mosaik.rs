@@ -11,7 +11,6 @@ use super::{
 };
 use crate::seat::Seat;
 
-/// What each account holds.
 #[mosaik::group(name = "accounts", founders = 3)]
 #[derive(Default)]
 struct Accounts {
@@ -20,7 +19,7 @@ struct Accounts {
 
 #[mosaik::group]
 impl Accounts {
-    /// Pays in; the answer is the new balance.
+    /// Adds to an account and returns the new balance.
     #[command]
     fn pay_in(&mut self, account: String, amount: u64) -> u64 {
         let balance = self.balances.entry(account).or_default();
@@ -28,7 +27,6 @@ impl Accounts {
         *balance
     }
 
-    /// What an account holds.
     #[query]
     fn balance(&self, account: &str) -> u64 {
         self.balances.get(account).copied().unwrap_or_default()
@@ -39,12 +37,12 @@ impl Accounts {
 #[derive(Debug)]
 pub(crate) struct Mosaik {
     accounts: AccountsGroup,
-    /// Lives as long as the member.
+    /// Keeps the node running as long as the member exists.
     _network: Network,
 }
 
 impl Mosaik {
-    /// Joins the group; the members find each other in a directory of the cluster.
+    /// Joins the group. The members find each other through the cluster's rendezvous directory.
     pub(crate) async fn start(seat: &Seat) -> anyhow::Result<Self> {
         let name = seat.dir.to_string_lossy();
         let mut builder = Network::builder(name.as_ref())

@@ -1,4 +1,4 @@
-//! Which systems there are.
+//! The list of compared systems.
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// A system that keeps a balance on three members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum System {
-    /// A durable group: what all others are compared with.
+    /// A durable group, the baseline for all other systems.
     Mosaik,
     /// etcd, with its client for Rust.
     Etcd,
@@ -17,10 +17,10 @@ pub(crate) enum System {
 }
 
 impl System {
-    /// All, in the order in which they are measured and printed.
+    /// All systems, in the order in which they are measured and printed.
     pub(crate) const ALL: [Self; 4] = [Self::Mosaik, Self::Etcd, Self::Hiqlite, Self::InMemory];
 
-    /// Its name on the command line and in the table.
+    /// The name used on the command line and in the table.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Mosaik => "mosaik",
@@ -30,7 +30,7 @@ impl System {
         }
     }
 
-    /// What it differs in from the others, for whoever reads the table.
+    /// The table footnote that explains how this system differs from the others.
     pub(crate) fn note(self) -> &'static str {
         match self {
             Self::Mosaik => {
@@ -50,7 +50,7 @@ impl System {
         }
     }
 
-    /// Its version; an error that says what to do if it cannot be had.
+    /// Returns the version. If the system is unavailable, the error says how to get it.
     pub(crate) fn version(self) -> anyhow::Result<String> {
         match self {
             Self::Mosaik | Self::InMemory => locked("mosaik"),
