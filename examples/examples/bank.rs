@@ -1,22 +1,24 @@
-//! A bank that its processes keep together. In three terminals:
+//! A bank that is replicated across processes. Run it in three terminals:
 //!
 //! ```text
 //! cargo run --example bank
 //! ```
 //!
-//! Each waits until it has found the two others, and pays a cent a second into an account of its own from then on.
-//! On one machine they find each other by themselves; between machines, give each the ticket that another printed.
-//! Kill any one of them, and the other two go on; start it again, and it has everything that was ever paid in.
-//! Kill two, and the third says what it waits for. A `-` stands for no ticket.
+//! Each process waits for the other two, then deposits one cent per second into its own account. On
+//! one machine, the processes find each other automatically. Across machines, pass the ticket that
+//! another process printed as the first argument (`-` means no ticket).
 //!
-//! A second argument is a directory to keep the log in, for each process its own; without one it is in memory. So
-//! this goes on where it was, whatever is killed, all three at once included:
+//! If you kill one process, the other two continue. If you restart it, it catches up with all
+//! deposits. If you kill two, the third prints what it is waiting for.
+//!
+//! The log is in memory unless a second argument names a data directory, one per process. With data
+//! directories, the state survives even if all three processes are killed at once:
 //!
 //! ```text
 //! cargo run --example bank -- - target/bank-1
 //! ```
 //!
-//! `RUST_LOG=info` shows what goes on underneath.
+//! Set `RUST_LOG=info` to see the runtime's logs.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,14 +26,14 @@ use anyhow::Context as _;
 use mosaik::*;
 use tracing_subscriber::EnvFilter;
 
-/// An account has less than was to be taken from it.
+/// The error for a transfer that exceeds the account's balance.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct Overdrawn {
-    /// What it has, in cents.
+    /// The balance, in cents.
     pub has: u64,
 }
 
-/// Accounts, in cents.
+/// Account balances, in cents.
 #[mosaik::group(name = "bank", founders = 3)]
 #[derive(Debug, Default)]
 pub struct Bank {
@@ -48,7 +50,7 @@ impl Bank {
         *balance
     }
 
-    /// Moves money between accounts, if there is enough.
+    /// Moves money between accounts, if the balance is sufficient.
     #[command]
     pub fn transfer(&mut self, from: String, to: String, cents: u64) -> Result<(), Overdrawn> {
         let has = self.accounts.get(&from).copied().unwrap_or(0);
@@ -58,13 +60,13 @@ impl Bank {
         Ok(())
     }
 
-    /// What an account has.
+    /// Returns the balance of an account, if it exists.
     #[query]
     pub fn balance(&self, account: &str) -> Option<u64> {
         self.accounts.get(account).copied()
     }
 
-    /// What all accounts have together.
+    /// Returns the sum of all balances.
     #[query]
     pub fn total(&self) -> u64 {
         self.accounts.values().sum()
@@ -94,7 +96,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Pays in, and says what is there; while the group cannot, says what it waits for.
+/// Deposits once per second and prints the balance. If the group is offline, prints why.
 async fn pay(network: &Network, bank: &BankGroup) -> anyhow::Result<()> {
     let account = network.local().id().short().to_string();
     let mut second = tokio::time::interval(Duration::from_secs(1));
@@ -111,7 +113,7 @@ async fn pay(network: &Network, bank: &BankGroup) -> anyhow::Result<()> {
                 let leader = leader.unwrap_or_else(|| "nobody".into());
                 println!("{account} has {balance} of {total} cents; {leader} leads");
             }
-            // It is under way, and may not be sent anew.
+            // The command is still in flight and must not be sent again.
             Err(GroupError::Timeout(pending)) => {
                 let balance: u64 = pending.outcome().await.context("the last payment")?;
                 println!("{account} has {balance} cents at last");

@@ -1,13 +1,16 @@
-//! A group chat: whoever is in it sees the same messages in the same order, and who comes later sees the last of them.
+//! A group chat in which all participants see the same messages in the same order.
 //!
 //! ```text
 //! cargo run --example chat -- alice
 //! cargo run --example chat -- bob
 //! ```
 //!
-//! What is typed is said to all. `/topic …` says what it is about, `/who` who is there. On one machine the processes find
-//! each other by themselves; a second argument is the ticket of one on another machine. The first that is started keeps
-//! the chat going alone; as long as any of them runs, what was said is there.
+//! Each line that you type is sent to all participants. `/topic …` sets the topic, and `/who` lists
+//! the participants. A late joiner sees the most recent messages.
+//!
+//! On one machine, the processes find each other automatically. To reach a process on another
+//! machine, pass its ticket as the second argument. The first process can run the chat alone. The
+//! messages survive as long as any process runs.
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
@@ -19,26 +22,26 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tracing_subscriber::EnvFilter;
 
-/// Messages that are kept.
+/// Maximum number of messages to keep.
 const MOST: usize = 100;
 
-/// What somebody said.
+/// One line that a participant sent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message {
-    /// Who.
+    /// The sender's name.
     pub from: String,
-    /// What.
+    /// The line as it was typed.
     pub text: String,
 }
 
-/// A chat.
+/// The replicated state of a chat.
 #[mosaik::replicated(name = "chat")]
 pub struct Chat {
-    /// The last messages.
+    /// The most recent messages, oldest first.
     pub messages: Vec<Message>,
-    /// What it is about.
+    /// The topic, as set by `/topic`.
     pub topic: Cell<String>,
-    /// Who is there, and how much each has said.
+    /// The participants, with the number of messages that each has sent.
     pub people: Map<String, u64>,
 }
 
@@ -65,13 +68,13 @@ async fn main() -> anyhow::Result<()> {
     if let Err(error) = chat.people.remove(name).await {
         eprintln!("the others may think that you are still there: {error}");
     }
-    // Gives its vote up, which the others would miss until they replace it.
+    // Give up the voter slot, or the other members would lack this vote until they replace it.
     chat.leave().await;
     network.shutdown().await;
     Ok(())
 }
 
-/// Prints what is said, in the order in which all see it.
+/// Prints messages and topic changes, in the order in which all participants see them.
 async fn show(chat: &ChatReader) {
     let (mut messages, mut topics) = (chat.messages.changes(), chat.topic.changes());
     loop {
@@ -79,7 +82,7 @@ async fn show(chat: &ChatReader) {
             Some((_, change)) = messages.next() => match change {
                 VecChange::Reset(all) => all.iter().for_each(print),
                 VecChange::Inserted { value, .. } => print(&value),
-                // The oldest, which had to go.
+                // The oldest message was evicted.
                 _ => {}
             },
             Some((_, change)) = topics.next() => match change {
@@ -97,7 +100,7 @@ fn print(message: &Message) {
     println!("{}: {}", message.from, message.text);
 }
 
-/// Says what is typed.
+/// Handles the lines typed on standard input.
 async fn listen(chat: &ChatWriter, name: &str) -> anyhow::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
@@ -116,7 +119,7 @@ async fn listen(chat: &ChatWriter, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One message more, one less if there are too many, and the count: all at once or not at all.
+/// Atomically appends a message, evicts the oldest if necessary, and updates the sender's count.
 async fn say(chat: &ChatWriter, name: &str, text: &str) -> anyhow::Result<()> {
     let said = chat.transaction(|chat| {
         let said = chat.people.get(&name.to_owned()).unwrap_or(0);

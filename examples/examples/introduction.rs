@@ -1,4 +1,4 @@
-//! The introduction's program: waits for one consumer and sends it a line. Start `listen` beside it.
+//! The introduction's program: waits for a consumer and sends it a line. Run it with `listen`.
 
 #[expect(
     unused_imports,

@@ -1,4 +1,4 @@
-//! The other side of `introduction`: prints the first line that anybody sends, and ends.
+//! The counterpart of `introduction`: prints the first line that it receives and exits.
 
 use mosaik::*;
 

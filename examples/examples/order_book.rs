@@ -1,18 +1,20 @@
-//! An order book that its processes keep together, fed with a file of orders. In three terminals:
+//! A replicated order book, fed from a file of orders. Run it in three terminals:
 //!
 //! ```text
 //! cargo run --example order_book -- examples/data/orders.txt
 //! ```
 //!
-//! Each waits until it has found the two others. Then all of them place the orders of the file, each from a place of its
-//! own on: an order is placed by whoever is first, and by nobody twice, though none asks another. Orders that meet are
-//! traded at once, those of the best price first and, of one price, those that came first. When all are placed, each
-//! process prints the book, which is the same everywhere, and goes on printing it until it is interrupted.
+//! Each process waits for the other two, then places the file's orders, starting at its own offset.
+//! The processes do not divide up the work, yet each order is placed exactly once, by the first
+//! process to reach it. Matching orders trade immediately, in price-time priority. When all orders
+//! are placed, each process prints the same book, and keeps printing updates until it is
+//! interrupted.
 //!
-//! Kill one in the midst: the others go on, and no order is lost or placed twice. Start it again, and it goes on too.
+//! If you kill one process midway, the others continue, and no order is lost or placed twice. If
+//! you restart the process, it continues too.
 //!
-//! A second argument names the network, for several books on one machine; with a third, `once`, the process prints the
-//! book once, leaves, and ends.
+//! A second argument names the network, so that several books can run on one machine. If the third
+//! argument is `once`, the process prints the book once, leaves the group and exits.
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
@@ -23,39 +25,39 @@ use mosaik::{
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 
-/// The number of an order: its line in the file.
+/// An order's id, which is its line number in the file.
 type Id = u64;
 /// A price.
 type Cents = u64;
 
-/// An order that waits, or the rest of one.
+/// A resting order, possibly partially filled.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
-    /// How much is left of it.
+    /// The unfilled quantity.
     pub quantity: u64,
 }
 
-/// What two orders have come to.
+/// A match between two orders.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trade {
-    /// Who buys.
+    /// The id of the buy order.
     pub buyer: Id,
-    /// Who sells.
+    /// The id of the sell order.
     pub seller: Id,
-    /// For how much.
+    /// The price, taken from the resting order.
     pub cents: Cents,
-    /// How much.
+    /// The quantity that was filled.
     pub quantity: u64,
 }
 
-/// An order book.
+/// The replicated state of an order book.
 #[mosaik::replicated(name = "order book", founders = 3)]
 pub struct Book {
     /// Orders to buy, by price.
     pub bids: PriorityQueue<Cents, Id, Order>,
     /// Orders to sell, by price.
     pub asks: PriorityQueue<Cents, Id, Order>,
-    /// What was traded.
+    /// All trades, oldest first.
     pub trades: Vec<Trade>,
     /// All orders that were placed.
     pub placed: Set<Id>,
@@ -63,7 +65,7 @@ pub struct Book {
     pub last: Cell<Cents>,
 }
 
-/// What a line of the file asks for.
+/// An order as parsed from one line of the file.
 #[derive(Clone, Copy, Debug)]
 struct Wanted {
     id: Id,
@@ -73,7 +75,9 @@ struct Wanted {
 }
 
 impl BookTransaction {
-    /// Trades with who waits on the other side, then lets the rest wait. `None` if somebody has placed it before.
+    /// Matches `order` against the opposite side and adds the remainder to the book.
+    ///
+    /// Returns the filled quantity, or `None` if the order was already placed.
     fn place(&mut self, order: Wanted) -> Option<u64> {
         if self.placed.contains(&order.id) {
             return None;
@@ -96,7 +100,7 @@ impl BookTransaction {
             } else {
                 &mut self.bids
             };
-            // What is left of it keeps its place.
+            // A partially filled order keeps its position in the queue.
             if quantity == waiting.quantity {
                 side.remove(&other);
             } else {
@@ -160,7 +164,7 @@ async fn run(
     once: bool,
 ) -> anyhow::Result<()> {
     book.when().online().await;
-    // Each begins elsewhere, so that they seldom ask for the same at once.
+    // Each process starts at its own offset, so that two seldom place the same order at once.
     let start = network.local().id().as_bytes()[0] as usize % orders.len().max(1);
     let (before, from) = orders.split_at(start);
     let mut mine = 0;
@@ -175,7 +179,7 @@ async fn run(
     let mut trades = book.trades.changes();
     print(&book.view());
     if once {
-        // Gives its vote up, which the others would miss.
+        // Give up the voter slot, or the other members would lack this vote.
         book.leave().await;
         return Ok(());
     }
@@ -185,7 +189,7 @@ async fn run(
     Ok(())
 }
 
-/// Prints the best of both sides, all of one moment.
+/// Prints the best orders of both sides from one consistent view.
 fn print(book: &BookView) {
     let traded: u64 = book.trades.iter().map(|trade| trade.quantity).sum();
     println!("{} trades of {traded} altogether", book.trades.len());
@@ -208,8 +212,8 @@ fn print(book: &BookView) {
     }
 }
 
-/// The orders of a file; lines that begin with `#` are none. Lines may end as on any system, and a byte-order mark may
-/// come first.
+/// Parses a file of orders, skipping lines that start with `#`. Accepts any line ending and a
+/// leading byte-order mark.
 fn parse(file: &str) -> anyhow::Result<std::vec::Vec<Wanted>> {
     let file = file.trim_start_matches('\u{feff}');
     let file = file.replace("\r\n", "\n").replace('\r', "\n");

@@ -1,13 +1,14 @@
-//! Prices between processes. In two terminals, or on two machines:
+//! Streams prices between processes. Run it in two terminals, or on two machines:
 //!
 //! ```text
 //! cargo run --example prices -- venue
 //! cargo run --example prices -- trader
 //! ```
 //!
-//! On one machine they find each other by themselves. Between machines, give each the ticket that another
-//! printed as a second argument: `… -- trader mosaik1…`. Start more of either, stop some with Ctrl-C, kill
-//! some, and start them again: the others go on.
+//! On one machine, the processes find each other automatically. Across machines, pass the ticket
+//! that another process printed as the second argument: `… -- trader mosaik1…`. You can start more
+//! venues and traders, stop them with Ctrl-C, kill them and restart them. The other processes
+//! continue.
 
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Quotes ten prices a second to whoever listens.
+/// Quotes ten prices per second to all connected traders.
 async fn quote(network: &Network) -> anyhow::Result<()> {
     let ticks = Tick::producer(network);
     if !ticks.is_online() {
@@ -85,7 +86,7 @@ async fn quote(network: &Network) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints what comes, from every venue there is.
+/// Prints the events from all venues.
 async fn watch(network: &Network) -> anyhow::Result<()> {
     let mut ticks = Tick::consumer(network);
     while let Some(event) = ticks.next_event().await {

@@ -1,6 +1,6 @@
 //! Five nodes in one process: they find each other, and stream prices from two venues to three traders.
 //!
-//! Run it with `cargo run --example quickstart`. It ends by itself.
+//! Run it with `cargo run --example quickstart`. The program exits when it is done.
 
 use std::time::Instant;
 
@@ -18,7 +18,7 @@ const PRICES: u64 = 10_000;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // The first node. Nobody needs to know its address but the others, once, to find in.
+    // The other nodes need the first node's address only once, to bootstrap.
     let first = node("venue", None).await?;
     println!("first node  {}", first.local().id());
     println!("its ticket  {}", first.local().ticket());

@@ -1,4 +1,4 @@
-//! Holds the examples, which are programs of their own, and compiles those of the README and the book.
+//! Hosts the example programs, and compiles the examples of the README and the book as doctests.
 
 #[cfg(doctest)]
 mod book {

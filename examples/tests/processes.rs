@@ -1,4 +1,4 @@
-//! The examples that are several processes, as their documentation says to start them.
+//! Runs the multi-process examples as their documentation describes.
 
 use std::{
     path::PathBuf,
@@ -6,45 +6,45 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// A program of this crate's `examples`, which are built with the tests.
+/// Returns a command that runs an example. Cargo builds the examples together with the tests.
 fn example(name: &str) -> Command {
     let mut path = std::env::current_exe().expect("a test has a path");
-    // From `target/debug/deps/…`.
+    // The test binary is in `target/debug/deps/`.
     path.pop();
     path.pop();
     Command::new(path.join("examples").join(name))
 }
 
-/// A network that no other test of this machine uses.
+/// Returns a network name that no other test on this machine uses.
 fn unique(name: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     format!("{name} {} {number}", std::process::id())
 }
 
-/// Ends with the test, however that ends.
+/// A child process that is killed on drop, so that it never outlives the test.
 struct Running(Option<Child>);
 
 impl Running {
     fn start(command: &mut Command) -> Self {
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped());
         let child = piped.stderr(Stdio::piped()).spawn();
-        Self(Some(child.expect("an example that was built")))
+        Self(Some(child.expect("the example should be built")))
     }
 
     fn output(mut self) -> Output {
         let child = self
             .0
             .take()
-            .expect("it runs until it is asked for its output");
-        child.wait_with_output().expect("what it printed")
+            .expect("the child is taken only once");
+        child.wait_with_output().expect("the output is readable")
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(mut child) = self.0.take() {
-            // It may have ended by itself.
+            // The process may have exited already.
             drop(child.kill());
             drop(child.wait());
         }
@@ -55,7 +55,7 @@ impl Drop for Running {
 fn three_order_books_are_one() {
     let network = unique("order book");
     let orders = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("data/orders.txt");
-    // The same file as other systems write it.
+    // Copies of the file with a byte-order mark and other line endings.
     let text = std::fs::read_to_string(&orders).expect("the orders");
     let folder = tempfile::tempdir().expect("a folder for copies");
     let copy = |name: &str, line_end: &str| {
@@ -83,7 +83,7 @@ fn three_order_books_are_one() {
         placed += mine.parse::<u32>().expect("a number");
         books.push(book.to_owned());
     }
-    assert_eq!(placed, 120, "each was placed by one of them");
+    assert_eq!(placed, 120, "each order is placed exactly once");
     assert!(books[0].contains(" trades of ") && books[0].contains("  -- the last at "));
     assert!(books.iter().all(|book| *book == books[0]), "{books:#?}");
 }
