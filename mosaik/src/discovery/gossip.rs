@@ -135,7 +135,7 @@ impl Gossip {
             return Err(ReceiveError::TooLarge { len: bytes.len() });
         }
         let message: Message<PeerId> = wire::decode(bytes)?;
-        let summary = MessageSummary::of(bytes);
+        let summary = MessageSummary::of(bytes)?;
         check(&summary, bytes.len())?;
         if summary.hops.is_some_and(|hops| hops > MAX_HOPS) {
             tracing::debug!("gossip message with an absurd number of hops ignored");

@@ -2,6 +2,11 @@
 //!
 //! The message fields are private to `iroh_gossip`, so they are parsed from the encoding: topic,
 //! layer tag, kind tag, then the fields.
+//!
+//! The workspace pins the exact version of `iroh_gossip`. A test compares the traced schema of its
+//! messages with `message_schema.txt`, so an upgrade that changes the encoding fails that test.
+
+use crate::wire::{self, DecodeError};
 
 /// A peer id, or the hash of a payload.
 pub(super) type Id = [u8; 32];
@@ -11,7 +16,7 @@ type Head = (Id, u8, u8);
 type Peer<'a> = (Id, Option<&'a [u8]>);
 type Join<'a> = (Peer<'a>, u16);
 type Shuffle<'a> = (Id, Vec<Peer<'a>>, u16);
-type Payload<'a> = (Id, &'a [u8], u8, u16);
+type Payload<'a> = (Id, &'a [u8], u8);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct MessageSummary {
@@ -32,21 +37,16 @@ pub(super) struct MessageSummary {
 }
 
 impl MessageSummary {
-    /// Parses an encoded message. Malformed input yields an empty summary.
-    pub(super) fn of(bytes: &[u8]) -> Self {
-        Self::read(bytes).unwrap_or_default()
-    }
-
-    fn read(bytes: &[u8]) -> postcard::Result<Self> {
-        let ((_, layer, kind), rest): (Head, _) = postcard::take_from_bytes(bytes)?;
+    pub(super) fn of(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let ((_, layer, kind), rest): (Head, _) = wire::decode_first(bytes)?;
         let summary = Self::default();
         Ok(match (layer, kind) {
             (0, 0) => {
-                let (data, _): (Option<&[u8]>, _) = postcard::take_from_bytes(rest)?;
+                let (data, _): (Option<&[u8]>, _) = wire::decode_first(rest)?;
                 summary.introducing([([0; 32], data)].iter(), false)
             }
             (0, 1) => {
-                let ((peer, ttl), _): (Join<'_>, _) = postcard::take_from_bytes(rest)?;
+                let ((peer, ttl), _): (Join<'_>, _) = wire::decode_first(rest)?;
                 Self {
                     joins: Some(peer.0),
                     ttl: Some(ttl),
@@ -54,31 +54,31 @@ impl MessageSummary {
                 }
             }
             (0, 2) => {
-                let ((_, nodes, ttl), _): (Shuffle<'_>, _) = postcard::take_from_bytes(rest)?;
+                let ((_, nodes, ttl), _): (Shuffle<'_>, _) = wire::decode_first(rest)?;
                 Self {
                     ttl: Some(ttl),
                     ..summary.introducing(nodes.iter(), true)
                 }
             }
             (0, 3) => {
-                let (nodes, _): (Vec<Peer<'_>>, _) = postcard::take_from_bytes(rest)?;
+                let (nodes, _): (Vec<Peer<'_>>, _) = wire::decode_first(rest)?;
                 summary.introducing(nodes.iter(), true)
             }
             (0, 4) => {
-                let ((_, data), _): ((u8, Option<&[u8]>), _) = postcard::take_from_bytes(rest)?;
+                let ((_, data), _): ((u8, Option<&[u8]>), _) = wire::decode_first(rest)?;
                 summary.introducing([([0; 32], data)].iter(), false)
             }
             (1, 0) => {
-                let (payload, _): (Payload<'_>, _) = postcard::take_from_bytes(rest)?;
-                let (_, _, scope, hops) = payload;
+                let ((_, _, scope), rest): (Payload<'_>, _) = wire::decode_first(rest)?;
+                // A payload for direct neighbours has no hop count.
                 Self {
                     payload: true,
-                    hops: (scope == 0).then_some(hops),
+                    hops: (scope == 0).then(|| wire::decode(rest)).transpose()?,
                     ..summary
                 }
             }
             (1, 3) => {
-                let (promises, _): (Vec<(Id, u16)>, _) = postcard::take_from_bytes(rest)?;
+                let (promises, _): (Vec<(Id, u16)>, _) = wire::decode_first(rest)?;
                 Self {
                     promises: promises.into_iter().map(|(id, _)| id).collect(),
                     ..summary
@@ -99,5 +99,32 @@ impl MessageSummary {
             introduction: largest,
             ..self
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use iroh_gossip::proto::Message;
+
+    use super::*;
+    use crate::{declare::Schema, id::PeerId};
+
+    #[test]
+    fn encoding_of_iroh_gossip_is_unchanged() {
+        let traced = Schema::trace::<Message<PeerId>>().unwrap().to_string();
+        assert_eq!(
+            traced.trim(),
+            include_str!("message_schema.txt").trim(),
+            "the wire format changed: check `MessageSummary::of`, and released nodes"
+        );
+    }
+
+    #[test]
+    fn payload_for_neighbours_counts_against_limits() {
+        let (head, payload): (Head, Payload<'_>) = (([0; 32], 1, 0), ([1; 32], b"entry", 1));
+        let bytes = wire::encode(&(head, payload)).unwrap();
+        wire::decode::<Message<PeerId>>(&bytes).unwrap();
+        let summary = MessageSummary::of(&bytes).unwrap();
+        assert_eq!((summary.payload, summary.hops), (true, None));
     }
 }

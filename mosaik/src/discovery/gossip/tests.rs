@@ -42,7 +42,7 @@ fn broadcast_reaches_neighbour_with_hop_count() {
         _ => None,
     });
     let sent = sent.unwrap();
-    assert_eq!(MessageSummary::of(&sent).hops, Some(0));
+    assert_eq!(MessageSummary::of(&sent).unwrap().hops, Some(0));
     let mut out = Vec::new();
     b.receive(a_id, &sent, &mut out).unwrap();
     assert!(
