@@ -1,4 +1,4 @@
-//! The documented programs, as they are written in the documentation.
+//! The example programs, exactly as the documentation shows them.
 
 use anyhow::Result;
 use mosaik::{declare::Declaration, *};
@@ -8,9 +8,9 @@ use mosaik_tests::{loopback, unique, within};
 #[mosaik::stream]
 #[derive(Debug)]
 pub struct Price {
-    /// What is traded.
+    /// The traded asset.
     pub symbol: String,
-    /// For how much.
+    /// The price in cents.
     pub cents: u64,
 }
 
@@ -25,9 +25,9 @@ pub struct Price {
 )]
 #[derive(Debug)]
 pub struct Tick {
-    /// What is traded.
+    /// The traded asset.
     pub symbol: String,
-    /// For how much.
+    /// The price in cents.
     pub cents: u64,
 }
 

@@ -13,10 +13,9 @@ use mosaik_tests::{
     node, unique, within,
 };
 
-/// How often it is looked whether something has come to pass.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Three nodes, of which the later know the first.
+/// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {
     let first = node(name, &[]).await;
     let second = node(name, &[&first]).await;
@@ -46,7 +45,7 @@ async fn a_client_does_all_that_a_member_can() {
     let short = Err(Overdrawn { balance: 1 });
     assert_eq!(within(batch).await.unwrap(), (short, 5));
     assert_eq!(within(client.whoami()).await.unwrap(), here.local().id());
-    // Each sees at once what the others did, and a member's replica gets to what the client has seen.
+    // Queries see other nodes' writes at once, and each replica reaches the client's version.
     for bank in &banks {
         assert_eq!(within(bank.balance("a")).await.unwrap(), Some(11));
         let now = within(bank.deposit("a".into(), 0)).await.unwrap();
@@ -63,7 +62,7 @@ async fn a_client_does_all_that_a_member_can() {
     );
     assert_eq!(within(client.total()).await.unwrap(), 16);
 
-    // It is no member, and the leader serves it.
+    // The client is not a member, and is served by the leader.
     let members: BTreeSet<PeerId> = client.members().iter().map(|member| member.peer).collect();
     let nodes = networks.each_ref().map(|network| network.local().id());
     assert_eq!(members, BTreeSet::from(nodes));
@@ -83,7 +82,8 @@ async fn a_client_does_all_that_a_member_can() {
     within(served).await;
 }
 
-/// Commands of a client that go on until `stop`, and how often each was acknowledged: always once.
+/// Executes commands until `stop`, checking that each is applied exactly once. Returns the number
+/// acknowledged.
 async fn count(client: &GroupClient<Counter>, stop: &tokio::sync::Notify) -> u64 {
     let mut acknowledged = 0;
     let stopped = stop.notified();
@@ -104,7 +104,7 @@ async fn count(client: &GroupClient<Counter>, stop: &tokio::sync::Notify) -> u64
 async fn a_client_outlives_whoever_serves_it() {
     let name = unique("outlives");
     let mut networks = Vec::from(three(&name).await);
-    // Two more, so that two can go.
+    // Five voters tolerate the loss of two.
     networks.push(node(&name, &[&networks[0]]).await);
     networks.push(node(&name, &[&networks[0]]).await);
     let here = node(&name, &[&networks[0], &networks[1], &networks[4]]).await;
@@ -186,7 +186,7 @@ async fn a_client_waits_for_a_group_and_says_what_for() {
         .join();
     assert_eq!(within(patient.execute(7)).await.unwrap(), 7);
     within(hasty.when().online()).await;
-    // A node can be both, and its client needs nobody else then.
+    // If a node is both member and client, the local member serves the client.
     let own = first.groups().connect::<Counter>("counter");
     assert_eq!(within(own.query(())).await.unwrap(), 7);
     let me = first.local().id().short().to_string();
@@ -195,7 +195,7 @@ async fn a_client_waits_for_a_group_and_says_what_for() {
             .to_string()
             .contains(&format!("served by {me}"))
     );
-    // Where the member leaves there is nobody again.
+    // When the only member leaves, the clients go offline.
     within(member.leave()).await;
     within(hasty.when().offline()).await;
     within(own.when().offline()).await;
@@ -239,7 +239,7 @@ async fn a_client_that_differs_is_told_why() {
     assert_eq!(within(right.connect().execute(1)).await.unwrap(), 1);
 }
 
-/// The session of a client that is dropped is closed, so that those who come and go leave nothing behind.
+/// Dropping a client closes its session, so short-lived clients leave no state behind.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_lives_as_long_as_a_handle_or_a_command() {
     let name = unique("lives");
@@ -259,7 +259,7 @@ async fn a_client_lives_as_long_as_a_handle_or_a_command() {
     assert_eq!(within(clone.deposit("a".into(), 1)).await.unwrap(), 2);
     let before = bank.version();
     drop(clone);
-    // Closing its session is an entry of the log.
+    // Closing the session appends a log entry.
     within(async {
         while bank.version() <= before {
             tokio::time::sleep(LOOK).await;
@@ -278,7 +278,7 @@ async fn a_condition_and_a_query_too_many_do_no_harm() {
         .builder::<Ledger>("ledger")
         .founders(1)
         .join();
-    // A condition keeps its client, also where that has no other handle.
+    // A condition keeps its client alive, even without another handle.
     let when = here.groups().builder::<Ledger>("ledger").connect().when();
     within(when.online()).await;
     within(ledger.when().online()).await;
@@ -299,7 +299,7 @@ async fn a_condition_and_a_query_too_many_do_no_harm() {
     assert!(matches!(late, GroupError::Closed), "{late:?}");
 }
 
-/// One member that takes a client for another's says nothing of the others.
+/// A refusal by one member does not imply that the other members refuse too.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_refuses_a_client_is_passed_over() {
     let name = unique("passed over");

@@ -10,18 +10,18 @@ use mainline::{Dht, Testnet};
 use mosaik::{Network, collections::Cell};
 use mosaik_tests::{loopback, unique, within};
 
-/// A DHT of ten nodes. It ends when dropped.
+/// Starts a DHT of ten nodes that stops when dropped.
 fn testnet() -> Testnet {
     Testnet::builder(10).build().expect("a DHT on loopback")
 }
 
-/// A node that knows no other, and the DHT.
+/// Starts a node that uses the DHT and has no bootstrap peers.
 async fn node(network: &str, dht: &[String]) -> Network {
     let built = loopback(network).dht_bootstrap(dht).build().await;
     built.expect("a node on loopback")
 }
 
-/// Waits until a node knows so many others.
+/// Waits until the node's catalog has at least `count` peers.
 async fn until_it_knows(network: &Network, count: usize) {
     let mut catalogs = network.discovery().watch();
     while catalogs.next().await.expect("a node that runs").len() < count {}
@@ -32,7 +32,7 @@ async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
     let dht = testnet();
     let (name, other) = (unique("dht"), unique("another"));
     let secret = |secret: &str| loopback(&name).shared_secret(secret);
-    // Four networks in one DHT, of two nodes each. The last one is about to replace its secret.
+    // Four networks of two nodes each share one DHT. The last network is rotating its secret.
     let builders = [
         loopback(&name),
         loopback(&name),
@@ -58,7 +58,7 @@ async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
             .iter()
             .map(|entry| entry.peer())
             .collect::<Vec<_>>();
-        assert_eq!(known, [two.local().id()], "nobody of another network");
+        assert_eq!(known, [two.local().id()], "no peers of other networks");
     }
 
     let producer = nodes[0].streams().produce::<String>();
@@ -74,7 +74,7 @@ async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
     );
 }
 
-/// Else each would found a group of its own, and one of the two values would be lost.
+/// Otherwise each node would found its own group, and one of the two values would be lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn lone_founder_looks_in_the_dht_for_a_group_that_exists() {
     let dht = testnet();
@@ -116,7 +116,7 @@ async fn sixty_four_nodes_over_a_minute_know_each_other() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
 async fn dht_that_comes_up_late_is_found() {
-    // Keeps the port from other nodes until the DHT takes it.
+    // Reserve the port until the DHT binds it.
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     let port = silent.local_addr().expect("its address").port();
     let (name, addr) = (unique("late dht"), [format!("127.0.0.1:{port}")]);

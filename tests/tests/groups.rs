@@ -20,7 +20,7 @@ use mosaik_tests::{
     within,
 };
 
-/// Three nodes, of which the later know the first.
+/// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {
     let first = node(name, &[]).await;
     let second = node(name, &[&first]).await;
@@ -54,8 +54,8 @@ async fn three_members_count_together() {
     for group in &groups {
         expected += 1;
         assert_eq!(within(group.execute(1)).await.unwrap(), expected);
-        // What was applied is seen here at once, and by everybody's queries. A member that goes by another timing from now
-        // on has no state for a moment.
+        // An applied command is visible at once, locally and to queries on all members. A member
+        // that is switching to another timing briefly has no local state.
         let seen = async {
             loop {
                 match group.local(Counter::value) {
@@ -121,7 +121,7 @@ async fn a_ledger_keeps_its_money_whatever_panics() {
             }
             other => panic!("{other:?}"),
         }
-        // One that panics takes its batch with it, and nothing else.
+        // A panicking command rolls back only its own batch.
         let batch = [deposit("c", 1), Booking::Break, deposit("c", 1)];
         let outcome = within(group.execute_all(batch)).await;
         assert!(
@@ -134,7 +134,7 @@ async fn a_ledger_keeps_its_money_whatever_panics() {
     }
 }
 
-/// Many calls of a node go together, and each gets what it would get alone.
+/// Concurrent calls on one node are batched, but each call gets the result that it would get alone.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_calls_at_once_are_each_answered_for_themselves() {
     const CALLS: u64 = 300;
@@ -168,7 +168,7 @@ async fn many_calls_at_once_are_each_answered_for_themselves() {
             }
         });
         within(join_all(calls)).await;
-        // An entry may have held them all, but for what panicked and went again alone.
+        // One entry can hold all calls, except for calls retried alone after a panic.
         let entries = u64::from(group.version()) - u64::from(before);
         assert!(entries < CALLS / 2, "{entries} entries");
     }
@@ -233,7 +233,7 @@ async fn a_declared_bank_is_the_same_for_all() {
         (short, moved, rest),
         (Err(Overdrawn { balance: 12 }), Ok(()), 7)
     );
-    // What panics takes its batch with it, and nothing else.
+    // A panicking command rolls back only its own batch.
     let outcome = within(banks[1].batch().deposit("a".into(), 1).fail().into_future()).await;
     assert!(
         matches!(outcome, Err(GroupError::Panicked { command: 1, .. })),
@@ -268,7 +268,7 @@ async fn who_joins_later_follows_and_votes() {
     let observer: Group<Counter> = watcher.groups().builder("counter").founders(3).observe();
     within(observer.when().online()).await;
     assert_eq!(within(observer.query(())).await.unwrap(), 10);
-    // Who observes commands too.
+    // An observer can execute commands too.
     assert_eq!(within(observer.execute(5)).await.unwrap(), 15);
     assert_eq!(observer.local(Counter::value), Some(15));
     let peer = watcher.local().id();
@@ -296,7 +296,7 @@ async fn leadership_is_handed_over() {
         }
     }
     assert_eq!(within(leader.execute(1)).await.unwrap(), 1);
-    // A leader that shuts down hands over, and nobody's command fails.
+    // A leader that shuts down transfers leadership, and no command fails.
     let at = groups.iter().position(Group::is_leader).unwrap();
     let (going, staying) = (networks[at].clone(), groups[(at + 1) % 3].clone());
     let commands = tokio::spawn(async move {
@@ -328,7 +328,7 @@ async fn who_differs_is_refused_and_told_why() {
         }
     };
     within(explained).await;
-    // The same name, another machine, on one node.
+    // Join with the same name but another state machine on the same node.
     let again: Group<Ledger> = first.groups().join("shared");
     let refused = within(again.execute(deposit("a", 1))).await;
     assert!(
@@ -336,7 +336,7 @@ async fn who_differs_is_refused_and_told_why() {
         "{refused:?}"
     );
     assert!(within(again.when().closed()).await.contains("(6)"));
-    // Alone it is not founded, and says so.
+    // A group with too few founders is unavailable and explains why.
     let alone: Group<Counter> = second
         .groups()
         .builder("alone")
@@ -360,7 +360,7 @@ async fn who_differs_is_refused_and_told_why() {
     within(counted).await;
 }
 
-/// Starts members as processes, and returns them and their tickets.
+/// Starts one member process per directory and waits until all are online.
 fn members(name: &str, dirs: &[String]) -> Vec<Child> {
     let mut tickets: Vec<String> = Vec::new();
     let mut children = Vec::new();
@@ -380,7 +380,7 @@ fn members(name: &str, dirs: &[String]) -> Vec<Child> {
 
 fn ask(child: &mut Child, command: &str, answer: &str) {
     child.tell(command);
-    let line = child.line().expect("a process that lives");
+    let line = child.line().expect("a running process");
     assert_eq!(line, answer, "to `{command}`");
 }
 
@@ -400,7 +400,7 @@ fn processes_share_a_counter_and_a_ledger_in_memory() {
         "error command 0 of the batch panicked: broken on purpose",
     );
     ask(&mut children[0], "total", "total 100");
-    // One is killed; the others go on.
+    // Kill one member. The other two continue.
     children[2].kill();
     ask(&mut children[0], "add 1", "counted 11");
     ask(&mut children[1], "balance alice", "balance Some(70)");
@@ -459,7 +459,7 @@ async fn development_mode_needs_nobody() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_that_is_too_large_is_not_sent() {
     let network = node(&unique("batch"), &[]).await;
-    // It waits for two others, so that whatever is sent would wait.
+    // The group lacks two founders, so a batch that was sent would block.
     let group = counter(&network);
     let outcome = within(group.execute_all(std::iter::repeat_n(1, 65_537))).await;
     let error = outcome.unwrap_err();
@@ -493,13 +493,13 @@ async fn a_log_that_cannot_be_opened_is_named_at_once() {
         );
     }
     assert!(group.explain().to_string().contains("cannot be opened"));
-    // It can be left all the same, and joined again.
+    // The node can still leave and rejoin the group.
     within(group.leave()).await;
     let error = within(group.execute(1)).await.unwrap_err();
     assert!(matches!(error, GroupError::Closed), "{error:?}");
     let builder = network.groups().builder("counter").founders(1);
     let group: Group<Counter> = builder.join();
-    // It is tried again.
+    // The member retries opening the log.
     std::fs::remove_file(&logs).unwrap();
     within(group.when().online()).await;
     assert_eq!(within(group.execute(1)).await.unwrap(), 1);

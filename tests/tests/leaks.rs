@@ -1,4 +1,5 @@
-//! A network leaves nothing behind. Alone in its binary, because it counts what the process has.
+//! A stopped network leaks no tasks, descriptors or files. This test has its own binary because it
+//! counts process-wide resources.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +12,7 @@ use std::{
 use mosaik::{Builder, Entry, Network, PeerAddr, SecretKey};
 use mosaik_tests::{Child, loopback, unique, within};
 
-/// Sockets and files of this process, by what they are.
+/// The link targets of this process's open file descriptors.
 fn descriptors() -> BTreeSet<String> {
     let folder = fs::read_dir("/proc/self/fd").unwrap();
     let target = |entry: fs::DirEntry| fs::read_link(entry.path()).ok();
@@ -22,16 +23,16 @@ fn descriptors() -> BTreeSet<String> {
         .collect()
 }
 
-/// What happens to two nodes that know each other, before they end.
+/// A fault that two connected nodes encounter before they stop.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// Nothing; one datum flows.
+    /// No fault. One datum is delivered.
     None,
     /// A peer in a process of its own is killed.
     Killed,
-    /// Datagrams arrive that belong to nothing, and a peer that is no peer is dialed.
+    /// Stray datagrams arrive, and a nonexistent peer is dialed.
     Garbage,
-    /// Peers of another network, and without the secret, are refused, and refuse.
+    /// Dials fail in both directions with a peer of another network and a peer without the secret.
     Refused,
 }
 
@@ -69,7 +70,7 @@ async fn nodes(fault: Fault, graceful: bool, rendezvous: &Path, data: &Path) {
     }
 }
 
-/// Has a peer come that is killed once it is known: what is open to it breaks while the node ends.
+/// Starts a peer and kills it once discovered, so that its connections break while the node stops.
 async fn killed(name: &str, first: &Network) {
     let mut catalogs = first.discovery().watch();
     let ticket = first.local().ticket().to_string();

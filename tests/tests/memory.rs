@@ -1,5 +1,5 @@
-//! A consumer that never takes anything costs a bounded amount of memory. Alone in its binary, because it
-//! measures the process.
+//! A consumer that never reads costs a bounded amount of memory. These tests have their own binary
+//! because they measure the whole process.
 #![cfg(target_os = "linux")]
 
 use std::sync::PoisonError;
@@ -8,17 +8,18 @@ use futures::FutureExt as _;
 use mosaik::{streams::*, *};
 use mosaik_tests::{node, unique, within};
 
-/// A kilobyte. Nobody needs to be there, so that sending goes on when the consumer is cut.
+/// A one-kilobyte datum. The topic needs no consumer, so sending continues after the consumer is
+/// cut.
 #[mosaik::stream(name = "test.block", stall = "300ms", online_when = 0)]
 struct Block(Vec<u8>);
 
-/// Bytes whose consumers are not cut before the test is over.
+/// A datum of a topic whose stall timeout outlasts the test.
 #[mosaik::stream(name = "test.held", stall = "1h")]
 struct Held(Vec<u8>);
 
-/// What ring, window, transport and allocator may take together, in bytes.
+/// The combined memory budget of ring, window, transport and allocator, in bytes.
 const ALLOWED: usize = 48 << 20;
-/// What is sent, in bytes.
+/// The total number of bytes sent.
 const SENT: usize = 192 << 20;
 
 /// One measurement at a time.
@@ -60,7 +61,7 @@ fn a_reader_that_never_reads_and_stays_connected_makes_the_producer_wait_and_mem
     }
 }
 
-/// Fills ring, window and transport with datums of `size` bytes, and then tries on and on.
+/// Fills ring, window and transport with datums of `size` bytes, then keeps trying to send.
 async fn held(size: usize) {
     let name = unique("held");
     let producing = node(&name, &[]).await;
@@ -71,7 +72,7 @@ async fn held(size: usize) {
     let before = resident();
     let mut sent = 0u64;
     let mut refused = 0;
-    // Many times what fits, and refused for so long that nothing is on the way any more.
+    // Offer far more than fits, until sends have failed for so long that nothing is in flight.
     while refused < 200_000 {
         match producer.try_send(Held(vec![7; size])) {
             Ok(()) => (sent, refused) = (sent + 1, 0),
@@ -85,14 +86,14 @@ async fn held(size: usize) {
     let grown = resident().saturating_sub(before);
     let record = size as u64 + 5;
     let fits = (2 << 20) / record + 16_384 + (1 << 20) / record;
-    assert!(sent <= fits, "{sent} datums of {size} bytes were taken");
+    assert!(sent <= fits, "{sent} datums of {size} bytes were accepted");
     assert!(grown < 24 << 20, "{size}: grew by {} KiB", grown >> 10);
     let [channel] = &producer.consumers()[..] else {
         panic!("one consumer");
     };
     assert_eq!(channel.state, ChannelState::Connected);
     let held = idle.producers()[0].lag;
-    // What is left of the window may be less than the next chunk and its cost.
+    // The remaining window may be too small for the next chunk and its overhead.
     let full = (2 << 20) - 128 * 1024;
     assert!(held >= full, "the window is not full: {held} bytes");
     assert!(held <= 2 * 1024 * 1024 + 256 * 1024, "{held} bytes");

@@ -1,4 +1,4 @@
-//! What a program sees of groups by the facade of the `metrics` crate.
+//! Group metrics, as a program sees them through the `metrics` crate.
 
 use std::{
     collections::BTreeMap,
@@ -11,23 +11,22 @@ use metrics::{
 use mosaik::metric_names::{GROUP_COMMAND_SECONDS, GROUP_QUERY_SECONDS};
 use mosaik_tests::{DEADLINE, machines, node, unique, within};
 
-/// What was recorded in histograms, by their names.
+/// Recorded histogram samples by metric name.
 #[derive(Clone, Default)]
 struct Recorded(Arc<Mutex<BTreeMap<String, Vec<f64>>>>);
 
 impl Recorded {
     fn of(&self, name: &str) -> Vec<f64> {
-        let recorded = self.0.lock().expect("no test panicked with it");
+        let recorded = self.0.lock().expect("the lock is not poisoned");
         recorded.get(name).cloned().unwrap_or_default()
     }
 }
 
-/// One of the histograms.
 struct One(String, Recorded);
 
 impl HistogramFn for One {
     fn record(&self, value: f64) {
-        let mut recorded = self.1.0.lock().expect("no test panicked with it");
+        let mut recorded = self.1.0.lock().expect("the lock is not poisoned");
         recorded.entry(self.0.clone()).or_default().push(value);
     }
 }
@@ -55,7 +54,7 @@ impl Recorder for Recorded {
 #[test]
 fn calls_of_groups_are_timed() {
     let recorded = Recorded::default();
-    // All tasks run on this thread, to which the recorder belongs.
+    // The recorder is thread-local, so all tasks must run on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -83,7 +82,7 @@ fn calls_of_groups_are_timed() {
             "{name}: {seconds:?}"
         );
     };
-    // A batch is one call, and one that fails is one as well.
+    // A batch counts as one call, and failed calls count too.
     check(GROUP_COMMAND_SECONDS, 4);
     check(GROUP_QUERY_SECONDS, 2);
 }

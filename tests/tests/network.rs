@@ -25,7 +25,7 @@ async fn every_form_of_bootstrap_works_and_a_bad_one_fails_the_build() {
         while !within(catalogs.next()).await.unwrap().contains(&addr.peer) {}
         within(second.shutdown()).await;
     }
-    // An id alone says nothing of where; it is waited for, and explained.
+    // A bare peer id has no address. The node waits for the peer and explains why.
     let third = loopback(&name)
         .bootstrap([addr.peer])
         .build()
@@ -50,7 +50,7 @@ async fn every_form_of_bootstrap_works_and_a_bad_one_fails_the_build() {
 #[tokio::test]
 async fn host_name_and_port_are_enough_to_start_from() {
     let name = unique("hosts");
-    // It names a host itself, so it answers on its TCP port, too.
+    // A node that bootstraps from a host name also answers on its own TCP port.
     let first = loopback(&name).bootstrap(["localhost:1"]).build();
     let first = first.await.unwrap();
     let addr = first.local().addr();
@@ -77,7 +77,7 @@ async fn host_name_and_port_are_enough_to_start_from() {
 #[tokio::test]
 async fn external_address_is_in_entry_and_ticket() {
     let name = unique("external");
-    // The peer may send something there.
+    // Bind the address, because the peer may send to it.
     let published = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let external = published.local_addr().unwrap();
     let builder = loopback(&name).external_addr(external);
@@ -166,7 +166,7 @@ async fn nodes_accept_each_other_in_each_round_of_replacing_the_secret() {
     }
     let error = dial(&rounds[0], &rounds[3]).await.unwrap_err().to_string();
     assert!(error.contains("shared secrets differ"), "{error}");
-    // What a node accepts is not what it proves.
+    // A node proves only its primary secret, not the secret that it also accepts.
     let error = dial(&rounds[2], &rounds[0]).await.unwrap_err().to_string();
     assert!(error.contains("shared secrets differ"), "{error}");
 }
@@ -197,7 +197,7 @@ async fn who_was_refused_is_seen_by_who_refused() {
         assert!(reason.to_string().contains(why), "{reason}");
         let explained = ours.explain().to_string();
         let line = explained.lines().find(|line| line.contains(&id.short()));
-        let line = line.expect("a line of who was refused");
+        let line = line.expect("a line about the refused peer");
         assert!(line.contains("refused") && line.contains(why), "{line}");
     }
 }
@@ -206,7 +206,7 @@ async fn who_was_refused_is_seen_by_who_refused() {
 async fn a_bootstrap_peer_is_explained_as_it_is() {
     let name = unique("explained");
     let key = SecretKey::from_bytes([7; 32]);
-    // Nobody can be dialed by an id alone here: the peer itself has to come.
+    // An offline node cannot dial a bare peer id, so the peer has to connect first.
     let waiting = loopback(&name).bootstrap([key.peer()]).build();
     let waiting = waiting.await.unwrap();
     let line = |of: &Network| {
@@ -249,7 +249,7 @@ async fn a_data_directory_keeps_the_peer_who_it_is() {
     within(first.shutdown()).await;
     let again = loopback(&name).data_dir(dir.path()).build().await.unwrap();
     assert_eq!(again.local().id(), id);
-    // Two processes that are one peer would outbid each other for ever.
+    // Two processes with one peer id would keep overriding each other's catalog entry.
     let second = loopback(&name).data_dir(dir.path()).build().await;
     assert!(
         matches!(second, Err(BuildError::DataDirInUse { .. })),
@@ -294,7 +294,7 @@ async fn nodes_that_were_all_down_meet_again() {
         nodes.push(start(dir, vec![first]).await);
     }
     all_met(&nodes).await;
-    // Of three nodes that remember one other each, none is apart.
+    // If each of three nodes remembers one other node, all three are connected.
     let remembers = |dir: &tempfile::TempDir| {
         let peers = std::fs::read_to_string(dir.path().join("peers"));
         peers.is_ok_and(|peers| peers.lines().next().is_some())
@@ -385,7 +385,7 @@ async fn tags_and_departures_are_seen_by_all() {
 
 #[tokio::test]
 async fn a_shutdown_that_is_given_up_can_be_completed() {
-    /// A datum larger than any window, so that a consumer which takes nothing holds the shutdown up.
+    /// A datum larger than any window, so that an idle consumer blocks the shutdown.
     #[mosaik::stream(name = "test.stuck")]
     struct Stuck(Vec<u8>);
 
@@ -395,14 +395,14 @@ async fn a_shutdown_that_is_given_up_can_be_completed() {
     let producer = Stuck::producer(&producing);
     let mut consumer = Stuck::consumer(&consuming);
     within(producer.when().online()).await;
-    // One fills the consumer's window, the others the ring: a fourth would have to wait.
+    // One datum fills the consumer's window and two fill the ring. A fourth send would block.
     for _ in 0..3 {
         within(producer.send(Stuck(vec![0; 2 << 20])))
             .await
             .unwrap();
     }
     let given_up = tokio::time::timeout(Duration::from_millis(50), producing.shutdown()).await;
-    assert!(given_up.is_err(), "the consumer takes nothing");
+    assert!(given_up.is_err(), "the idle consumer must block the shutdown");
     for _ in 0..3 {
         within(consumer.next()).await.unwrap();
     }

@@ -1,11 +1,11 @@
-//! Peers in processes of their own: killed, restarted, of another build.
+//! Peers in separate processes that are killed, restarted or built with different types.
 
 use std::collections::BTreeSet;
 
 use mosaik::{discovery::Event as Seen, streams::*, *};
 use mosaik_tests::{Child, node, unique, within};
 
-/// As the program `numbers` declares it.
+/// Matches the declaration in the `numbers` program.
 #[mosaik::stream(name = "test.numbers")]
 #[derive(Debug)]
 struct Number {
@@ -34,7 +34,8 @@ async fn a_consumer_killed_in_mid_stream_holds_nobody_up_for_long() {
     let victim = channels.iter().map(|c| c.peer).find(|p| *p != survivor_id);
     let victim = victim.expect("the child among the consumers");
 
-    // Sends until the dead one is given up: its place fills the ring, and then its time runs.
+    // Send until the dead consumer is dropped: its backlog fills the ring, then its timeout
+    // expires.
     let sending = tokio::spawn(async move {
         let mut value = 0;
         while producer.consumers().len() > 1 {
@@ -89,7 +90,8 @@ async fn a_producer_killed_and_restarted_with_its_key_is_found_on_its_new_port()
     let again = Child::start("numbers", &["produce", &name, "7", &own, "5000000"]);
     assert_ne!(ticket(&again), first, "another port");
     let peer = SecretKey::from_bytes([7; 32]).peer();
-    // What had arrived from the first life, then a goodbye, then the second life from its start.
+    // Expect the first incarnation's remaining datums, then `Left`, then the second incarnation's
+    // first datum.
     let (mut next, mut left) = (1_000, false);
     loop {
         match within(numbers.next_event()).await.unwrap() {
@@ -102,11 +104,11 @@ async fn a_producer_killed_and_restarted_with_its_key_is_found_on_its_new_port()
                 assert_eq!(who, peer);
                 left = true;
             }
-            Event::Joined(who) => assert!(left && who == peer, "joined anew only after it left"),
+            Event::Joined(who) => assert!(left && who == peer, "`Joined` must follow `Left`"),
             other => panic!("{other:?}"),
         }
     }
-    assert!(left, "the loss of the first life was told");
+    assert!(left, "no `Left` event for the first incarnation");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -121,12 +123,12 @@ async fn two_binaries_whose_nested_types_differ_refuse_each_other_in_words() {
             assert!(line.contains(part), "`{part}` is not in: {line}");
         }
     }
-    // A third of the first build is served all the same.
+    // A consumer of the same build as the producer is still served.
     same.expect("online");
     one.expect("sent to a consumer that understands");
 }
 
-/// The consumer's own ticket leads to the producer as well: peers tell each other of peers.
+/// The consumer's ticket also leads to the producer, because peers share their catalogs.
 fn ticket_of(_producer: &Child, consumer: &Child) -> String {
     ticket(consumer)
 }

@@ -20,7 +20,7 @@ struct Number(u64);
 #[derive(Debug)]
 struct Pair(u64);
 
-/// A numbered datum that says who sent it.
+/// A numbered datum tagged with its sender.
 #[mosaik::stream(name = "test.origin")]
 struct Origin {
     node: usize,
@@ -127,7 +127,7 @@ async fn conditions_follow_who_is_connected() {
     within(producer.when().online()).await;
     assert!(producer.when().subscribed().at_least(2).holds());
     assert!(producer.when().subscribed().at_least(3).not().holds());
-    // No more than the topic allows; whoever is refused is told.
+    // A consumer beyond `max_consumers` is refused and sees the refusal.
     let third_node = node(&name, &[&producing]).await;
     let third = Pair::consumer(&third_node);
     within(async {
@@ -250,7 +250,6 @@ async fn handles_of_a_network_that_is_shut_down_say_so() {
 
 #[tokio::test]
 async fn an_instance_of_a_generic_declaration_is_refused_by_type_and_served_by_name() {
-    /// Wraps anything.
     #[mosaik::stream(name = "test.wrap")]
     struct Wrap<T> {
         inner: T,
@@ -471,7 +470,7 @@ async fn a_type_that_accepts_only_certain_strings_is_carried_with_a_stated_schem
     };
     within(producer.send(listing(None))).await.unwrap();
     assert_eq!(within(listings.next()).await, Some(listing(None)));
-    // No datum is sent that would be missing.
+    // A datum that the consumer could not decode is not sent.
     let lost = producer.send(listing(Some(1.into())));
     let error = within(lost).await.unwrap_err();
     assert!(matches!(error, SendError::Encode(_)), "{error}");

@@ -1,4 +1,4 @@
-//! Topics and groups that ask for tickets, on loopback.
+//! Topics and groups that require tickets, on loopback.
 
 use std::{
     future::Future,
@@ -18,9 +18,8 @@ use mosaik_tests::{loopback, machines::Counter, unique, within};
 
 const SECRET: &str = "not so secret";
 const HOUR: Duration = Duration::from_secs(3600);
-/// How long it is looked whether something does not happen.
+/// How long a test waits to confirm that something does not happen.
 const WHILE: Duration = Duration::from_millis(500);
-/// How often it is looked whether something has come to pass.
 const LOOK: Duration = Duration::from_millis(5);
 
 fn traders() -> Jwt {
@@ -34,7 +33,7 @@ fn ticket(holder: PeerId, valid_for: Duration) -> AccessTicket {
     issuer.issue(holder, valid_for).unwrap()
 }
 
-/// What only traders see.
+/// A topic restricted to traders.
 #[mosaik::stream(ticket = traders())]
 struct Price {
     cents: u64,
@@ -45,7 +44,7 @@ fn give(network: &Network, valid_for: Duration) {
     network.discovery().add_ticket(ticket).unwrap();
 }
 
-/// A node, which knows `peers`.
+/// Starts a node that bootstraps from `peers`.
 async fn node(name: &str, peers: &[Network]) -> Network {
     let peers = peers.iter().map(|peer| peer.local().addr());
     loopback(name).bootstrap(peers).build().await.unwrap()
@@ -75,7 +74,7 @@ async fn found(networks: &[Network]) -> Vec<Group<Counter>> {
     groups
 }
 
-/// Asks again until it is so.
+/// Polls until the condition holds.
 async fn until<F: Future<Output = bool>>(so: impl Fn() -> F) {
     let asked = async {
         while !so().await {
@@ -100,7 +99,7 @@ async fn only_those_with_tickets_take_part() {
     let groups = found(&networks).await;
     assert_eq!(within(groups[0].execute(1)).await.unwrap(), 1);
 
-    // It would be let in by nobody, and does not found one of its own.
+    // A node without a ticket is not admitted, and does not found its own group.
     let late = node(&name, &networks).await;
     let alone = late.groups().builder::<Counter>("guarded");
     let alone = alone.ticket(traders()).founders(3).join();
@@ -109,7 +108,7 @@ async fn only_those_with_tickets_take_part() {
     let text = alone.explain().to_string();
     let said = "this node has no valid ticket of class `jwt`: it carries none; add one";
     assert!(text.contains(said), "{text}");
-    // One that is somebody else's is of no use.
+    // Another peer's ticket is rejected.
     let stolen = networks[0].discovery().me().tickets()[0].clone();
     late.discovery().add_ticket(stolen).unwrap();
     until(async || {
@@ -143,7 +142,7 @@ async fn clients_carry_tickets_too() {
     give(&here, HOUR);
     within(client.when().online()).await;
     assert_eq!(within(client.execute(1)).await.unwrap(), 1);
-    // And lose what they can with them.
+    // A client loses access when its ticket is removed.
     here.discovery().remove_tickets("jwt");
     within(client.when().offline()).await;
     assert_eq!(within(groups[0].execute(1)).await.unwrap(), 2);
@@ -155,7 +154,7 @@ async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
     let fourth = node(&name, &networks).await;
-    // What asks for no ticket is open to all.
+    // A group that requires no ticket is open to all peers.
     let open = |network: &Network| {
         let builder = network.groups().builder::<Counter>("open");
         builder.founders(3).durable(Durability::Volatile).join()
@@ -177,7 +176,7 @@ async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
         })
         .await;
     }
-    // Nothing of what the others do arrives.
+    // The refused member receives no more entries.
     let seen = guest.version();
     for count in 2..5 {
         assert_eq!(within(groups[1].execute(1)).await.unwrap(), count);
@@ -185,7 +184,7 @@ async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
     let reached = guest.when().reaches(groups[1].version());
     assert!(tokio::time::timeout(WHILE, reached).await.is_err());
     assert_eq!(guest.version(), seen);
-    // The other group goes on, on new connections.
+    // The open group keeps working over new connections.
     assert_eq!(within(mine.execute(1)).await.unwrap(), before + 1);
     assert_eq!(within(opened[2].execute(1)).await.unwrap(), before + 2);
 
@@ -240,7 +239,7 @@ async fn a_topic_is_for_those_with_tickets() {
         })
         .await;
     };
-    // Each looks at the other's.
+    // Producer and consumer check each other's tickets.
     let lacks = "no valid ticket of class `jwt`: it carries none";
     refused(lacks).await;
     give(&producing, HOUR);
@@ -254,20 +253,20 @@ async fn a_topic_is_for_those_with_tickets() {
     within(producer.when().online()).await;
     within(producer.send(Price { cents: 1 })).await.unwrap();
     assert_eq!(next(&mut prices).await, 1);
-    // It ends, and another one begins.
+    // The consumer's ticket expires and is replaced.
     within(producer.when().offline()).await;
     refused("no valid ticket of class `jwt`: it ended at").await;
     give(&consuming, HOUR);
     within(producer.when().online()).await;
     within(producer.send(Price { cents: 2 })).await.unwrap();
     assert_eq!(next(&mut prices).await, 2);
-    // What the producer had is taken back.
+    // Removing the producer's ticket ends the subscription.
     producing.discovery().remove_tickets("jwt");
     within(producer.when().offline()).await;
     refused(lacks).await;
 }
 
-/// The back end that a program chose for the crate `jsonwebtoken`. It signs a message with the message in reverse.
+/// An application's own back end for `jsonwebtoken`. The signature is the reversed message.
 struct Reversed(jsonwebtoken::Algorithm);
 
 static REVERSED: CryptoProvider = CryptoProvider {

@@ -1,4 +1,4 @@
-//! Programs of different versions in one group: replaced one after the other, under load.
+//! Groups with mixed program versions, including rolling upgrades under load.
 
 use std::time::Instant;
 
@@ -6,7 +6,7 @@ use mosaik::groups::GroupError;
 use mosaik_tests::{Child, DEADLINE, loopback, unique, within};
 use tempfile::TempDir;
 
-/// A member that runs.
+/// A running member process.
 struct Member {
     child: Child,
     ticket: String,
@@ -14,13 +14,13 @@ struct Member {
 }
 
 impl Member {
-    /// Asks for something, and returns the line that answers it.
+    /// Sends a command and returns the reply line.
     fn ask(&mut self, command: &str) -> String {
         self.child.tell(command);
-        self.child.line().expect("a process that lives")
+        self.child.line().expect("a running process")
     }
 
-    /// Asks until the answer is as wanted.
+    /// Repeats `command` until `wanted` accepts the reply.
     fn ask_until(&mut self, command: &str, wanted: impl Fn(&str) -> bool) {
         let began = Instant::now();
         loop {
@@ -65,7 +65,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a further member.
+    /// Starts an additional member with an empty data directory.
     fn add(&mut self, program: &str) {
         self.dirs.push(tempfile::tempdir().unwrap());
         self.members.push(None);
@@ -97,12 +97,12 @@ impl Cluster {
         self.member(at).id.clone()
     }
 
-    /// Goes on depositing on a member.
+    /// Starts continuous deposits on a member.
     fn load(&mut self, at: usize) {
         self.member(at).child.tell("load");
     }
 
-    /// Ends that: no deposit has failed.
+    /// Stops the deposits and asserts that none failed.
     fn unload(&mut self, at: usize) {
         let line = self.member(at).ask("unload");
         let loaded = line.strip_prefix("loaded ").unwrap_or_else(|| {
@@ -111,7 +111,7 @@ impl Cluster {
         self.loaded += loaded.parse::<u64>().unwrap();
     }
 
-    /// Replaces the program of a member that deposits.
+    /// Restarts a member under load with `program`, and resumes the load.
     fn replace(&mut self, at: usize, program: &str) {
         self.unload(at);
         self.stop(at);
@@ -120,7 +120,7 @@ impl Cluster {
         self.load(at);
     }
 
-    /// Makes a member lead.
+    /// Transfers leadership to member `at`.
     fn lead(&mut self, at: usize) {
         let command = format!("lead {}", self.id(at));
         let began = Instant::now();
@@ -130,7 +130,7 @@ impl Cluster {
             if answers.iter().any(|answer| answer == "led Ok(())") {
                 return;
             }
-            assert!(began.elapsed() < DEADLINE, "{at} leads not: {answers:?}");
+            assert!(began.elapsed() < DEADLINE, "{at} does not lead: {answers:?}");
         }
     }
 
@@ -147,7 +147,7 @@ fn three_members_are_upgraded_one_after_the_other_under_load() {
         cluster.load(at);
     }
     cluster.replace(0, "bank_v2");
-    // What only the new version knows waits for the others, whichever version leads.
+    // A new command is unsupported until the other members are upgraded, whichever version leads.
     cluster.lead(1);
     let lacks = [1, 2].map(|at| cluster.unsupported(at));
     assert_eq!(cluster.member(0).ask("special"), lacks[0]);
@@ -166,7 +166,8 @@ fn three_members_are_upgraded_one_after_the_other_under_load() {
     cluster.member(0).ask_until("explain", |line| {
         !line.contains("`withdraw` is not known to")
     });
-    // A voter that is away counts by what it said last, also for a leader that has started since.
+    // An offline voter counts with its last announced commands, even if the leader has restarted
+    // since.
     cluster.unload(1);
     cluster.stop(1);
     cluster.replace(0, "bank_v2");
@@ -189,7 +190,7 @@ fn before_a_command_is_used_the_old_version_votes_and_is_waited_for() {
     let mut cluster = Cluster::founded("unused", "bank_v2");
     cluster.lead(0);
     let gap = |line: &str| line.contains("is not known to");
-    // The place of one that leaves is taken by one that knows as much, then by one that knows less.
+    // Replace a leaving voter with the same version, then another voter with the older version.
     for (leaves, comes, program) in [(2, 3, "bank_v2"), (1, 4, "bank_v1")] {
         cluster.add(program);
         cluster.member(comes).child.expect("online");
@@ -220,7 +221,7 @@ fn once_a_command_was_used_the_old_version_is_no_member() {
         .member(1)
         .ask_until("special", |line| line == "special 0");
     cluster.lead(0);
-    // One that comes anew.
+    // A newcomer with the old version is refused.
     cluster.add("bank_v1");
     let closed = cluster.member(3).child.expect("closed ");
     assert!(closed.contains("update this member"), "{closed}");
@@ -228,19 +229,19 @@ fn once_a_command_was_used_the_old_version_is_no_member() {
         let said = cluster.member(3).ask(command);
         assert!(said.contains("update this member"), "{said}");
     }
-    // The leader takes in one that knows the command, and not the other.
+    // The leader admits only the newcomer that knows the command.
     cluster.add("bank_v2");
     let [newcomer, taken] = [3, 4].map(|at| cluster.id(at));
     let members = |line: &str| line.contains(&taken);
     cluster.member(0).ask_until("members", members);
     let members = cluster.member(0).ask("members");
     assert!(!members.contains(&newcomer), "{members}");
-    // It is refused for nothing else: an update is all that it lacks.
+    // After an update, the refused newcomer is admitted.
     cluster.stop(3);
     cluster.start(3, "bank_v2");
     cluster.member(3).child.expect("online");
     assert_eq!(cluster.member(3).ask("balance load"), "balance Some(0)");
-    // One that votes, and goes back.
+    // A voter that is downgraded is refused too.
     cluster.stop(1);
     cluster.start(1, "bank_v1");
     let closed = cluster.member(1).child.expect("closed ");
@@ -268,7 +269,7 @@ fn a_command_that_changed_under_its_name_is_refused_in_words() {
 
 /// The bank as a client of a later version knows it.
 mod later {
-    /// A client holds no state, so this is its own business.
+    /// A client holds no replica, so this state may differ from the members' state.
     #[mosaik::group(name = "upgraded bank", founders = 3, voters = 3)]
     #[derive(Debug, Default)]
     pub(crate) struct Later {
@@ -301,7 +302,7 @@ mod later {
     }
 }
 
-/// Clients are replaced before or after the members, and whatever state they have is none of the group's business.
+/// Clients may be upgraded before or after the members. The group ignores a client's state type.
 #[test]
 fn a_client_of_a_later_version_is_told_who_has_to_be_updated() {
     let mut cluster = Cluster::founded("later client", "bank_v1");
@@ -335,7 +336,7 @@ fn a_client_of_a_later_version_is_told_who_has_to_be_updated() {
             lacking.push(why.command.clone());
         }
         assert_eq!(lacking, ["withdraw", "withdraw", "total"]);
-        // Nothing of the batch was applied, and the client goes on.
+        // No command of the batch was applied, and the client still works.
         assert_eq!(within(client.deposit("a".into(), 1)).await.unwrap(), 8);
         within(network.shutdown()).await;
     });

@@ -10,7 +10,7 @@ use crate::{
     terminal::{Mosaik, World},
 };
 
-/// A node that has founded a durable group alone, and counted.
+/// Starts a node that founds a durable group alone and counts to 1.
 async fn founded(world: &World, name: &str) -> (Network, Group<Counter>) {
     let dir = world.runtime.path().join(name);
     let network = loopback(&world.network).data_dir(dir).build();
@@ -43,7 +43,7 @@ async fn one_of_two_charters_ends_and_resumes_as_an_operator_says() {
         }
     };
     within(met).await;
-    // Neither stops the other.
+    // Both charters keep serving.
     for group in [&first, &second] {
         assert_eq!(within(group.execute(1)).await.unwrap(), 2);
     }

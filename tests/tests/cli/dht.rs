@@ -1,4 +1,4 @@
-//! The command and the DHT.
+//! Peer discovery through the DHT with the `mosaik` command.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::{
 fn published_peers_are_shown_to_those_who_know_the_secret() {
     let dht = Testnet::builder(10).build().expect("a DHT on loopback");
     let dht = dht.bootstrap.join(",");
-    // They share no folder, so only the DHT can make them meet.
+    // The processes share no rendezvous folder, so they can only meet through the DHT.
     let (world, elsewhere) = (World::new("dht"), World::new("dht elsewhere"));
     let network = ["--network", &*world.network, "--dht-bootstrap", &*dht];
     let secret = ["--shared-secret", "open sesame"];

@@ -1,4 +1,4 @@
-//! `mosaik group import`: states that go into groups.
+//! `mosaik group import`: loading an exported state into a group.
 
 use std::{fs, path::Path};
 
@@ -16,7 +16,8 @@ use crate::{
 
 type Members = [(Network, Group<Counter>); 3];
 
-/// Members of a group that counts, each on a node of its own, with disks of this name or none.
+/// Starts a counter group on three nodes. If `disks` is given, it prefixes the names of their data
+/// directories.
 async fn counting(world: &World, disks: Option<&str>) -> Members {
     let mut networks: Vec<Network> = Vec::new();
     for n in 0..3 {
@@ -33,7 +34,7 @@ async fn counting(world: &World, disks: Option<&str>) -> Members {
         (network, group)
     };
     let members: Vec<_> = networks.into_iter().map(join).collect();
-    members.try_into().expect("three of them")
+    members.try_into().expect("three members")
 }
 
 async fn stop(members: &Members) {
@@ -42,7 +43,7 @@ async fn stop(members: &Members) {
     }
 }
 
-/// Runs a command to its end: what it prints, its exit code, and what it says besides.
+/// Runs a command to completion. Returns stdout, the exit code and stderr.
 async fn run(mut command: Mosaik) -> (Vec<String>, i32, Vec<String>) {
     let ended = tokio::task::spawn_blocking(move || {
         (command.out.rest(), command.code(), command.err.rest())
@@ -50,7 +51,7 @@ async fn run(mut command: Mosaik) -> (Vec<String>, i32, Vec<String>) {
     within(ended).await.unwrap()
 }
 
-/// Runs `mosaik group` with these arguments behind its verb and the group.
+/// Runs `mosaik group <verb> counts <file> <args>`.
 async fn group(
     world: &World,
     to: &Network,
@@ -64,7 +65,7 @@ async fn group(
     run(world.start(&[&order, &node[..], args].concat())).await
 }
 
-/// An export of a group that has counted to 7, and is gone.
+/// Exports a group that has counted to 7, then stops the group.
 async fn exported(world: &World, file: &Path) {
     let members = counting(world, Some("old")).await;
     assert_eq!(within(members[1].1.execute(7)).await.unwrap(), 7);
@@ -79,7 +80,7 @@ async fn a_state_goes_into_a_group_that_is_founded_anew() {
     let world = World::new("import");
     let file = world.runtime.path().join("counts.export");
     exported(&world, &file).await;
-    // On the same network with other disks, and on another one without any.
+    // Import on the same network with new disks, then on another network without disks.
     for (world, disks) in [(&world, Some("new")), (&World::new("moved"), None)] {
         let members = counting(world, disks).await;
         let args = ["--key", "sesame", "--json"];
@@ -97,7 +98,7 @@ async fn a_state_goes_into_a_group_that_is_founded_anew() {
             assert_eq!(within(group.query(())).await.unwrap(), 7);
             assert!(u64::from(group.version()) >= version);
         }
-        // It is a state like any other: it takes commands, and survives as the group does.
+        // The imported state accepts commands, and survives a restart if the group is durable.
         assert_eq!(within(members[2].1.execute(1)).await.unwrap(), 8);
         if disks.is_some() {
             stop(&members).await;
@@ -154,7 +155,7 @@ async fn what_a_group_holds_is_only_replaced_where_that_is_said() {
     }
 }
 
-/// Another machine than the one that counts.
+/// A state machine that is incompatible with `Counter`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Other(String);
 
@@ -197,7 +198,7 @@ async fn a_state_of_something_else_is_refused() {
     let why = "exported from another state machine";
     assert!(notes.iter().any(|note| note.contains(why)), "{notes:#?}");
     assert_eq!(within(other.query(())).await.unwrap(), "");
-    // Of another group, whatever runs there.
+    // An export of another group is refused regardless of the state machine.
     let order = ["group", "import", "orders", file.to_str().unwrap()];
     let (_, code, notes) = run(world.start(&order)).await;
     assert_eq!(code, 1);

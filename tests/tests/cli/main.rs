@@ -23,7 +23,7 @@ fn every_line_arrives_once_and_in_order_by_way_of_a_beacon() {
     let world = World::new("three terminals");
     let (mut beacon, ticket) = world.beacon();
     let (mut sub, mut publish) = {
-        // Separate folders: only the ticket lets them meet.
+        // With separate rendezvous folders, the processes can only meet through the ticket.
         let elsewhere = |args: &[&str]| {
             let other = World {
                 network: world.network.clone(),
@@ -38,7 +38,7 @@ fn every_line_arrives_once_and_in_order_by_way_of_a_beacon() {
         (sub, publish)
     };
     publish.0.err.expect("waiting for a consumer of `logs`");
-    // The last line has no end.
+    // The last line has no trailing newline.
     let lines: Vec<_> = (0..LINES).map(|n| format!("{n:06} some line")).collect();
     publish.0.feed(lines.join("\n"));
     for expected in &lines {
@@ -52,7 +52,7 @@ fn every_line_arrives_once_and_in_order_by_way_of_a_beacon() {
     assert_eq!(beacon.code(), 0);
 }
 
-/// What the command never heard of.
+/// A type that is not compiled into the command.
 #[mosaik::stream(name = "test.orders")]
 #[derive(Debug, PartialEq)]
 struct Order {
@@ -88,7 +88,7 @@ async fn any_topic_is_printed_as_json_by_the_schema_of_its_producer() {
         notes: vec![None, Some("a \"quoted\"\nnote".into())],
     };
     let orders: Vec<_> = (0..).zip(sides).map(order).collect();
-    // Without `--json` it makes no difference for what is no string.
+    // Datums other than strings are printed as JSON even without `--json`.
     for json in [&["--json"][..], &[]] {
         let args = [&["sub", "test.orders", "--count", "3"], json].concat();
         let mut sub = world.start(&[&args, &["--bootstrap", &*ticket][..]].concat());
@@ -173,7 +173,7 @@ fn options_may_come_from_the_environment() {
     ];
     let mut beacon = Mosaik::start_with(&world, &[&["beacon"], &node[..]].concat(), &served);
     let ticket = beacon.out.line().expect("a ticket");
-    // In another folder, so that only the variables can make them meet.
+    // With another rendezvous folder, the processes can only meet through the variables.
     let peers = |network: &str, secret: &str, bootstrap: &str| {
         let variables = [
             ("MOSAIK_NETWORK", network),
@@ -195,8 +195,8 @@ fn options_may_come_from_the_environment() {
         0,
         "another network"
     );
-    assert_eq!(peers(network, secret, ""), 0, "nobody to start from");
-    // What is said on the command line counts more.
+    assert_eq!(peers(network, secret, ""), 0, "no bootstrap peer");
+    // Command-line options override environment variables.
     let args = [
         "peers",
         "--json",
@@ -318,7 +318,7 @@ fn a_beacon_serves_several_networks_and_keeps_its_id() {
         let mut beacon = world.start(&args);
         [beacon.out.line(), beacon.out.line()].map(|line| {
             let line = line.expect("a ticket");
-            let (network, ticket) = line.rsplit_once(' ').expect("a name before it");
+            let (network, ticket) = line.rsplit_once(' ').expect("a name before the ticket");
             let peer: PeerAddr = ticket.parse().unwrap();
             (network.to_owned(), peer.peer)
         })
@@ -351,7 +351,7 @@ fn a_consumer_that_dies_for_good_is_an_error_in_bounded_time() {
     let mut sub = world.start(&["sub", "logs"]);
     let mut publish = world.start(&["pub", "logs", "--timeout", "2s"]);
     let mut stdin = publish.stdin.take().unwrap();
-    // Lines without end, until nobody reads them any more.
+    // Write lines until the pipe closes.
     let feeding = thread::spawn(move || {
         let mut lines = 0_u64;
         while writeln!(stdin, "{lines}").is_ok() {
@@ -378,7 +378,7 @@ fn another_consumer_takes_over_where_one_left() {
     assert_eq!(first.out.line().unwrap(), "one");
     first.signal("-INT");
     assert_eq!(first.code(), 130);
-    // What everybody has got before they left is not lost.
+    // Lines that all consumers received before leaving do not count as lost.
     let mut second = world.start(&["sub", "logs", "--count", "1"]);
     writeln!(stdin, "two").unwrap();
     assert_eq!(second.out.line().unwrap(), "two");

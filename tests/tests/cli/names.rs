@@ -1,4 +1,4 @@
-//! Networks that strangers can join because they guess the name, and those that nobody guesses.
+//! Networks with guessable names, which strangers can join, and networks with random ids.
 
 use std::net::UdpSocket;
 
@@ -9,15 +9,16 @@ use crate::{
     value,
 };
 
-/// What every node here is told.
+/// Arguments passed to every node in these tests.
 const NODE: [&str; 3] = ["--offline", "--bind", "127.0.0.1:0"];
 
 #[test]
 fn new_network_is_joined_with_the_lines_that_its_beacon_prints() {
-    // They share no folder, so only the lines can make them meet.
+    // The processes share no rendezvous folder, so they can only meet through the printed
+    // variables.
     let (world, elsewhere) = (World::new("new"), World::new("new elsewhere"));
     let args = [&["beacon", "--new"], &NODE[..]].concat();
-    // A variable that an earlier `--new` left behind counts less than the option.
+    // `--new` overrides a variable left over from an earlier `--new`.
     let mut beacon = Mosaik::start_with(&world, &args, &[("MOSAIK_NETWORK", "earlier")]);
     let lines = [beacon.out.line(), beacon.out.line()].map(|line| line.expect("a variable"));
     let variables = lines.each_ref().map(|line| {
@@ -58,7 +59,7 @@ fn new_network_has_no_other_name() {
 #[test]
 fn public_network_is_warned_of_once() {
     let world = World::new("public");
-    // Stands for a DHT, and never answers.
+    // A stand-in DHT node that never replies.
     let dht = UdpSocket::bind("127.0.0.1:0").expect("a socket on loopback");
     let dht = dht.local_addr().expect("its address").to_string();
     let warnings = |args: &[&str]| {
@@ -75,7 +76,7 @@ fn public_network_is_warned_of_once() {
     let dht = ["--dht-bootstrap", &*dht];
     let random = NetworkId::random().to_string();
     assert_eq!(warnings(&[named, dht].concat()), 1);
-    assert_eq!(warnings(&named), 0, "nobody else finds it");
+    assert_eq!(warnings(&named), 0, "not public without the DHT");
     assert_eq!(warnings(&[["--network", &*random], dht].concat()), 0);
     let secret = ["--shared-secret", "open sesame"];
     assert_eq!(warnings(&[named, dht, secret].concat()), 0);

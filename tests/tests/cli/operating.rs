@@ -1,4 +1,4 @@
-//! `mosaik groups` and `mosaik group`: looking after groups.
+//! `mosaik groups` and `mosaik group`: group administration.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -14,8 +14,8 @@ use crate::{
     value,
 };
 
-/// Members of a durable group that counts, each on a node of its own; the last only observes. Without a quorum they
-/// wait for an operator.
+/// Starts a durable counter group on four nodes, the last as an observer. If the quorum is lost,
+/// the group waits for an operator.
 pub(crate) async fn counting(world: &World, key: &str) -> [(Network, Group<Counter>); 4] {
     let durable = async |name: &str, peers: &[&Network]| {
         let peers = peers.iter().map(|peer| peer.local().addr());
@@ -39,7 +39,7 @@ pub(crate) async fn counting(world: &World, key: &str) -> [(Network, Group<Count
     })
 }
 
-/// Waits until a node sees what it should of the group that counts.
+/// Polls the node's report of the counter group until `seen` accepts the report.
 async fn reported(network: &Network, seen: impl Fn(&GroupReport) -> bool) -> GroupReport {
     within(async {
         loop {
@@ -52,7 +52,7 @@ async fn reported(network: &Network, seen: impl Fn(&GroupReport) -> bool) -> Gro
     .await
 }
 
-/// Runs a command to its end: what it prints, its exit code, and what it says besides.
+/// Runs a command to completion. Returns stdout, the exit code and stderr.
 pub(crate) async fn run(mut command: Mosaik) -> (Vec<String>, i32, Vec<String>) {
     let ended = tokio::task::spawn_blocking(move || {
         (command.out.rest(), command.code(), command.err.rest())
@@ -71,7 +71,7 @@ async fn groups_are_listed_with_what_their_members_say() {
         .map(|(network, _)| network.local().id())
         .collect();
     let ticket = first.local().ticket().to_string();
-    // A node that takes no part sees the same as one that does.
+    // A node outside the group gets the same report as a member.
     let outside = node(&world.network, &[first]).await;
     for network in [first, &outside] {
         let report = reported(network, |report| {
@@ -126,7 +126,7 @@ async fn groups_are_listed_with_what_their_members_say() {
     ] {
         assert!(text.iter().any(|l| l == line), "{line}: {text:#?}");
     }
-    // Two of three voters are gone: what is left says what it lacks.
+    // With two of three voters gone, the survivors report the missing quorum.
     for (network, _) in &members[1..3] {
         within(network.shutdown()).await;
     }
@@ -206,7 +206,6 @@ async fn a_group_without_a_quorum_is_founded_anew_where_an_operator_says() {
     assert_eq!(within(group.execute(1)).await.unwrap(), 8);
 }
 
-/// Reads what the command wrote.
 #[track_caller]
 fn read(file: &Path) -> Export {
     let file = fs::File::open(file).expect("a file that was written");
@@ -286,7 +285,7 @@ async fn a_state_is_exported_to_a_file() {
     );
 }
 
-/// Texts, one a command.
+/// A list of strings. Each command appends one string.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Texts(Vec<String>);
 
@@ -314,7 +313,7 @@ impl StateMachine for Texts {
     }
 }
 
-/// Exports the texts as a node has them.
+/// Exports and decodes the state of the member `at`.
 async fn texts(network: &Network, at: PeerId) -> Texts {
     let exporting = network.groups().export("texts", Some(at), None);
     let mut exporting = within(exporting).await.unwrap();
@@ -334,7 +333,7 @@ async fn states_of_many_chunks_and_superseded_ones_are_exported() {
         node(&world.network, &[]).await,
         node(&world.network, &[]).await,
     ];
-    // Neither knows of the other, so that each founds a group of its own.
+    // The nodes do not know each other, so each node founds its own group.
     let mut held = Vec::new();
     for (network, letter) in [(&one, "1"), (&two, "2")] {
         let group = network.groups().join::<Texts>("texts");
@@ -343,7 +342,7 @@ async fn states_of_many_chunks_and_superseded_ones_are_exported() {
             within(group.execute(text.clone())).await.unwrap();
         }
         let id = network.local().id();
-        // A node asks itself as well.
+        // A node can export from itself.
         assert_eq!(texts(network, id).await, Texts(written.clone()));
         held.push((id, group, Texts(written)));
     }

@@ -1,4 +1,4 @@
-//! Processes of the command, each as if in a terminal of its own.
+//! Runs the `mosaik` command as child processes with piped input and output.
 
 use std::{
     io::{BufRead as _, BufReader, Read, Write as _},
@@ -11,10 +11,9 @@ use std::{
 use mosaik_tests::{DEADLINE, unique};
 use tempfile::TempDir;
 
-/// The path of the command.
 const PROGRAM: &str = env!("CARGO_BIN_EXE_command");
 
-/// A place of its own for the processes of a test: they find nobody else.
+/// A private network name and rendezvous folder, which isolate the processes of one test.
 pub(crate) struct World {
     pub(crate) runtime: TempDir,
     pub(crate) network: String,
@@ -28,7 +27,7 @@ impl World {
         }
     }
 
-    /// Starts `mosaik` with `args`, and what every node of a test is told.
+    /// Starts `mosaik` with `args`, as an offline loopback node of this test's network.
     pub(crate) fn start(&self, args: &[&str]) -> Mosaik {
         let network = ["--network", &self.network];
         let node = ["--offline", "--bind", "127.0.0.1:0"];
@@ -56,7 +55,7 @@ impl Mosaik {
         Self::start_with(world, args, &[])
     }
 
-    /// Starts it with these environment variables and no others of its own.
+    /// Starts `mosaik` with `variables` in place of its inherited environment options.
     pub(crate) fn start_with(world: &World, args: &[&str], variables: &[(&str, &str)]) -> Self {
         let mut command = Command::new(PROGRAM);
         for variable in [
@@ -90,15 +89,15 @@ impl Mosaik {
         }
     }
 
-    /// Gives it `input` and no more.
+    /// Writes `input` to stdin, then closes stdin.
     pub(crate) fn feed(&mut self, input: impl Into<Vec<u8>>) {
         let mut stdin = self.stdin.take().expect("an input that is open");
         let input = input.into();
-        // It may end before it has read everything.
+        // The process may exit before reading all input.
         thread::spawn(move || drop(stdin.write_all(&input)));
     }
 
-    /// Waits for its end: the exit code.
+    /// Waits for the process to exit and returns the exit code.
     #[track_caller]
     pub(crate) fn code(&mut self) -> i32 {
         let began = Instant::now();
@@ -107,13 +106,12 @@ impl Mosaik {
                 return status.code().expect("an exit code, not a signal");
             }
             if began.elapsed() > DEADLINE {
-                panic!("runs on after {DEADLINE:?}; it said {:#?}", self.err.seen);
+                panic!("still running after {DEADLINE:?}; stderr: {:#?}", self.err.seen);
             }
             thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// Sends it a signal.
     pub(crate) fn signal(&self, name: &str) {
         let id = self.process.id().to_string();
         let sent = Command::new("kill").args([name, &id]).status();
@@ -128,14 +126,14 @@ impl Mosaik {
 
 impl Drop for Mosaik {
     fn drop(&mut self) {
-        // It may have ended by itself; either way it is gone afterwards.
+        // The process may have exited already.
         if self.process.kill().is_ok() {
             drop(self.process.wait());
         }
     }
 }
 
-/// What a process prints.
+/// The lines of a process's stdout or stderr.
 pub(crate) struct Lines {
     pub(crate) lines: mpsc::Receiver<String>,
     seen: Vec<String>,
@@ -143,7 +141,8 @@ pub(crate) struct Lines {
 
 impl Lines {
     fn of(pipe: impl Read + Send + 'static) -> Self {
-        // Bounded, so that a test that stops reading closes the pipe once it drops this.
+        // The channel is bounded, so a test can stop reading and close the pipe by dropping the
+        // receiver.
         let (sender, lines) = mpsc::sync_channel(256);
         thread::spawn(move || {
             for line in BufReader::new(pipe).lines().map_while(Result::ok) {
@@ -171,7 +170,7 @@ impl Lines {
         }
     }
 
-    /// The next line that holds `text`.
+    /// Skips to the next line that contains `text`.
     #[track_caller]
     pub(crate) fn expect(&mut self, text: &str) -> String {
         while let Some(line) = self.line() {
@@ -182,7 +181,7 @@ impl Lines {
         panic!("no `{text}` in {:#?}", self.seen);
     }
 
-    /// All that is left.
+    /// Reads all remaining lines.
     pub(crate) fn rest(&mut self) -> Vec<String> {
         std::iter::from_fn(|| self.line()).collect()
     }

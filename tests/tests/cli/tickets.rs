@@ -1,4 +1,4 @@
-//! Operators of groups that ask for tickets.
+//! Admin requests to groups that require tickets.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `mosaik group wait`: until the members of a group have caught up.
+//! `mosaik group wait`: waiting until the members of a group have caught up.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ async fn members_are_waited_for_until_they_have_caught_up() {
         let order = ["group", "wait", "counts", "--bootstrap", &ticket];
         run(world.start(&[&order, args].concat()))
     };
-    // One that comes now is one of them.
+    // A member that joins now is waited for as well.
     let late = node(&world.network, &[first]).await;
     let joined = late
         .groups()
@@ -39,7 +39,7 @@ async fn members_are_waited_for_until_they_have_caught_up() {
         assert!(u64::from(member.version()) >= version);
     }
     assert_eq!(within(joined.query(())).await.unwrap(), 50);
-    // A voter that is gone is missed, and named.
+    // A missing voter fails the wait and is named in the error.
     let (gone, _) = &members[2];
     let id = gone.local().id().short();
     gone.shutdown().await;

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 type OrderId = u64;
 type Cents = u64;
 
-/// What is wanted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Order {
     cents: Cents,
@@ -21,13 +20,12 @@ impl Order {
     }
 }
 
-/// What was had.
+/// A filled order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Trade {
     cents: Cents,
 }
 
-/// An exchange.
 #[mosaik::replicated(name = "exchange", founders = 3)]
 struct Exchange {
     /// All orders that are open.
@@ -39,7 +37,7 @@ struct Exchange {
     pub genesis: Once<String>,
 }
 
-/// The program of the documentation.
+/// The example program from the documentation.
 async fn documented(x: ExchangeWriter, r: ExchangeReader) -> Result<()> {
     let (id, order, new) = (7, Order { cents: 10 }, Order { cents: 11 });
     x.when().online().await;
@@ -64,7 +62,7 @@ async fn documented(x: ExchangeWriter, r: ExchangeReader) -> Result<()> {
     r.when().reaches(x.version()).await;
     assert_eq!(r.trades.get(0), Some(order.fill()));
     let mut changes = r.orders.changes();
-    let (version, change) = changes.next().await.expect("a beginning");
+    let (version, change) = changes.next().await.expect("an initial reset");
     let MapChange::Reset(view) = change else {
         panic!("{change:?}");
     };
@@ -81,7 +79,7 @@ async fn the_documented_exchange_works() -> Result<()> {
     let r = Exchange::reader(&reading);
     within(documented(x.clone(), r.clone())).await?;
 
-    // Every collection, from every node, in one log.
+    // Writes to all collections, from all nodes, share one log.
     within(two.bids.insert(5, 1, Order { cents: 5 })).await?;
     within(three.halted.set(true)).await?;
     within(two.venues.insert("here".into())).await?;
@@ -95,7 +93,7 @@ async fn the_documented_exchange_works() -> Result<()> {
     );
     assert_eq!(within(r.genesis.wait()).await?, "block 0");
 
-    // All of one moment.
+    // A view is a consistent snapshot of all collections.
     let view = r.view();
     within(x.transaction(|x| {
         x.bids.pop_max()?;

@@ -1,4 +1,4 @@
-//! The collections, each for itself.
+//! Each collection type as a standalone store.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -38,7 +38,7 @@ async fn a_map_is_the_same_everywhere_and_answers_as_std_does() {
     let [one, two, three] = maps(&networks, "prices").await;
     let key = |name: &str| name.to_owned();
     assert_eq!(within(one.insert(key("a"), 1)).await.unwrap(), None);
-    // What was written here is read here at once.
+    // A node reads its own writes immediately.
     assert_eq!(one.get(&key("a")), Some(1));
     assert_eq!(within(two.insert(key("a"), 2)).await.unwrap(), Some(1));
     assert_eq!(within(three.remove(key("b"))).await.unwrap(), None);
@@ -47,7 +47,7 @@ async fn a_map_is_the_same_everywhere_and_answers_as_std_does() {
     within(one.refresh()).await.unwrap();
     assert_eq!(one.len(), 6);
 
-    // A view stays as it is, and a range is one of keys.
+    // Views are immutable, and ranges select by key.
     let before = one.view();
     let removed = two.remove_range(key("k1")..=key("k3"));
     assert_eq!(within(removed).await.unwrap(), 3);
@@ -57,7 +57,7 @@ async fn a_map_is_the_same_everywhere_and_answers_as_std_does() {
     keys.sort();
     assert_eq!(keys, ["a", "k0", "k4"]);
 
-    // By value, whoever wrote it, and wherever it was read.
+    // `compare_exchange` compares values, regardless of which node wrote or read them.
     let exchanged = three.compare_exchange(key("a"), Some(2), Some(3));
     assert_eq!(within(exchanged).await.unwrap(), Ok(Some(2)));
     let exchanged = one.compare_exchange(key("a"), Some(2), Some(4));
@@ -113,7 +113,7 @@ async fn a_sorted_map_has_ranges() {
     assert_eq!(keys, [20, 10]);
     assert_eq!(within(map.retain_range(20..30)).await.unwrap(), 2);
     assert_eq!(map.last(), Some((20, "20".into())));
-    assert_eq!(range(&view, 11), [20, 30], "as it was");
+    assert_eq!(range(&view, 11), [20, 30], "the view must not change");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,7 +239,8 @@ async fn what_is_popped_is_popped_once_and_in_its_turn() {
     assert_eq!(within(one.extend(bids)).await.unwrap(), 3);
     within(two.refresh()).await.unwrap();
     assert_eq!(two.peek_max(), Some((101, "b".into(), 5)));
-    // Another size keeps the place, another price does not, and it does not come back with the price.
+    // A size change keeps the queue position. A price change loses the position, even if the old
+    // price is restored.
     assert_eq!(
         within(two.update_value("b".into(), 6)).await.unwrap(),
         Some(5)
@@ -304,7 +305,7 @@ async fn readers_follow_and_handles_are_one_store() {
     within(reader.when().online()).await;
     within(reader.refresh()).await.unwrap();
     assert_eq!(reader.len(), 100);
-    // The version that a writer has reached, a reader reaches.
+    // A reader catches up with the writer's version.
     within(one.insert("x".into(), 1)).await.unwrap();
     within(reader.when().reaches(one.version())).await;
     assert_eq!(reader.get(&"x".into()), Some(1));
@@ -322,7 +323,7 @@ async fn readers_follow_and_handles_are_one_store() {
         within(reader.refresh()).await,
         Err(GroupError::Closed)
     ));
-    assert_eq!(reader.len(), 102, "what was read can still be read");
+    assert_eq!(reader.len(), 102, "local data stays readable");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,7 +342,7 @@ async fn stores_of_one_name_and_other_types_refuse_each_other() {
         }
     };
     within(refused).await;
-    // In one process it is told at once.
+    // Within one process, the refusal is immediate.
     let vec = List::<u64>::writer(&first, "store");
     let refused = within(vec.push_back(1)).await;
     assert!(
@@ -417,7 +418,8 @@ async fn who_follows_a_feed_has_the_same() {
     let there = view.ascending().map(|(key, price)| (key.clone(), *price));
     assert!(copy.into_iter().eq(there));
 
-    // From a version on, here where it was read, and there where no feed was open.
+    // Resuming from a version replays changes on a node with an open feed, and resets on a node
+    // without one.
     within(one.insert(key(9), 9)).await.unwrap();
     let mut again = two.changes_since(last);
     let (version, change) = within(again.next()).await.unwrap();
@@ -516,7 +518,7 @@ async fn values_that_are_encoded_in_many_ways_are_the_same_everywhere() {
         within(map.when().online()).await;
     }
     let bag = |n: u64| (0..20).map(|i| (i, n)).collect::<Bags>();
-    // Members compare what they have done every 1024 entries: each of these answers the bag before.
+    // Members compare their results every 1024 entries, and each insert returns the previous bag.
     for n in 0..1100 {
         let old = within(maps[0].insert(1, bag(n))).await.unwrap();
         assert_eq!(old, n.checked_sub(1).map(bag));
@@ -544,7 +546,7 @@ async fn what_could_not_be_taken_out_is_not_put_in() {
     };
     is_too_large(within(list.push_back(vec![1; 5 * MIB])).await);
     is_too_large(within(list.extend([vec![1; 5 * MIB], vec![2]])).await);
-    // Many that are not too large may be more together.
+    // The limit applies to each value, not to their total size.
     let most = vec![7; 4 * MIB - 4096];
     within(list.extend([most.clone(), most.clone(), most.clone()]))
         .await
@@ -571,8 +573,8 @@ async fn a_node_that_follows_a_store_says_that_it_cannot_vote() {
         matches!(refused, Err(GroupError::Refused(Refusal::Declared))),
         "{refused:?}"
     );
-    assert_eq!(reader.get(&1), Some(1), "the reader goes on");
-    // The other way round they are one member.
+    assert_eq!(reader.get(&1), Some(1), "the reader still works");
+    // A reader opened after a writer shares the writer's member.
     let shared = Map::<u64, u64>::reader(&first, "store");
     assert_eq!(shared.get(&1), Some(1));
     let waiting = Once::<u64>::reader(&second, "store");
@@ -602,7 +604,7 @@ async fn what_is_on_disk_shows_in_the_version_that_it_belongs_to() {
     let map = Map::<u64, u64>::writer(&network, "map");
     within(map.when().reaches(version)).await;
     assert_eq!(map.get(&0), Some(0));
-    // Futures can be sent to tasks of their own.
+    // The futures can be spawned as tasks.
     let inserting = tokio::spawn(map.insert(1, 2));
     assert_eq!(within(inserting).await.unwrap().unwrap(), Some(1));
     let updating = tokio::spawn(map.update(1, |value| value.map(|value| value + 1)));

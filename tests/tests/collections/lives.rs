@@ -1,4 +1,4 @@
-//! What has a time to live, and counters.
+//! Entries with a time to live (TTL), and counters.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,9 +11,9 @@ use mosaik_tests::{loopback, node, unique, within};
 
 use crate::three;
 
-/// A time to live that the tests wait for.
+/// A TTL that expires during a test.
 const SHORT: Duration = Duration::from_secs(4);
-/// One that they do not.
+/// A TTL that outlasts every test.
 const LONG: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,12 +37,12 @@ async fn what_has_lived_for_its_time_is_gone_on_every_node_though_nobody_writes(
     let end = one.expires_at(&key("a")).unwrap();
     within(two.insert_for(key("b"), 2, LONG)).await.unwrap();
     within(two.insert(key("c"), 3)).await.unwrap();
-    // What is put once more lives for ever.
+    // A plain insert clears the key's TTL.
     within(one.insert_for(key("d"), 4, LONG)).await.unwrap();
     let old = within(two.insert(key("d"), 5)).await.unwrap();
     assert_eq!(old, Some(4));
     within(three.refresh()).await.unwrap();
-    // The group counts whole milliseconds.
+    // Group time has millisecond resolution.
     assert!(end + Duration::from_millis(1) >= began + SHORT, "{end:?}");
     assert_eq!(three.expires_at(&key("c")), None);
     assert_eq!(three.expires_at(&key("d")), None);
@@ -54,7 +54,7 @@ async fn what_has_lived_for_its_time_is_gone_on_every_node_though_nobody_writes(
         }
     };
     assert_eq!(within(gone).await, (key("a"), 1));
-    assert!(SystemTime::now() >= end, "before its time");
+    assert!(SystemTime::now() >= end, "expired early");
     within(one.refresh()).await.unwrap();
     assert_eq!(one.get(&key("a")), None);
     assert_eq!((one.len(), one.get(&key("d"))), (3, Some(5)));

@@ -1,5 +1,5 @@
-//! Several collections of one store: readers that join while others write, snapshots, commands that panic, and a quorum
-//! that is lost.
+//! Stores with several collections under stress: readers joining during writes, snapshots,
+//! panicking commands and quorum loss.
 
 use std::{cmp::Ordering, time::Duration};
 
@@ -17,18 +17,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::three;
 
-/// Bytes of what makes the log long.
+/// The size in bytes of a filler value that grows the log.
 const BALLAST: usize = 512 * 1024;
-/// How often that is written before readers join: more than a log is long before a snapshot takes the place of its
-/// beginning.
+/// The number of filler writes before readers join: enough for a snapshot to replace the start of
+/// the log.
 const BALLASTS: u64 = 150;
 
-/// What writers have done, in several ways.
+/// The writers' actions, recorded redundantly so that views can be checked for consistency.
 #[mosaik::replicated(founders = 3)]
 struct Deeds {
-    /// How much each has done.
+    /// The number of actions per writer.
     counts: Map<u64, u64>,
-    /// What was done, in that order: by whom, and the how-manyeth that was.
+    /// All actions in commit order, as (writer, sequence number).
     done: List<(u64, u64)>,
     all: Counter,
     ballast: Map<u64, Bytes>,
@@ -45,7 +45,7 @@ impl DeedsTransaction {
 }
 
 impl DeedsView {
-    /// Everything in it is of one moment: returns how much was done.
+    /// Asserts that the collections agree, and returns the number of actions.
     fn check(&self) -> usize {
         let mut counts = std::collections::BTreeMap::new();
         for (writer, n) in self.done.iter() {
@@ -59,12 +59,12 @@ impl DeedsView {
     }
 }
 
-/// Writes until it is dropped.
+/// Writes until the future is dropped.
 async fn act(deeds: DeedsWriter, writer: u64) {
     loop {
         match deeds.transaction(|deeds| deeds.act(writer)).await {
             Ok(done) => assert!(done.is_some()),
-            // Whatever became of it, all that was done counts.
+            // Either outcome leaves the store consistent.
             Err(GroupError::Timeout(pending)) => drop(pending.outcome::<bool>().await),
             Err(GroupError::Unavailable(_) | GroupError::Contended | GroupError::Busy) => {}
             Err(error) => panic!("{error}"),
@@ -85,7 +85,7 @@ async fn join(name: &str, first: &Network, behind: mosaik::Version) -> usize {
     while reader.view().done.len() < before + 50 {
         within(changes.next()).await.unwrap();
     }
-    assert_eq!(held.check(), before, "a view stays as it is");
+    assert_eq!(held.check(), before, "the view must not change");
     within(reader.refresh()).await.unwrap();
     let seen = reader.view().check();
     within(network.shutdown()).await;
@@ -112,7 +112,7 @@ async fn readers_join_while_others_write_and_snapshots_are_taken() {
             .map(|(n, writer)| act(writer.clone(), n).boxed()),
     );
     let readers = async {
-        // Snapshots are taken meanwhile, of what is written to.
+        // These writes trigger snapshots while the other writers are active.
         for n in 0..BALLASTS {
             let ballast = Bytes::from(vec![n as u8; BALLAST]);
             within(writers[0].ballast.insert(n % 8, ballast))
@@ -120,7 +120,7 @@ async fn readers_join_while_others_write_and_snapshots_are_taken() {
                 .unwrap();
         }
         let behind = writers[0].view().version();
-        // The first entries are there no longer: they begin with a snapshot.
+        // The first entries are compacted, so the readers start from a snapshot.
         let joining = (0..4).map(|_| join(&name, &networks[0], behind));
         join_all(joining).await
     };
@@ -134,7 +134,7 @@ async fn readers_join_while_others_write_and_snapshots_are_taken() {
     assert_eq!(writers[1].ballast.len(), 8);
 }
 
-/// A key that cannot be compared with 13.
+/// A key whose comparison panics if either side is 13.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Touchy(u8);
 
@@ -151,7 +151,7 @@ impl PartialOrd for Touchy {
     }
 }
 
-/// Collections of which one may panic.
+/// A store in which writes to `touchy` can panic.
 #[mosaik::replicated(founders = 3)]
 struct Fragile {
     before: Map<u64, u64>,
@@ -191,7 +191,7 @@ async fn a_write_that_panics_leaves_all_collections_as_they_were() {
         within(store.refresh()).await.unwrap();
         assert_eq!(content(&store.view()), (1, vec![(1, 1)], 1));
     }
-    // What was read before is as good as it was, and all goes on.
+    // Earlier views stay valid, and the store keeps working.
     let moved = two.transaction(|store| {
         let value = store.touchy.remove(&Touchy(1))?;
         store.before.insert(2, value);
@@ -225,7 +225,7 @@ async fn a_store_that_was_recovered_goes_on_with_all_that_was_there() {
     within(third.shutdown()).await;
     drop((two, three));
     within(one.when().offline()).await;
-    // Neither of the two comes back.
+    // The two stopped members never return.
     let recovered = tokio::time::timeout(Duration::from_secs(40), one.recover()).await;
     recovered.unwrap().unwrap();
     within(one.when().online()).await;

@@ -8,10 +8,10 @@ use mosaik_tests::{node, unique, within};
 
 use crate::three;
 
-/// A lease that no test waits for.
+/// A lease that outlasts every test.
 const LEASE: Duration = Duration::from_secs(3600);
 
-/// What is done in turn.
+/// A lock and the data that it guards.
 #[mosaik::replicated(founders = 3)]
 struct Turns {
     lock: Lock,
@@ -38,7 +38,7 @@ async fn nodes_hold_a_lock_in_turn() {
                     turns.lock.is_held_by(token).then_some(())
                 });
                 assert_eq!(done.await.unwrap(), Some(()));
-                // Nobody else has written here meanwhile.
+                // No other node has written while the lock was held.
                 assert_eq!(turns.owner.get(), Some(token));
                 assert!(guard.is_held() && guard.lost().now_or_never().is_none());
                 assert!(guard.release().await.unwrap());
@@ -81,7 +81,7 @@ async fn a_lock_is_free_when_its_guard_is_dropped_or_who_waits_gives_up() {
         (refused.peer, refused.token),
         (networks[0].local().id(), guard.token())
     );
-    // Who gives up gets nothing.
+    // A cancelled waiter does not get the lock.
     let mut waiting = two.acquire(LEASE);
     let waits = tokio::time::timeout(Duration::from_millis(100), &mut waiting);
     assert!(waits.await.is_err());
@@ -98,18 +98,18 @@ async fn a_lock_is_free_when_its_guard_is_dropped_or_who_waits_gives_up() {
         guard.token()
     );
     assert!(within(guard.release()).await.unwrap());
-    // Nobody waits for what this acquires.
+    // Dropping an `acquire` future that has already won the lock releases the lock.
     let mut taking = one.acquire(LEASE);
     assert!((&mut taking).now_or_never().is_none());
     assert!(acquired(&two, networks[0].local().id()).await > first);
     drop(taking);
     let guard = within(two.acquire(LEASE)).await.unwrap();
-    // To wait for it is not needed to give it up.
+    // `release` takes effect without being awaited.
     let lost = guard.lost();
     drop(guard.release());
-    assert!(lost.now_or_never().is_some(), "it is lost at once");
+    assert!(lost.now_or_never().is_some(), "the lock is lost at once");
     let guard = within(one.acquire(LEASE)).await.unwrap();
-    // An operator takes it from who is gone.
+    // An operator can revoke the lock of a holder that is gone.
     assert!(!within(two.revoke(first)).await.unwrap());
     assert!(within(two.revoke(guard.token())).await.unwrap());
     within(guard.lost()).await;
@@ -143,7 +143,7 @@ async fn a_lease_is_renewed_while_it_is_held_and_ends_with_its_node() {
     }
     assert!(guard.is_held());
     let (token, lost) = (guard.token(), guard.lost());
-    // The node is gone, and gives up nothing.
+    // The node stops without releasing the lock.
     within(first.shutdown()).await;
     within(lost).await;
     assert!(!guard.is_held());

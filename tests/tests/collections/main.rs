@@ -1,4 +1,4 @@
-//! Collections on several nodes of loopback.
+//! Collections replicated across nodes on loopback.
 
 mod exchange;
 mod handles;
@@ -11,7 +11,7 @@ mod values;
 use mosaik::Network;
 use mosaik_tests::node;
 
-/// Three nodes, of which the later know the first.
+/// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {
     let first = node(name, &[]).await;
     let second = node(name, &[&first]).await;

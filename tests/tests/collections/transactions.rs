@@ -1,4 +1,4 @@
-//! Transactions, of several nodes at once.
+//! Concurrent transactions from several nodes.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use mosaik_tests::{DEADLINE, unique, within};
 
 use crate::three;
 
-/// Accounts, and what was moved between them.
+/// Accounts and their transfer history.
 #[mosaik::replicated(founders = 3)]
 struct Bank {
     accounts: Map<u8, u64>,
@@ -26,7 +26,7 @@ struct Bank {
 const ACCOUNTS: u8 = 4;
 const EACH: u64 = 100;
 
-/// Moves as much as there is, up to `cents`, unless one of the accounts is closed.
+/// Moves up to `cents`, limited by the balance. Aborts if either account is closed.
 async fn transfer(
     bank: &BankWriter,
     from: u8,
@@ -62,7 +62,7 @@ async fn money_is_moved_by_all_nodes_at_once_and_never_made() {
             transfer(bank, from, to, u64::from(n) * 3)
         })
     });
-    // A view is of one moment, so the sum is always the same there.
+    // A view is a consistent snapshot, so the sum never changes.
     let watched = async {
         for _ in 0..50 {
             let view = banks[1].view();
@@ -75,16 +75,16 @@ async fn money_is_moved_by_all_nodes_at_once_and_never_made() {
     };
     let moving = async { try_join_all(transfers).await.unwrap() };
     let (moved, ()) = within(async { tokio::join!(moving, watched) }).await;
-    assert!(moved.iter().all(Option::is_some), "nobody is closed");
+    assert!(moved.iter().all(Option::is_some), "no account is closed");
 
-    // What was moved, one after the other, leads to what is there.
+    // Replaying the transfers in order yields the final balances.
     within(banks[2].refresh()).await.unwrap();
     let view = banks[2].view();
     assert_eq!(view.moved.len(), moved.len());
     let mut replayed: BTreeMap<u8, u64> = (0..ACCOUNTS).map(|account| (account, EACH)).collect();
     for (from, to, cents) in view.moved.iter() {
         let there = replayed.get_mut(from).unwrap();
-        *there = there.checked_sub(*cents).expect("no more than there was");
+        *there = there.checked_sub(*cents).expect("no overdraft");
         *replayed.get_mut(to).unwrap() += cents;
     }
     let there: BTreeMap<u8, u64> = view
@@ -94,7 +94,7 @@ async fn money_is_moved_by_all_nodes_at_once_and_never_made() {
         .collect();
     assert_eq!(there, replayed);
 
-    // An account that is closed on another node is closed here.
+    // A transaction sees that another node has closed an account.
     within(banks[0].closed.insert(1)).await.unwrap();
     assert_eq!(within(transfer(&banks[2], 1, 2, 1)).await.unwrap(), None);
     within(banks[0].closed.remove(1)).await.unwrap();
@@ -106,7 +106,7 @@ async fn counters(name: &str) -> ([mosaik::Network; 3], [MapWriter<u8, u64>; 3])
     counters_within(name, [DEADLINE; 3]).await
 }
 
-/// The same, whose commands may take so long on each node.
+/// Like `counters`, with a command timeout for each node.
 async fn counters_within(
     name: &str,
     limits: [Duration; 3],
@@ -150,11 +150,11 @@ async fn what_was_read_and_changed_meanwhile_is_tried_again() {
     counts.sort_unstable();
     assert!(
         counts.into_iter().eq(1..=60),
-        "each has seen what the one before it left"
+        "each increment must see the previous one"
     );
-    assert!(calls.load(Ordering::Relaxed) > 60, "some have met");
+    assert!(calls.load(Ordering::Relaxed) > 60, "expected conflicts");
 
-    // Writes that read nothing meet nobody.
+    // Transactions without reads never conflict.
     calls.store(0, Ordering::Relaxed);
     let blind = maps.iter().flat_map(|map| {
         let calls = &calls;
@@ -179,7 +179,7 @@ async fn a_transaction_that_is_always_late_says_so() {
     let runtime = tokio::runtime::Handle::current();
     let late = maps[0].transaction(|map| {
         let count = map.get(&1).unwrap_or(0);
-        // Somebody else writes between the read and the end, each time.
+        // On every attempt, another node writes between the read and the commit.
         let other = writing.insert(1, count + 100);
         tokio::task::block_in_place(|| runtime.block_on(other)).unwrap();
         map.insert(1, 0);
@@ -200,7 +200,7 @@ async fn nothing_is_decided_by_what_is_out_of_date() {
     let (_networks, maps) = counters("stale").await;
     for n in 0..50 {
         within(maps[0].insert(n, 7)).await.unwrap();
-        // This node may not have it yet; it was acknowledged, so it counts.
+        // The write was acknowledged, so the transaction must see it even if this replica lags.
         let read = maps[1].transaction(|map| map.get(&n));
         assert_eq!(within(read).await.unwrap(), Some(7), "a read");
         let absent = maps[2].transaction(|map| (!map.contains_key(&n)).then_some(()));
@@ -261,7 +261,7 @@ async fn what_timed_out_is_answered_later_as_it_would_have_been() {
                 assert_eq!(old.unwrap(), None);
                 inserts += 1;
             }
-            // Of a leader that is busy elsewhere nothing is heard for a moment.
+            // A busy leader can be unreachable for a moment.
             Err(GroupError::Unavailable(_)) => continue,
             Err(other) => panic!("{other}"),
         }
@@ -283,7 +283,7 @@ async fn what_timed_out_is_answered_later_as_it_would_have_been() {
     }
 }
 
-/// What cannot be encoded.
+/// A value that fails to serialize if its flag is set.
 #[derive(Clone, serde::Deserialize)]
 struct Unspeakable(bool);
 
@@ -316,7 +316,7 @@ async fn what_cannot_be_encoded_is_an_error() {
         None
     }))
     .await;
-    assert_eq!(aborted.unwrap(), None, "it is not to be sent");
+    assert_eq!(aborted.unwrap(), None, "an aborted write is never sent");
     within(map.insert(1, Unspeakable(false))).await.unwrap();
 }
 

@@ -1,4 +1,4 @@
-//! Keys and values of types that serde writes otherwise than it reads them.
+//! Keys and values whose serde serialization and deserialization are asymmetric.
 
 use mosaik::{
     GroupError,

@@ -1,4 +1,4 @@
-//! Data on a disk that was written with other types than those of the program that opens it.
+//! Opening stored data with different types than it was written with.
 
 use std::{fmt::Debug, path::Path};
 
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// The first version of the program.
 mod first {
-    /// An order.
+    /// An order with `price` before `size`.
     #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
     pub struct Order {
         pub price: u64,
         pub size: u64,
     }
 
-    /// What was traded, which has the same layout in both versions.
+    /// The traded volume. The state has the same layout in both versions.
     #[mosaik::group(name = "volume")]
     #[derive(Debug, Default)]
     pub struct Volume {
@@ -37,16 +37,16 @@ mod first {
     }
 }
 
-/// The second version, in which the fields of an order have changed places.
+/// The second version, in which the fields of an order are swapped.
 mod second {
-    /// An order.
+    /// An order with `size` before `price`.
     #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
     pub struct Order {
         pub size: u64,
         pub price: u64,
     }
 
-    /// What was traded.
+    /// The traded volume.
     #[mosaik::group(name = "volume")]
     #[derive(Debug, Default)]
     pub struct Volume {
@@ -66,7 +66,7 @@ mod second {
 
 use first::Volume;
 
-/// A state machine by hand that holds the last order.
+/// A hand-written state machine that holds the last order.
 #[derive(Debug, Default)]
 struct Last<O>(O);
 
@@ -113,7 +113,7 @@ async fn open(name: &str, dir: &Path) -> Network {
     within(loopback(name).data_dir(dir).build()).await.unwrap()
 }
 
-/// Writes an order to a map, to a state machine by hand, and to a declared group.
+/// Writes an order to a map, a hand-written state machine and a declared group.
 async fn write(name: &str, dir: &Path) {
     let network = open(name, dir).await;
     let orders = Map::<String, first::Order>::writer(&network, "orders");
@@ -121,13 +121,13 @@ async fn write(name: &str, dir: &Path) {
     let last = network.groups().join::<Last<first::Order>>("last");
     within(last.execute(Set(ORDER))).await.unwrap();
     assert_eq!(within(Volume::join(&network).add(ORDER)).await.unwrap(), 5);
-    // Of a map that was never written to, the type may change.
+    // A map that was never written to may change its type.
     let drafts = Map::<String, first::Order>::writer(&network, "drafts");
     within(drafts.when().online()).await;
     within(network.shutdown()).await;
 }
 
-/// Opens what was written, with the same types.
+/// Checks that the data opens with the original types.
 async fn check_same(name: &str, dir: &Path) {
     let network = open(name, dir).await;
     let orders = Map::<String, first::Order>::writer(&network, "orders");
@@ -175,7 +175,7 @@ async fn swapped_fields_are_refused_before_a_value_is_read() {
 
     check_same(&name, dir).await;
 
-    // The option reads the bytes as they are.
+    // `ignore_stored_types` reinterprets the stored bytes as the new type.
     let swapped = second::Order {
         size: ORDER.price,
         price: ORDER.size,
