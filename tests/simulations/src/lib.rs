@@ -1,1 +1,1 @@
-//! Nothing but a home for `tests/sim`.
+//! An empty crate that hosts `tests/sim`.

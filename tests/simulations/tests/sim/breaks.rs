@@ -1,4 +1,5 @@
-//! Links that are broken for some seconds. The peers are missed soon, are back as soon as the link is, and miss nothing.
+//! Link outages of a few seconds. Lost peers are detected quickly, return as soon as the link does,
+//! and miss no datums.
 
 use std::{cell::Cell, time::Duration};
 
@@ -10,15 +11,15 @@ use mosaik::{
 };
 use mosaik_tests::within;
 
-/// A numbered datum. Nobody waits long for a consumer that is lost, and the buffer has room for minutes.
+/// A numbered datum. The stall timeout is short, and the buffer holds minutes of traffic.
 #[mosaik::stream(name = "sim.breaks", stall = "1s", online_when = 0)]
 struct Number(u64);
 
-/// Within this long a peer that is not heard of is missed.
+/// The time allowed to detect that a silent peer is gone.
 const MISSED: Duration = Duration::from_secs(8);
-/// Within this long after a break all is as before.
+/// The time allowed for full recovery after an outage.
 const BACK: Duration = Duration::from_secs(1);
-/// How long links are broken: a relay that restarts, a WLAN that is looked for.
+/// Outage lengths typical of a relay restart or a Wi-Fi scan.
 const BREAKS: [Duration; 4] = [
     Duration::from_secs(6),
     Duration::from_secs(9),
@@ -26,7 +27,8 @@ const BREAKS: [Duration; 4] = [
     Duration::from_secs(15),
 ];
 
-/// Nodes that list each other. At the start they know only the first, so that the others have no address to go back to.
+/// Starts nodes and waits until they list each other. Only the first node is a bootstrap peer, so
+/// there is no configured address to redial for the other nodes.
 async fn nodes(world: &World, count: usize) -> (Vec<Host>, Vec<Network>) {
     let hosts = world.make_hosts(count);
     let mut networks = Vec::new();
@@ -35,13 +37,13 @@ async fn nodes(world: &World, count: usize) -> (Vec<Host>, Vec<Network>) {
         networks.push(built.unwrap().unwrap());
     }
     within(listed(&networks, |_| count - 1)).await;
-    // Whatever is periodic is somewhere in between when the link breaks.
+    // Let the link break at a random phase of all periodic timers.
     let pause = world.random_duration(Duration::from_secs(10));
     world.sleep(pause).await;
     (hosts, networks)
 }
 
-/// Waits until each node lists so many others.
+/// Waits until the catalog of node `n` has `count(n)` peers.
 async fn listed(networks: &[Network], count: impl Fn(usize) -> usize) {
     for (at, network) in networks.iter().enumerate() {
         let mut catalogs = network.discovery().watch();
@@ -49,7 +51,7 @@ async fn listed(networks: &[Network], count: impl Fn(usize) -> usize) {
     }
 }
 
-/// How long `future` takes in the world's time.
+/// Measures `future` in simulated time.
 async fn time(world: &World, future: impl Future<Output = ()>) -> Duration {
     let began = world.elapsed();
     within(future).await;
@@ -71,7 +73,7 @@ fn node_cut_off_for_seconds_is_missed_and_listed_again_at_once() {
             world.partition(&hosts[away..=away], &others);
             let parted = |at| if at == away { 0 } else { 2 };
             let missed = time(&world, listed(&networks, parted)).await;
-            assert!(missed <= MISSED, "seed {seed}: missed after {missed:?}");
+            assert!(missed <= MISSED, "seed {seed}: loss detected after {missed:?}");
             world.sleep(broken.saturating_sub(missed)).await;
             world.heal_all();
             let back = time(&world, listed(&networks, |_| 3)).await;
@@ -80,7 +82,7 @@ fn node_cut_off_for_seconds_is_missed_and_listed_again_at_once() {
     }
 }
 
-/// Takes the numbers from 0 on, none of which may be missing, and counts them.
+/// Receives and counts numbers, asserting that they start at 0 and have no gap.
 async fn take(mut numbers: Consumer<Number>, taken: &Cell<u64>) {
     while let Some(event) = numbers.next_event().await {
         match event {
@@ -116,7 +118,7 @@ fn subscription_continues_without_a_gap_after_a_break() {
                 assert!(taken[1].get() < 100 && taken[2].get() > 300, "{taken:?}");
                 world.heal(&hosts[0], &hosts[1]);
                 world.sleep(BACK).await;
-                // But for what is on its way.
+                // Allow for datums in flight.
                 let late = taken.iter().find(|taken| taken.get() + 5 < sent.get());
                 assert_eq!(late, None, "seed {seed}, {broken:?}: {taken:?} of {sent:?}");
             };

@@ -1,4 +1,5 @@
-//! Two charters of one group: a node starts on the disk of an earlier installation, next to a group that serves.
+//! Two charters of one group: a node starts from the disk of an earlier installation while a newer
+//! installation is serving.
 
 use std::{ops::Range, time::Duration};
 
@@ -9,10 +10,10 @@ use mosaik::{
 };
 use mosaik_tests::{machines::Counter, within};
 
-/// How long a group that declares it waits for its quorum.
+/// The `recover_after` value for groups that set the option.
 const DECLARED: Duration = Duration::from_secs(20);
 
-/// A node that takes part in the group: of three founders and durable, unless it says otherwise.
+/// A node in the group. By default, the group is durable and has three founders.
 pub(crate) struct Member {
     pub(crate) host: Host,
     pub(crate) network: Network,
@@ -41,7 +42,7 @@ impl Member {
         Self::with(host, builder, take_part).await
     }
 
-    /// On a network that is built so, with other options.
+    /// Starts a member with custom network and group options.
     pub(crate) async fn with(
         host: &Host,
         builder: Builder,
@@ -77,7 +78,7 @@ impl Member {
         within(self.group.when().online()).await;
     }
 
-    /// Waits until the explanation holds these words.
+    /// Waits until `explain()` contains `words`.
     pub(crate) async fn explained(&self, world: &World, words: &str) {
         let explained = async {
             while !self.group.explain().to_string().contains(words) {
@@ -87,7 +88,7 @@ impl Member {
         within(explained).await;
     }
 
-    /// The charter that it holds.
+    /// The charter id that this member reports.
     pub(crate) async fn charter(&self) -> [u8; 16] {
         let (groups, me) = (self.network.groups().clone(), self.host.peer());
         let report = self.host.run(async move { groups.report("counter").await });
@@ -100,7 +101,7 @@ impl Member {
             .unwrap()
     }
 
-    /// Orders that a charter ends, from here.
+    /// Sends an admin request from this node to end `charter`.
     async fn end(&self, charter: [u8; 16]) -> Result<(), CharterOrderError> {
         let groups = self.network.groups().clone();
         let ended = async move { groups.end_charter("counter", charter, None).await };
@@ -108,12 +109,11 @@ impl Member {
     }
 }
 
-/// The options of a host's network.
 pub(crate) fn builder(world: &World, host: &Host) -> Builder {
     host.builder("charters", &world.hosts())
 }
 
-/// Three members that have counted to ten, and have all of it.
+/// Founds a group of three and waits until every member reads a count of ten.
 pub(crate) async fn installed(
     world: &World,
     hosts: &[Host],
@@ -144,7 +144,7 @@ pub(crate) async fn founded(
     members
 }
 
-/// The same, which ran for a while and is gone; its disks are there.
+/// Runs an `installed` group for a minute, then crashes all its hosts. The disks remain.
 async fn forgotten(world: &World, hosts: &[Host], recover_after: Option<Duration>) {
     installed(world, hosts, recover_after).await;
     world.sleep(Duration::from_secs(60)).await;
@@ -153,7 +153,7 @@ async fn forgotten(world: &World, hosts: &[Host], recover_after: Option<Duration
     }
 }
 
-/// Each member acknowledges commands, for so many seconds.
+/// Executes one command per second, rotating through `members`. Every command must succeed.
 pub(crate) async fn goes_on(world: &World, members: &[Member], seconds: usize) {
     for member in members.iter().cycle().take(seconds) {
         member.execute(1).await.unwrap();
@@ -191,14 +191,14 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
                 ) {}
             };
             within(met).await;
-            // Who comes next is not kept from the group that serves.
+            // The old charter does not keep newcomers from joining the serving group.
             let newcomer = Member::join(&world, &hosts[6], None).await;
             let observer = Member::start(&world, &hosts[7], None, GroupBuilder::observe).await;
             for member in [newcomer, observer] {
                 within(member.group.when().online()).await;
                 assert_eq!(member.value().await, 40);
             }
-            // The operator's word is about that charter alone.
+            // An admin request affects only the charter that it names.
             let (old_charter, charter) = (old.charter().await, healthy[0].charter().await);
             let refused = healthy[0].end(charter).await;
             let why = CharterError::NoOther;
@@ -275,7 +275,7 @@ fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
         let charter = old.charter().await;
         goes_on(&world, &healthy, 60).await;
         assert_eq!(old.charter().await, charter);
-        // It does on an order. Then both go on, until an operator ends one.
+        // Manual recovery still works. Both charters then serve until an operator ends one.
         old.recover().await;
         old.execute(1).await.unwrap();
         let both = "it has a quorum";
@@ -288,7 +288,7 @@ fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
         healthy[0].end(charter).await.unwrap();
         assert!(matches!(old.execute(1).await, Err(GroupError::Superseded)));
         goes_on(&world, &healthy, 3).await;
-        // It was the wrong one.
+        // A charter that was ended by mistake can be resumed.
         let groups = healthy[0].network.groups().clone();
         let resumed = async move { groups.resume_charter("counter", charter, None).await };
         hosts[3].run(resumed).await.unwrap().unwrap();
@@ -318,13 +318,13 @@ fn disk_that_re_formed_twice_is_no_descendant_of_another_group() {
         within(old[2].group.when().offline()).await;
         old[2].recover().await;
         old[2].execute(1).await.unwrap();
-        // A reader with its log on the disk goes on to each descendant.
+        // A reader with a durable log follows each descendant charter.
         within(reader.group.when().online()).await;
         assert_eq!(reader.value().await, 11);
         hosts[7].crash().await;
         hosts[2].crash().await;
         let healthy = installed(&world, &hosts[3..6], None).await;
-        // By now it has served for clearly longer than the other will have.
+        // Give the healthy group a clearly longer serving time than the old charter will have.
         world.sleep(Duration::from_secs(10)).await;
         let old = Member::join(&world, &hosts[2], None).await;
         old.explained(&world, "it has a quorum").await;

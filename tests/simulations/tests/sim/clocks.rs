@@ -1,4 +1,4 @@
-//! Clocks that are wrong: they decide nothing about who leads, and commands see the right time.
+//! Wrong wall clocks do not affect leadership, and commands still see the correct time.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,10 +13,11 @@ use crate::three_voters::Trio;
 
 /// An hour, in milliseconds.
 const HOUR: i64 = 3_600_000;
-/// How far commands may see another time than the right one, in milliseconds: what they take, and then some.
+/// The tolerated error in the time that a command sees, in milliseconds: command latency plus a
+/// margin.
 const SLACK: u64 = 200;
 
-/// Answers which time a command sees, in milliseconds since 1970.
+/// A state machine that returns the time each command sees, in milliseconds since 1970.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Moments {
     last: u64,
@@ -49,7 +50,7 @@ impl StateMachine for Moments {
 }
 
 impl Trio<Moments> {
-    /// Starts all; the right time when the world began, as commands see it while all clocks are right.
+    /// Starts all members and returns `zero()`.
     async fn begin(&self) -> u64 {
         self.start();
         self.until("online", |trio| trio.all(Group::is_online))
@@ -69,14 +70,14 @@ impl Trio<Moments> {
         (0..3).filter(|n| self.hosts[*n].is_up())
     }
 
-    /// Whether a member leads, as somebody sees it.
+    /// Whether any running member considers member `n` the leader.
     fn is_led_by(&self, n: usize) -> bool {
         let peer = Some(self.hosts[n].peer());
         let leads = |group: Group<Moments>| group.leader() == peer;
         self.up().any(|n| self.find(n).is_some_and(leads))
     }
 
-    /// Who leads, once all agree.
+    /// Waits until all members agree on a leader, and returns the leader's index.
     async fn agreed(&self) -> usize {
         let agreed = |n: usize| {
             let peer = Some(self.hosts[n].peer());
@@ -106,14 +107,15 @@ impl Trio<Moments> {
         within(self.member(n).execute(0)).await.unwrap()
     }
 
-    /// The right time when the world began: commands see it, as all clocks are right.
+    /// The wall-clock time at the start of the simulation, derived from a command. Assumes correct
+    /// clocks.
     async fn zero(&self) -> u64 {
         let elapsed = self.elapsed();
         self.moment(0).await - elapsed
     }
 
-    /// Lets a member send a command, which must not see a time that is yet to come; returns how far the time
-    /// that it sees is behind the right one.
+    /// Executes a command on member `n` and returns how far the command's time lags the correct
+    /// time. Panics if the command sees a future time.
     async fn behind(&self, n: usize, zero: u64) -> u64 {
         let moment = self.moment(n).await;
         let right = zero + self.elapsed();
@@ -121,7 +123,8 @@ impl Trio<Moments> {
         right.saturating_sub(moment)
     }
 
-    /// Lets all in turn send commands for so long, which must see the right time.
+    /// Executes commands on each member in turn for `time`, asserting that they see the correct
+    /// time.
     async fn go_on(&self, zero: u64, time: Duration) {
         let until = self.world.elapsed() + time;
         let members: Vec<usize> = self.up().collect();
@@ -179,7 +182,7 @@ fn member_that_begins_with_a_wrong_clock_may_lead_and_tells_the_median() {
                     let peer = trio.hosts[leader].peer();
                     let handed = trio.member(old).transfer_leadership(peer).await;
                     handed.unwrap();
-                    trio.until("led by it", |trio| trio.is_led_by(leader)).await;
+                    trio.until("led by the transfer target", |trio| trio.is_led_by(leader)).await;
                 }
                 trio.go_on(zero, Duration::from_secs(2)).await;
             }

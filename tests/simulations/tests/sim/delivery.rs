@@ -1,4 +1,4 @@
-//! What was sent before a producer ends arrives, and ends where it should.
+//! Consumers receive every datum sent before a producer ends, followed by the end of the stream.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use mosaik::{
 };
 use mosaik_tests::{simulated, within};
 
-/// A datum of some size.
+/// A numbered datum of variable size.
 #[mosaik::stream(name = "sim.parcel")]
 struct Parcel {
     number: u64,
     weight: Vec<u8>,
 }
 
-/// Three nodes; the consumers of all of them, one on the producer's own.
+/// Starts three nodes with one consumer each, including the producer's node.
 async fn consumers(world: &World) -> (Vec<Network>, Vec<mosaik::Consumer<Parcel>>) {
     let hosts = world.make_hosts(3);
     let mut networks = Vec::new();
@@ -27,7 +27,7 @@ async fn consumers(world: &World) -> (Vec<Network>, Vec<mosaik::Consumer<Parcel>
     (networks, consumers)
 }
 
-/// Takes everything until the producer has left; says how much that was.
+/// Receives datums until the producer leaves, and returns their number.
 async fn take_all(mut consumer: mosaik::Consumer<Parcel>) -> u64 {
     let mut next = 0;
     loop {
@@ -43,7 +43,8 @@ async fn take_all(mut consumer: mosaik::Consumer<Parcel>) -> u64 {
     }
 }
 
-/// Sends some, then ends in the way of `end`, over ways that are `conditions`.
+/// Sends datums under `conditions`, stops the producer with `end`, and checks that all datums
+/// arrive.
 fn all_arrives(conditions: &Conditions, end: impl AsyncFn(Network, mosaik::Producer<Parcel>)) {
     for seed in 0..40 {
         let world = World::new(seed);

@@ -1,4 +1,5 @@
-//! Whatever goes wrong, catalogs agree once it is mended, and who left stays gone.
+//! Discovery under faults: catalogs converge once the faults end, and a peer that left never
+//! reappears.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,14 +15,14 @@ use mosaik::{
 };
 use mosaik_tests::report_seeds;
 
-/// Time that all may take to agree after the last fault.
+/// The time allowed for catalogs to converge after the last fault.
 const MEND: Duration = Duration::from_secs(90);
 
-/// What the present life of a host knows.
+/// The observations of a host's current incarnation.
 #[derive(Default)]
 struct View {
     network: Option<Network>,
-    /// Boots of peers that are known to have left.
+    /// Peer incarnations that are known to have left.
     left: BTreeSet<(PeerId, u64)>,
     boots: BTreeMap<PeerId, u64>,
     wrong: Vec<String>,
@@ -40,7 +41,7 @@ impl View {
                 let (peer, boot) = (entry.peer(), entry.boot());
                 if self.left.contains(&(peer, boot)) {
                     self.wrong
-                        .push(format!("{} is back from having left", peer.short()));
+                        .push(format!("{} reappeared after leaving", peer.short()));
                 }
                 self.boots.insert(peer, boot);
             }
@@ -55,7 +56,8 @@ impl View {
     }
 }
 
-/// Lives, and changes its tags now and then. All but two are somewhere else after each start.
+/// Runs a node that changes its tags at random intervals. All nodes but the first two get a new
+/// address on each start.
 async fn live(world: World, host: Host, views: Views) {
     let hosts = world.hosts();
     let builder = if hosts[..2].iter().any(|known| known.name() == host.name()) {
@@ -86,7 +88,7 @@ async fn live(world: World, host: Host, views: Views) {
         world.sleep(pause).await;
         let tag = world.random(0..u64::MAX).to_string();
         if network.discovery().add_tags([tag]).is_err() {
-            // It has left.
+            // The node has shut down.
             return;
         }
         if n % 8 == 7 {
@@ -96,7 +98,7 @@ async fn live(world: World, host: Host, views: Views) {
     }
 }
 
-/// Whether everybody who is there knows everybody who is there, as they are, and nobody else.
+/// Checks that each running node lists exactly the other running nodes, with current entries.
 fn agree(views: &Views, gone: &Host) -> Result<(), String> {
     let views = views.lock().unwrap();
     let networks = views.iter().filter(|(host, _)| *host != gone.name());
@@ -136,7 +138,8 @@ fn scenario(world: &World, schedule: &Schedule) {
             let (world, views) = (world.clone(), views.clone());
             host.start(move |host| live(world.clone(), host, views.clone()));
         }
-        // One leaves in the middle of it. Its host may be down then, and may come back; so its program ends.
+        // One node leaves halfway through. Its host may be down then and restart later, so the host
+        // gets an empty program.
         let leaver = hosts[hosts.len() - 1].clone();
         let leave = async {
             world.sleep(schedule.ends() / 2).await;
@@ -161,7 +164,7 @@ fn scenario(world: &World, schedule: &Schedule) {
     }
 }
 
-/// Runs a campaign with so much weight on crashes.
+/// Runs a campaign in which `crash` is the weight of crash faults.
 fn campaign(seeds: Range<u64>, crash: u32) {
     let nemesis = Nemesis {
         crash,
@@ -197,7 +200,7 @@ fn many_nodes_find_each_other_within_seconds_and_miss_the_dead() {
         let hosts = world.make_hosts(COUNT);
         let mut networks = Vec::new();
         for host in &hosts {
-            // All know only the first.
+            // The first host is the only bootstrap peer.
             let built = host.run(host.builder("many", &hosts[..1]).build()).await;
             networks.push(built.unwrap().unwrap());
         }
@@ -212,7 +215,7 @@ fn many_nodes_find_each_other_within_seconds_and_miss_the_dead() {
         let met = tokio::time::timeout(limit, all_know(&networks, COUNT - 1)).await;
         assert!(met.is_ok(), "not all had met after {limit:?}");
         println!("all {COUNT} had met after {:?}", world.elapsed() - began);
-        // A tenth of them dies at once.
+        // A tenth of the nodes crash at once.
         let (dead, alive) = (COUNT / 10, COUNT - COUNT / 10);
         for host in &hosts[alive..] {
             host.crash().await;
@@ -222,10 +225,10 @@ fn many_nodes_find_each_other_within_seconds_and_miss_the_dead() {
         let missed = tokio::time::timeout(limit, all_know(&networks[..alive], alive - 1)).await;
         assert!(
             missed.is_ok(),
-            "{dead} dead were not missed by all after {limit:?}"
+            "{dead} crashes were not detected by all nodes after {limit:?}"
         );
         println!(
-            "{dead} dead were missed after {:?}",
+            "{dead} crashes were detected after {:?}",
             world.elapsed() - began
         );
     });

@@ -32,7 +32,7 @@ fn terms(trio: &Trio<Counter>) -> Vec<String> {
     explained.map(term).collect()
 }
 
-/// A vote across an ocean takes longer than the members of one site wait for it.
+/// A vote across an ocean takes longer than the single-site election timeout.
 #[test]
 fn a_group_across_an_ocean_forms_and_keeps_its_leader() {
     let trio = Trio::<Counter>::new(1);
@@ -43,7 +43,7 @@ fn a_group_across_an_ocean_forms_and_keeps_its_leader() {
             .await;
         let leader = trio.leader();
         let group = trio.group(&trio.hosts[leader]).unwrap();
-        // Two of the others may be 360 ms from each other and back.
+        // The round trip between the two followers may take 360 ms.
         let text = group.explain().to_string();
         let timing = "timing: a heartbeat every 1.08s, elections after 3.24s to 5.4s";
         assert!(text.contains(timing), "{text}");
@@ -55,7 +55,7 @@ fn a_group_across_an_ocean_forms_and_keeps_its_leader() {
             }
         }
         assert_eq!(terms(&trio), before);
-        // It is noticed all the same when the leader is gone.
+        // The loss of the leader is still detected.
         let gone = trio.hosts[leader].peer();
         trio.hosts[leader].crash().await;
         let changed = |group: &Group<Counter>| {
@@ -81,7 +81,7 @@ fn a_group_of_one_site_says_nothing_of_its_timing() {
     });
 }
 
-/// Machines that are busy with their own start answer late, but for a few answers.
+/// Machines that are busy starting up send most replies late, but a few on time.
 #[test]
 fn group_founded_on_busy_machines_has_the_timing_of_one_site() {
     for seed in 5..10 {
@@ -89,7 +89,7 @@ fn group_founded_on_busy_machines_has_the_timing_of_one_site() {
         trio.world.run(async {
             trio.world.set_conditions(Conditions {
                 latency: Duration::from_millis(1),
-                // On average they seem to be 54 ms from each other.
+                // The measured round trip averages 54 ms.
                 jitter: Duration::from_millis(25),
                 ..Conditions::default()
             });
@@ -104,7 +104,7 @@ fn group_founded_on_busy_machines_has_the_timing_of_one_site() {
     }
 }
 
-/// Where the way between the members gets shorter, or no answer of busy machines was fast.
+/// Covers routes that get shorter, and busy founders that sent no fast reply at all.
 #[test]
 #[ignore = "long"]
 fn group_founded_far_apart_fails_over_fast_once_its_members_are_near() {
@@ -116,8 +116,8 @@ fn group_founded_far_apart_fails_over_fast_once_its_members_are_near() {
             trio.until("online", |trio| trio.all(Group::is_online))
                 .await;
             let slow = |group: &Group<Counter>| group.explain().to_string().contains("timing: ");
-            assert!(trio.all(slow), "it seems to be far apart");
-            // It rests meanwhile.
+            assert!(trio.all(slow), "expected the timing of a distant group");
+            // The group quiesces during this pause.
             trio.world.sleep(Duration::from_secs(calm)).await;
             set_latency(&trio.world, Duration::from_millis(1));
             let fast = |group: &Group<Counter>| group.is_online() && !slow(group);
@@ -128,7 +128,7 @@ fn group_founded_far_apart_fails_over_fast_once_its_members_are_near() {
                 let group = trio.group(&trio.hosts[0]).unwrap();
                 group.execute(1).await.unwrap();
             }
-            assert_eq!(terms(&trio), before, "nobody was elected for it");
+            assert_eq!(terms(&trio), before, "the timing change caused an election");
             let old = trio.leader();
             let gone = trio.hosts[old].peer();
             trio.hosts[old].crash().await;

@@ -7,12 +7,12 @@ use mosaik_tests::{machines::Counter, report_seeds};
 
 use crate::three_voters::Trio;
 
-/// How a leader was replaced.
+/// Measurements of one failover.
 #[derive(Debug)]
 struct Replaced {
-    /// Until the others agreed on another leader.
+    /// The time until the survivors agreed on a new leader.
     took: Duration,
-    /// Terms that began meanwhile: one election each.
+    /// The number of terms begun during the failover, one per election.
     elections: u64,
 }
 
@@ -50,8 +50,9 @@ fn replace(seed: u64, conditions: Conditions) -> Replaced {
     })
 }
 
-/// Two members that miss their leader at the same moment must not both stand: each would vote for itself, and another
-/// election be needed. A way of 5 ms makes that likely: the moments are drawn from 100 ms.
+/// Two followers that lose their leader at the same moment must not both campaign. Each would vote
+/// for itself, forcing a second election. A latency of 5 ms makes such collisions likely, because
+/// timeouts are drawn from a 100 ms range.
 #[test]
 #[ignore = "long"]
 fn lost_leader_is_replaced_by_the_first_election() {

@@ -1,4 +1,4 @@
-//! Exports of a state, whatever becomes of disks and readers.
+//! State exports with failing disks and stalled readers.
 
 use std::{io, time::Duration};
 
@@ -27,7 +27,7 @@ async fn count(host: &Host, group: &Group<Counter>, by: u64) {
     within(counted).await.unwrap().unwrap();
 }
 
-/// Numbers, so many that no stream has room for all.
+/// A state too large to fit in a stream's buffers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Many(Vec<u64>);
 
@@ -90,7 +90,7 @@ fn a_state_is_exported_from_a_disk_that_is_full_or_broken() {
     });
 }
 
-/// Reads what is left of an export: how many bytes, or why there is no more.
+/// Reads the rest of an export and returns the number of bytes read.
 async fn rest(exporting: &mut Exporting) -> Result<u64, ExportError> {
     let mut bytes = 0;
     while let Some(chunk) = within(exporting.next()).await? {
@@ -130,7 +130,7 @@ fn a_reader_that_stops_is_cut_and_gives_its_place_back() {
             third.to_string().contains("try again in a moment"),
             "{third}"
         );
-        // One reads on, and is not cut; the other does not.
+        // The second export keeps reading and stays open. The first export stalls and is cut.
         let length = second.header().length;
         let mut read = 0;
         for _ in 0..8 {
@@ -145,7 +145,7 @@ fn a_reader_that_stops_is_cut_and_gives_its_place_back() {
         ));
         assert_eq!(rest(&mut third).await, Ok(length));
         assert_eq!(rest(&mut second).await.map(|rest| rest + read), Ok(length));
-        // What it is of ends with its member.
+        // An export fails when its member leaves the group.
         let mut fourth = export().await.unwrap();
         host.run(async move { group.leave().await }).await.unwrap();
         assert!(matches!(

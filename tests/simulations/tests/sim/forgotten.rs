@@ -1,4 +1,5 @@
-//! Forgotten disks: a node starts on what an earlier installation or another use left, next to a group that serves.
+//! Forgotten disks: a node starts with data from an earlier installation or another role while a
+//! group is serving.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ async fn shut_down(members: &[Member]) {
     }
 }
 
-/// Two nodes that each are a group alone, on disk, and have counted: the first, on the disk of an earlier installation, to
-/// ninety; the second to one.
+/// Starts two separate durable groups of one member each. The first runs on the disk of an earlier
+/// installation and has counted to 90. The second has counted to 1.
 async fn one_beside_the_other(world: &World, hosts: &[Host]) -> [Member; 2] {
     let start = async |host: &Host| {
         let on_disk = builder(world, host).data_dir("data");
@@ -54,7 +55,7 @@ fn reader_on_the_disk_of_a_member_is_online_and_leaves_the_log_there() {
         let serving = installed(&world, &hosts[3..], None).await;
         serving[0].execute(1).await.unwrap();
         hosts[5].crash().await;
-        // The disk of another charter, and that of the same.
+        // Try a disk of another charter, then a disk of the serving charter.
         for host in [&hosts[0], &hosts[5]] {
             let reader = Member::start(&world, host, None, GroupBuilder::observe).await;
             within(reader.group.when().online()).await;
@@ -67,7 +68,7 @@ fn reader_on_the_disk_of_a_member_is_online_and_leaves_the_log_there() {
         let old = Member::join(&world, &hosts[0], None).await;
         old.explained(&world, "has a quorum, and this one").await;
         assert_eq!(old.charter().await, charter);
-        // All that the old group had counted is still there.
+        // The old group's count is intact.
         old.recover().await;
         assert_eq!(old.execute(90).await.unwrap(), 100);
     });
@@ -80,7 +81,7 @@ fn clients_and_readers_keep_to_a_group_that_is_restarted_as_a_whole() {
         let hosts = world.make_hosts(9);
         shut_down(&installed(&world, &hosts[..3], None).await).await;
         let serving = installed(&world, &hosts[3..6], None).await;
-        // Two disks of three have a quorum.
+        // Two of the three old disks form a quorum.
         let mut old = Vec::new();
         for host in &hosts[..2] {
             old.push(Member::join(&world, host, None).await);
@@ -103,7 +104,7 @@ fn clients_and_readers_keep_to_a_group_that_is_restarted_as_a_whole() {
         }
         assert_eq!(within(client.execute(1)).await.unwrap(), 12);
         assert_eq!(reader.value().await, 12);
-        // A newcomer goes by what a restart does not change.
+        // A newcomer picks a charter by criteria that a restart does not change.
         within(again[0].group.when().voters(3)).await;
         let later = Member::start(&world, &hosts[8], None, GroupBuilder::observe).await;
         within(later.group.when().online()).await;
@@ -151,7 +152,7 @@ fn command_to_an_empty_charter_that_has_ended_goes_to_the_next_one() {
         world.heal_all();
         let leader = empty[0].group.leader().unwrap();
         let leads = |member: &&Member| member.host.peer() == leader;
-        // The others leave first.
+        // The followers leave before the leader.
         let ended = async {
             while empty
                 .iter()
@@ -182,7 +183,7 @@ fn disk_that_yielded_is_founded_anew_only_on_an_order() {
         old.explained(&world, "had a quorum when it was met").await;
         world.sleep(declared * 2).await;
         assert_eq!(old.charter().await, charter);
-        // It remembers that after a restart.
+        // The member still remembers the other charter after a restart.
         shut_down(&[old]).await;
         let old = Member::join(&world, &hosts[0], Some(declared)).await;
         world.sleep(declared * 2).await;
@@ -214,7 +215,7 @@ fn newcomer_passes_over_a_charter_with_other_options() {
             *old = Member::join(&world, host, None).await;
         }
         within(old[0].group.when().online()).await;
-        // It hears of the old one first.
+        // The newcomer discovers the old charter first.
         world.partition(&hosts[3..6], &hosts[6..]);
         let newcomer = Member::join(&world, &hosts[6], None).await;
         newcomer.explained(&world, "refused").await;

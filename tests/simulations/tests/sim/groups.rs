@@ -1,5 +1,5 @@
-//! Groups under faults: every history is linearizable, every acknowledged command is applied exactly once, and
-//! all is well again after the last fault.
+//! Groups under faults. Every history is linearizable, every acknowledged command is applied
+//! exactly once, and the group recovers after the last fault.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use mosaik_tests::{
     report_seeds, simulated, within,
 };
 
-/// Runs `seeds` seeds of a kind, in which something must have happened.
+/// Runs `seeds` seeds of the named kind, and checks that commands and queries completed.
 fn survive(name: &str, first: u64, seeds: u64) {
     let kinds = kinds();
     let kind = kinds.iter().find(|kind| kind.name == name).unwrap();
@@ -65,8 +65,9 @@ fn durable_groups_survive_bad_disks() {
     survive("durable, 3, bad disks", 3000, 20);
 }
 
-/// A leader whose storage failed and was opened anew leads again as the same member. Who never saw another went on
-/// sending its commands on a stream that a stopped replica answered: always that it is stopped.
+/// A leader that reopens its storage after a failure can lead again as the same member. A follower
+/// then sees no leader change, but must still abandon its stream to the stopped replica, which
+/// rejects every command.
 #[test]
 fn who_forwards_commands_finds_the_leader_that_opened_its_log_anew() {
     survive("durable, 3, bad disks", 2_003_635, 1);
@@ -160,7 +161,7 @@ fn who_follows_hears_that_the_quorum_is_lost() {
         let observer = &groups[2];
         within(observer.when().online()).await;
         assert_eq!(within(observer.execute(1)).await.unwrap(), 1);
-        // It reaches both, and they do not reach each other.
+        // The observer reaches both voters, but the voters cannot reach each other.
         world.cut(&hosts[0], &hosts[1]);
         within(observer.when().offline()).await;
         let lacks = || {

@@ -1,4 +1,4 @@
-//! States that are imported while members, leaders and operators go away.
+//! State imports during which members, leaders and operators fail.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use mosaik::{
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize};
 
-/// Some megabytes, made of a number.
+/// A state of several megabytes, generated from a seed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Large(Vec<u64>);
 
@@ -38,7 +38,7 @@ impl StateMachine for Large {
     }
 }
 
-/// What a state that was made of this number answers.
+/// The query result of the state generated from `seed`.
 fn answer(seed: u64) -> u64 {
     let mut large = Large::default();
     (0..500_000).for_each(|n| large.0.push(u64::MAX / 3 + seed + n));
@@ -77,7 +77,7 @@ impl Member {
         within(asked).await.unwrap().unwrap()
     }
 
-    /// Begins to import by way of another member.
+    /// Starts an import through the member `by`.
     async fn import(&self, export: &Export, by: &Self) -> Result<Importing, ImportError> {
         let (groups, export) = (self.network.groups().clone(), export.clone());
         let at = by.network.local().id();
@@ -91,7 +91,7 @@ impl Member {
     }
 }
 
-/// A state that is made of 7, of a group that is gone.
+/// Exports the state generated from seed 7, then destroys the source group.
 async fn exported(world: &World) -> Export {
     let member = Member::join(world, world.host("old"), 1).await;
     member.make(7).await;
@@ -104,7 +104,8 @@ async fn exported(world: &World) -> Export {
     export
 }
 
-/// Goes on until so many bytes are in the log, or to the end.
+/// Drives the import until `upto` bytes are replicated. Returns the version if the import completes
+/// first.
 async fn go_on(importing: &mut Importing, upto: u64) -> Result<Option<u64>, ImportError> {
     while let Some(step) = within(importing.next()).await? {
         match step {
@@ -113,7 +114,7 @@ async fn go_on(importing: &mut Importing, upto: u64) -> Result<Option<u64>, Impo
             _ => {}
         }
     }
-    panic!("it ended without an end")
+    panic!("the import ended without an `Imported` step")
 }
 
 async fn founded(world: &World) -> Vec<Member> {
@@ -140,7 +141,7 @@ fn an_import_goes_on_under_another_leader_and_survives_a_crash_of_all() {
         let mut importing = importing.unwrap();
         let half = export.header.length / 2;
         assert_eq!(go_on(&mut importing, half).await, Ok(None));
-        // Nobody sees any of it.
+        // A partial import is not visible.
         assert_eq!(members[by].answer().await, 0);
         members[leads].host.crash().await;
         let version = go_on(&mut importing, u64::MAX).await.unwrap();
@@ -173,7 +174,7 @@ fn an_operator_who_goes_away_leaves_nothing_behind() {
         let half = export.header.length / 2;
         let mut first = members[0].import(&export, &members[1]).await.unwrap();
         assert_eq!(go_on(&mut first, half).await, Ok(None));
-        // Another one takes its place.
+        // A second import replaces the first.
         let mut second = members[1].import(&export, &members[1]).await.unwrap();
         assert_eq!(go_on(&mut second, half).await, Ok(None));
         let ended = go_on(&mut first, u64::MAX).await;

@@ -1,4 +1,5 @@
-//! Locks under faults: no two hold one at a time, tokens only grow, and what is fenced stays in their order.
+//! Locks under faults: there is at most one holder, tokens only grow, and fenced writes stay in
+//! token order.
 
 use std::{
     collections::BTreeMap,
@@ -17,38 +18,37 @@ use mosaik::{
 };
 use mosaik_tests::{report_seeds, simulated, within};
 
-/// How long who holds the lock holds it without a word.
+/// How long a holder keeps the lock without renewing it.
 const LEASE: Duration = Duration::from_secs(4);
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
-/// Time that all may take to be well again after the last fault.
+/// The time allowed for recovery after the last fault.
 const MEND: Duration = Duration::from_secs(120);
-/// Hosts there are.
 const HOSTS: usize = 3;
 
-/// What is done under a lock.
+/// A lock and the data that it guards.
 #[mosaik::replicated(name = "guarded", founders = 3)]
 struct Guarded {
     lock: Lock,
-    /// The tokens of who did it, in that order.
+    /// The token of each fenced write, in commit order.
     done: List<u64>,
-    /// Who is alive, for a while.
+    /// One entry with a TTL for each live host.
     alive: Map<String, u64>,
 }
 
-/// What the tasks of a run share.
+/// State shared by the tasks of one run.
 #[derive(Clone)]
 struct Run {
     world: World,
-    /// The token of the latest holder that was seen to hold it.
+    /// The highest token observed on a held guard.
     latest: Arc<Mutex<u64>>,
-    /// How often somebody held it, and how often that was lost.
+    /// The number of acquisitions and the number of lost leases.
     counts: Arc<(AtomicU64, AtomicU64)>,
     readers: Arc<Mutex<BTreeMap<String, GuardedReader>>>,
 }
 
 impl Run {
-    /// The life of one process.
+    /// The program of one simulated process.
     async fn live(self, host: Host) {
         self.readers.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
@@ -64,7 +64,7 @@ impl Run {
         tokio::join!(self.say(&guarded, name), self.take_turns(&guarded));
     }
 
-    /// Says again and again that it is alive. It may get lost.
+    /// Periodically refreshes this host's `alive` entry. Failed writes are ignored.
     async fn say(&self, guarded: &GuardedWriter, name: String) {
         loop {
             drop(guarded.alive.insert_for(name.clone(), 1, LEASE).await);
@@ -105,7 +105,7 @@ impl Run {
                         .is_held_by(token)
                         .then(|| guarded.done.push_back(token))
                 });
-                // If it cannot be done, or its outcome is not known, others will tell by the order.
+                // Failures and unknown outcomes are fine: the final check only verifies the order.
                 drop(fenced.await);
                 let pause = self.world.random_duration(Duration::from_millis(300));
                 self.world.sleep(pause).await;
@@ -123,7 +123,7 @@ impl Run {
         }
     }
 
-    /// Whoever believes to hold it is the last who acquired it.
+    /// Asserts that only the latest acquirer believes that it holds the lock.
     fn see(&self, guard: &LockGuard) {
         if guard.is_held() {
             let mut latest = self.latest.lock().unwrap();
@@ -136,7 +136,7 @@ impl Run {
         }
     }
 
-    /// Waits until every node is well, and says so to every other.
+    /// Waits until every node can refresh and sees the `alive` entries of all hosts.
     async fn mended(&self) {
         loop {
             let readers = self.readers.lock().unwrap().clone();
@@ -154,7 +154,7 @@ impl Run {
     }
 }
 
-/// Runs one world; returns how often somebody held the lock, how often that was lost, and what was done.
+/// Runs one world. Returns the numbers of acquisitions, lost leases and fenced writes.
 fn run(world: &World, schedule: &Schedule) -> (u64, u64, usize) {
     let run = Run {
         world: world.clone(),
@@ -170,14 +170,14 @@ fn run(world: &World, schedule: &Schedule) -> (u64, u64, usize) {
         schedule.carry_out(world).await;
         let held = run.counts.0.load(Ordering::Relaxed);
         let mended = tokio::time::timeout(MEND, run.mended()).await;
-        assert!(mended.is_ok(), "not well again");
+        assert!(mended.is_ok(), "the nodes did not recover");
         let again = async {
             while run.counts.0.load(Ordering::Relaxed) < held + 3 {
                 world.sleep(RESTART).await;
             }
         };
         let again = tokio::time::timeout(MEND, again).await;
-        assert!(again.is_ok(), "nobody gets the lock any more");
+        assert!(again.is_ok(), "the lock can no longer be acquired");
         let readers = run.readers.lock().unwrap().clone();
         let mut most = 0;
         for reader in readers.values() {
@@ -197,7 +197,7 @@ fn run(world: &World, schedule: &Schedule) -> (u64, u64, usize) {
 /// Runs seeds; returns how often a holder lost the lock.
 fn survive(seeds: std::ops::Range<u64>) -> u64 {
     let nemesis = Nemesis {
-        // Leases do not go by it.
+        // Leases must not depend on the wall clock.
         clock: 4,
         pause: 6,
         every: Duration::from_secs(2),
@@ -255,7 +255,7 @@ fn lock_that_was_waited_for_since_before_the_founding_has_most_of_its_lease() {
         };
         let (guard, _others) = tokio::join!(acquiring, founding);
         let guard = guard.unwrap().unwrap();
-        // Nobody can renew it any more.
+        // The partition prevents any renewal.
         world.partition(&hosts[..1], &hosts[1..]);
         let acquired = world.elapsed();
         within(guard.lost()).await;

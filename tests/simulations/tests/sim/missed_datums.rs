@@ -1,5 +1,6 @@
-//! Whatever goes wrong, a consumer sees the datums of each life of a producer in order and none twice, is
-//! told the size of every hole, and hears of every producer again once all is mended.
+//! Streams under faults. A consumer receives the datums of each producer lifetime in order and
+//! without duplicates. Every gap is reported with its size, and all subscriptions resume after the
+//! last fault.
 
 use std::{
     cell::Cell,
@@ -16,7 +17,7 @@ use mosaik::{
 };
 use mosaik_tests::report_seeds;
 
-/// A datum that says which life of its producer it is from, and which start of the host's program.
+/// A datum tagged with its producer lifetime (`life`) and process start (`start`).
 #[mosaik::stream(name = "sim.life", capacity = 64, stall = "2s")]
 struct Life {
     producer: String,
@@ -25,27 +26,27 @@ struct Life {
     value: u64,
 }
 
-/// Time that all may take to be well again after the last fault.
+/// The time allowed for recovery after the last fault.
 const MEND: Duration = Duration::from_secs(60);
 
-/// What the consumers of one host saw.
+/// The recorded history of one host.
 #[derive(Default)]
 struct Log {
-    /// Counts the starts of the host's program, and the lives of its producer in all of them.
+    /// The number of process starts. `lives` counts producer lifetimes across all starts.
     starts: u64,
     lives: u64,
-    /// How many datums each life that ended had.
+    /// The number of datums sent in each finished producer lifetime.
     lengths: BTreeMap<u64, u64>,
-    /// What its present start knows of each producer.
+    /// The current process's position in each producer's stream.
     seen: BTreeMap<PeerId, Seen>,
-    /// Datums that were taken, and that were told to be missing, by all its lives.
+    /// Datums received (`taken`) and reported missing (`missed`), across all starts.
     taken: u64,
     missed: u64,
-    /// Anything that should not be.
+    /// Invariant violations.
     wrong: Vec<String>,
 }
 
-/// What a consumer knows of a producer.
+/// A consumer's position in one producer's stream.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 struct Seen {
     start: u64,
@@ -56,7 +57,7 @@ struct Seen {
 type Logs = Arc<Mutex<BTreeMap<String, Log>>>;
 
 impl Log {
-    /// Takes a datum of a producer whose lives had `lengths`.
+    /// Checks and records a datum. `lengths` describes the producer's finished lifetimes.
     fn take(&mut self, producer: PeerId, lengths: &BTreeMap<u64, u64>, datum: &Life) {
         self.taken += 1;
         if let Some(Seen { start, life, next }) = self.seen.get(&producer) {
@@ -64,13 +65,13 @@ impl Log {
                 self.wrong.push(format!("life {} after {life}", datum.life));
             }
             if *life == datum.life && *next != datum.value {
-                let what = format!("life {life}: {} in place of {next}", datum.value);
+                let what = format!("life {life}: got {}, expected {next}", datum.value);
                 self.wrong.push(what);
             }
-            // While its process lives, a producer owes what it sent before it ended.
+            // While its process runs, an ended producer must still account for every datum sent.
             let length = lengths.get(life).filter(|_| *life < datum.life);
             if *start == datum.start && length.is_some_and(|length| length != next) {
-                let what = format!("life {life} ended at {next} in place of {length:?}");
+                let what = format!("life {life} ended at {next}, expected {length:?}");
                 self.wrong.push(what);
             }
         }
@@ -85,9 +86,10 @@ impl Log {
     fn lag(&mut self, producer: PeerId, lengths: &BTreeMap<u64, u64>, missed: u64) {
         self.missed += missed;
         if missed == 0 {
-            self.wrong.push("a hole of nothing".into());
+            self.wrong.push("an empty gap was reported".into());
         }
-        // A hole behind the end of one life is in another, of which nothing was seen yet.
+        // A gap after the end of one lifetime belongs to a later lifetime with no datum received
+        // yet.
         if let Some(seen) = self.seen.get_mut(&producer)
             && lengths.get(&seen.life) != Some(&seen.next)
         {
@@ -96,7 +98,7 @@ impl Log {
     }
 }
 
-/// What the producer of a host had sent when each of its lives ended.
+/// The number of datums sent in each finished producer lifetime on `host`.
 fn lengths(logs: &Logs, host: &Host) -> BTreeMap<u64, u64> {
     log(logs, host, |log| log.lengths.clone())
 }
@@ -105,7 +107,7 @@ fn log<T>(logs: &Logs, host: &Host, act: impl FnOnce(&mut Log) -> T) -> T {
     act(logs.lock().unwrap().entry(host.name().into()).or_default())
 }
 
-/// Produces for ever, at a pace between nothing and far too much, and ends and begins anew now and then.
+/// Produces forever at rates from idle to overload, occasionally recreating the producer.
 async fn produce(world: World, host: Host, logs: Logs) {
     let start = log(&logs, &host, |log| {
         log.starts += 1;
@@ -126,7 +128,7 @@ async fn produce(world: World, host: Host, logs: Logs) {
     }
 }
 
-/// One life of a producer; returns how many datums it sent.
+/// Runs one producer lifetime and returns the number of datums sent.
 async fn live(world: &World, host: &Host, producer: &Producer<Life>, start: u64, life: u64) -> u64 {
     let mut value = 0;
     for _ in 0..world.random(1..60) {
@@ -140,7 +142,7 @@ async fn live(world: &World, host: &Host, producer: &Producer<Life>, start: u64,
             producer.send(datum).await.unwrap();
             value += 1;
             for channel in producer.consumers() {
-                // Who was cut holds nothing up; what it is behind is what it will be told.
+                // A cut consumer does not block the ring. Its lag is later reported as a gap.
                 let is_held = channel.state != ChannelState::Cut;
                 assert!(!is_held || channel.lag <= 64, "{channel:?} in a ring of 64");
             }
@@ -151,7 +153,7 @@ async fn live(world: &World, host: &Host, producer: &Producer<Life>, start: u64,
     value
 }
 
-/// Consumes for ever, sometimes slowly.
+/// Consumes forever, with occasional pauses.
 async fn consume(world: World, host: Host, logs: Logs) {
     log(&logs, &host, |log| {
         log.starts += 1;
@@ -184,7 +186,7 @@ async fn consume(world: World, host: Host, logs: Logs) {
     panic!("the consumer ended");
 }
 
-/// Runs one world; yields how many datums were taken, and how many were told to be missing.
+/// Runs one world. Returns the numbers of datums received and reported missing.
 fn scenario(world: &World, schedule: &Schedule) -> (u64, u64) {
     let logs = Logs::default();
     let hosts = world.hosts();
@@ -212,7 +214,7 @@ fn scenario(world: &World, schedule: &Schedule) -> (u64, u64) {
             }
         };
         let well = tokio::time::timeout(MEND, well).await;
-        assert!(well.is_ok(), "not all hear of all: {:?}", progress(&logs));
+        assert!(well.is_ok(), "a subscription is stuck: {:?}", progress(&logs));
     });
     let logs = logs.lock().unwrap();
     for (host, log) in &*logs {
@@ -222,7 +224,7 @@ fn scenario(world: &World, schedule: &Schedule) -> (u64, u64) {
     (sum(|log| log.taken), sum(|log| log.missed))
 }
 
-/// Runs a campaign, in which there must have been something to see.
+/// Runs a campaign, and checks that it produced datums and gaps.
 fn campaign(seeds: Range<u64>, crash: u32) {
     let nemesis = Nemesis {
         crash,
@@ -236,16 +238,16 @@ fn campaign(seeds: Range<u64>, crash: u32) {
         missed.set(missed.get() + holes);
     });
     println!(
-        "{} datums taken, {} missed and told",
+        "{} datums received, {} reported missing",
         taken.get(),
         missed.get()
     );
     report_seeds("gaps in streams", seeds);
-    // A seed alone may see no hole.
+    // A short campaign may see no gap.
     assert!(taken.get() > 0 && (missed.get() > 0 || seeds < 100));
 }
 
-/// What each consumer expects next of each producer.
+/// The position of each consumer in each producer's stream.
 fn progress(logs: &Logs) -> BTreeMap<(String, PeerId), (u64, Seen)> {
     let logs = logs.lock().unwrap();
     let consumers = logs.iter().flat_map(|(host, log)| {

@@ -1,4 +1,4 @@
-//! Leaders whom the others hear, and who hear nobody.
+//! Leaders that can send to their followers but receive nothing.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use mosaik_tests::machines::Counter;
 
 use crate::three_voters::Trio;
 
-/// Every entry that it sends says that it is there. It has to fall silent all the same, or nobody else ever stands.
+/// Every entry that the leader sends counts as a heartbeat. The leader must stop sending, or no
+/// follower would ever campaign.
 #[test]
 fn a_leader_that_hears_nobody_is_replaced_as_soon_as_one_that_is_gone() {
     let replaced_after = |seed| {
         let trio = Trio::<Counter>::new(seed);
         trio.world.run(async {
-            // Far enough that what is under way takes about as long as a lease.
+            // With this latency, requests in flight last about as long as a lease.
             trio.world.set_conditions(Conditions {
                 latency: Duration::from_millis(30),
                 ..Conditions::default()
@@ -29,7 +30,7 @@ fn a_leader_that_hears_nobody_is_replaced_as_soon_as_one_that_is_gone() {
                     .cut_one_way(&trio.hosts[*other], &trio.hosts[deaf]);
             }
             let group = |host: usize| trio.group(&trio.hosts[host]).unwrap();
-            // It has something to say all the while.
+            // Keep the leader supplied with commands to replicate.
             let busy = async {
                 let group = group(deaf);
                 let client = |at: u64| {
@@ -51,7 +52,7 @@ fn a_leader_that_hears_nobody_is_replaced_as_soon_as_one_that_is_gone() {
             let took = tokio::select! {
                 biased;
                 took = replaced => took,
-                _ = busy => unreachable!("it goes on for ever"),
+                _ = busy => unreachable!("the clients loop forever"),
             };
             group(others[0]).execute(1).await.unwrap();
             trio.world.heal_all();
@@ -62,7 +63,8 @@ fn a_leader_that_hears_nobody_is_replaced_as_soon_as_one_that_is_gone() {
         })
     };
     let took: Vec<Duration> = (0..5).map(replaced_after).collect();
-    // A lease of 1.8 s until it falls silent, another until the others believe it, and an election.
+    // Allow one 1.8 s lease until the leader stops sending, another until the followers time out,
+    // and an election.
     let slowest = took.iter().max();
     assert!(slowest < Some(&Duration::from_secs(6)), "{took:?}");
 }

@@ -1,4 +1,4 @@
-//! A node that is online has the data.
+//! A node goes online only after it has caught up.
 
 use std::{ops::Range, time::Duration};
 
@@ -9,7 +9,8 @@ use mosaik::{
 };
 use mosaik_tests::within;
 
-/// Users that are written at a time. Each takes an entry of the log, so large that a newcomer gets them in many parts.
+/// Users written per round. Each user is one large log entry, so a newcomer needs many messages to
+/// catch up.
 const USERS: u64 = 60;
 
 /// Joins the store on a host, which keeps its log on the disk.
@@ -58,7 +59,7 @@ fn node_that_is_online_has_what_was_committed_before_it_joined() {
             within(users.when().online()).await;
             assert_eq!(users.len() as u64, USERS, "{name}");
         }
-        // After a restart, what was written meanwhile.
+        // A restarted member has the writes that it missed.
         hosts[2].crash().await;
         write(&hosts[0], &members[0].0, USERS..2 * USERS).await;
         let (_network, users) = join(&world, &hosts[2], true).await;
@@ -81,7 +82,7 @@ fn node_that_stood_still_is_online_once_it_has_what_it_missed() {
         for (_, users) in &nodes {
             within(users.when().online()).await;
         }
-        // A member, and a node that follows.
+        // Pause one writer and the reader.
         let away = 2..4;
         hosts[away.clone()].iter().for_each(Host::pause);
         write(&hosts[0], &nodes[0].0, 0..USERS).await;

@@ -1,4 +1,4 @@
-//! Groups that rest while there is nothing to do, and what wakes them.
+//! Idle groups quiesce, and wake up on requests and failures.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use mosaik_tests::{groups::rests, machines::Counter, simulated};
 
 use crate::three_voters::Trio;
 
-/// Groups of one site that a node lets send heartbeats for no command.
+/// The number of idle single-site groups that may keep sending heartbeats on one node.
 const AWAKE: usize = 12;
 
 async fn rested(trio: &Trio<Counter>) {
-    trio.until("at rest", |trio| trio.all(rests)).await;
+    trio.until("quiesced", |trio| trio.all(rests)).await;
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_group_with_nothing_to_do_rests_until_there_is() {
         let leader = trio.leader();
         trio.world.sleep(Duration::from_secs(60)).await;
         assert!(trio.all(|group| rests(group) && group.is_online()));
-        // Whoever asks: the leader, then another.
+        // Send requests from the leader, then from a follower.
         for n in [leader, (leader + 1) % 3] {
             let group = trio.group(&trio.hosts[n]).unwrap();
             let began = trio.world.elapsed();
@@ -75,7 +75,7 @@ fn the_crash_of_a_resting_follower_is_noticed() {
         let group = trio.group(&trio.hosts[leader]).unwrap();
         group.execute(1).await.unwrap();
         assert_eq!(trio.leader(), leader);
-        // One that is missing keeps the others awake.
+        // A missing member keeps the group awake.
         trio.world.sleep(Duration::from_secs(10)).await;
         assert!(trio.all(|group| !rests(group)));
     });
@@ -132,7 +132,7 @@ fn many_groups_rest_between_two_commands() {
             let began = world.elapsed();
             while groups.iter().filter(|group| !rests(group)).count() > 3 * AWAKE {
                 let late = world.elapsed() - began > Duration::from_secs(1);
-                assert!(!late, "they are awake with nothing to do");
+                assert!(!late, "too many idle groups are awake");
                 world.sleep(Duration::from_millis(10)).await;
             }
         }

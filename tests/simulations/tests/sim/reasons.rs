@@ -1,4 +1,4 @@
-//! Waits whose cause is known: warnings and `explain()` name it.
+//! When the cause of a wait is known, warnings and `explain()` name the cause.
 
 use std::{
     io,
@@ -16,15 +16,15 @@ use mosaik::{
 use mosaik_tests::{machines::Counter, simulated, within};
 use tracing_subscriber::{fmt::MakeWriter, util::SubscriberInitExt as _};
 
-/// Longer than a wait lasts before it is logged, several times over.
+/// Several times the delay after which a wait is logged.
 const LONG: Duration = Duration::from_secs(30);
 
-/// What was logged on this thread.
+/// The log output of this thread.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
-    /// The lines of warnings that hold these words.
+    /// The warning lines that contain `words`.
     fn warnings(&self, words: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned();
         let lines = text.lines().filter(|line| line.contains("WARN"));
@@ -52,7 +52,7 @@ impl<'a> MakeWriter<'a> for Log {
     }
 }
 
-/// Runs a scenario in a world of its own, and keeps what it logs.
+/// Runs a scenario in a new world and captures its log output.
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Arc<World>, Log) -> F) {
     let (world, log) = (Arc::new(World::new(1)), Log::default());
     let subscriber = tracing_subscriber::fmt().with_writer(log.clone());
@@ -93,7 +93,7 @@ fn topic_that_nearly_matches_is_named_once() {
             );
             assert_eq!(log.warnings(&cause).len(), 1, "{cause}");
         }
-        // Later waits are others.
+        // A later wait is logged again.
         let again = tokio::time::timeout(LONG, producer.when().online());
         assert!(again.await.is_err());
         assert_eq!(log.warnings(&cause(&producing)).len(), 2);
@@ -125,7 +125,7 @@ fn refused_secret_is_logged_for_each_call_that_fails() {
             of_groups.count()
         };
         assert_eq!(logged(), 1);
-        // One that waits for less than it takes to log a wait.
+        // This call times out before the delay for logging a wait has passed.
         world.sleep(LONG).await;
         let hasty = stranger.groups().builder::<Counter>("counter");
         let hasty = hasty.command_timeout(Duration::from_secs(1)).connect();
@@ -220,7 +220,7 @@ fn call_without_a_quorum_fails_at_once_if_it_is_to() {
     world.run(async {
         let hosts = world.make_hosts(3);
         let mut groups: Vec<Group<Counter>> = Vec::new();
-        // A node ends with its last handle.
+        // Dropping the last handle would stop the node.
         let mut networks = Vec::new();
         for host in &hosts {
             let network = simulated(&world, host).await;
@@ -304,7 +304,7 @@ fn full_disk_is_named_and_left_behind() {
                 .unwrap()
         };
         execute().await.unwrap();
-        // What overwrites free pages of the log would still fit on a disk that is merely full.
+        // Fail all writes: a full disk alone would still allow overwriting free pages of the log.
         host.disk().fail_writes(Some(io::ErrorKind::StorageFull));
         let mut errors = Vec::new();
         // The first command may be in flight when the disk is found full.
@@ -367,7 +367,7 @@ fn later_node_with_the_same_key_is_refused_and_told() {
         assert!(explained.contains("the same secret key"), "{explained}");
         // The copy takes over once the original has ended.
         within(first.shutdown()).await;
-        // It looks for the others every half minute or so.
+        // The copy searches for peers about every 30 s.
         let taken_over = tokio::time::timeout(LONG * 4, second.send(4));
         taken_over.await.unwrap().unwrap();
     });

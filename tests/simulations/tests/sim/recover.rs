@@ -1,4 +1,5 @@
-//! Groups whose quorum is lost: which of them re-form, from what, and what becomes of the rest.
+//! Recovery from a lost quorum: which groups re-form, from which state, and what happens to the
+//! other members.
 
 use std::time::Duration;
 
@@ -9,16 +10,16 @@ use mosaik::{
 };
 use mosaik_tests::{machines::Counter, simulated, within};
 
-/// How the worlds differ: `RECOVER_SEEDS=100` runs a hundred of each.
+/// The seeds for each test. Set `RECOVER_SEEDS=100` to run 100 seeds.
 fn seeds() -> std::ops::Range<u64> {
     let asked = std::env::var("RECOVER_SEEDS").ok();
     0..asked.map_or(3, |seeds| seeds.parse().unwrap())
 }
 
-/// How long groups wait that declare it.
+/// The `recover_after` value for groups that set the option.
 const DECLARED: Duration = Duration::from_secs(20);
 
-/// A member, and what keeps it up.
+/// A member, with the host and network that keep it running.
 struct Member {
     host: Host,
     network: Network,
@@ -31,14 +32,13 @@ impl Member {
         Self::on(host, network, founders, Durability::Volatile).await
     }
 
-    /// The same, with its log on the host's disk.
     async fn join_durable(world: &World, host: &Host, founders: usize) -> Self {
         let builder = host.builder("simulated", &world.hosts()).data_dir("data");
         let network = host.run(builder.build()).await.unwrap().unwrap();
         Self::on(host, network, founders, Durability::Required).await
     }
 
-    /// The same, in a group of three founders that does not wait for longer than [`DECLARED`].
+    /// Joins a group of three founders that recovers automatically after [`DECLARED`].
     async fn join_declared(world: &World, host: &Host, durable: Durability) -> Self {
         let builder = host.builder("simulated", &world.hosts()).data_dir("data");
         let network = host.run(builder.build()).await.unwrap().unwrap();
@@ -62,7 +62,7 @@ impl Member {
         }
     }
 
-    /// Counts so many times one further.
+    /// Increments the counter `times` times.
     async fn count(&self, times: u64) {
         let group = self.group.clone();
         let counted = self.host.run(async move {
@@ -85,7 +85,7 @@ impl Member {
         recovered.await.unwrap()
     }
 
-    /// The voters that the next descendant does not fence.
+    /// Waits for the next descendant charter, and returns the number of old voters left unfenced.
     fn refounded(&self) -> impl Future<Output = usize> + use<> {
         let mut events = self.group.events();
         async move {
@@ -98,7 +98,7 @@ impl Member {
         }
     }
 
-    /// Waits until the group is online and has so many voters.
+    /// Waits until the group is online with `voters` voters.
     async fn votes_among(&self, voters: usize) {
         within(self.group.when().voters(voters)).await;
         within(self.group.when().online()).await;
@@ -108,7 +108,7 @@ impl Member {
         self.group.explain().to_string().contains(words)
     }
 
-    /// Waits until the explanation holds all these words.
+    /// Waits until `explain()` contains all of `words`.
     async fn explained(&self, world: &World, words: &[&str]) {
         let explained = async {
             while !words.iter().all(|words| self.explains(words)) {
@@ -119,7 +119,7 @@ impl Member {
     }
 }
 
-/// So many members that all vote.
+/// Starts a member on each host and waits until all members vote.
 async fn voting(world: &World, hosts: &[Host], founders: usize) -> Vec<Member> {
     let mut members = Vec::new();
     for host in hosts {
@@ -140,13 +140,13 @@ fn in_development_mode_the_one_left_re_forms_and_keeps_everything() {
             let members = voting(&world, &hosts[..2], 1).await;
             members[0].count(10).await;
             members[1].count(10).await;
-            // Whoever leads or follows.
+            // Alternate the victim to cover both leader and follower.
             let (gone, left) = (&members[seed as usize % 2], &members[1 - seed as usize % 2]);
             let refounded = left.refounded();
             gone.host.crash().await;
             within(left.group.when().offline()).await;
             let began = world.elapsed();
-            assert_eq!(within(refounded).await, 1, "the other may live");
+            assert_eq!(within(refounded).await, 1, "the lost voter may be alive");
             let took = (world.elapsed() - began).as_secs_f64();
             assert!((9.0..15.0).contains(&took), "{took}");
             within(left.group.when().online()).await;
@@ -173,11 +173,11 @@ fn a_new_boot_proves_that_the_quorum_of_two_is_gone() {
             let refounded = left.refounded();
             hosts[0].crash().await;
             within(left.group.when().offline()).await;
-            // Not in development mode: time proves nothing.
+            // Outside development mode, elapsed time alone does not trigger recovery.
             world.sleep(Duration::from_secs(120)).await;
             assert!(left.explains("may come back"), "{}", left.group.explain());
             let again = Member::join(&world, &hosts[0], 2).await;
-            assert_eq!(within(refounded).await, 0, "none is left that lives");
+            assert_eq!(within(refounded).await, 0, "no lost voter can be alive");
             again.votes_among(2).await;
             again.count(1).await;
             assert_eq!((left.value().await, again.value().await), (11, 11));
@@ -225,7 +225,8 @@ fn of_two_survivors_one_founds_and_the_other_joins() {
     }
 }
 
-/// Who is shut down says what it knew last of who votes: enough of that, and nobody else can have moved on.
+/// A member that shuts down announces its last known membership. Enough announcements prove that
+/// the group cannot have moved on to other voters.
 #[test]
 fn the_one_of_three_that_is_not_shut_down_goes_on() {
     for seed in seeds() {
@@ -252,7 +253,8 @@ fn the_one_of_three_that_is_not_shut_down_goes_on() {
     }
 }
 
-/// Two of three may have made voters of others before they died: nothing but an operator's word helps.
+/// Two of three voters may have promoted other voters before crashing, so only an operator can
+/// start recovery.
 #[test]
 #[ignore = "long"]
 fn what_is_not_proven_waits_for_an_operator() {
@@ -289,7 +291,7 @@ fn what_is_not_proven_waits_for_an_operator() {
     }
 }
 
-/// It would compete with the one that there is, and with what that one has acknowledged.
+/// A second descendant would compete with the existing descendant and its acknowledged commands.
 #[test]
 #[ignore = "long"]
 fn who_hears_of_a_descendant_founds_none() {
@@ -434,7 +436,7 @@ fn a_durable_group_waits_for_an_operator_and_outlives_the_crash_of_the_founder()
             let left = Member::join_durable(&world, &hosts[2], 3).await;
             within(left.group.when().online()).await;
             assert_eq!(left.value().await, 11);
-            // One of the lost comes back after all, with its log of the ancestor.
+            // A lost member returns with its log of the ancestor charter.
             let back = Member::join_durable(&world, &hosts[0], 3).await;
             let met = ["another charter of the group", "recovery:"];
             back.explained(&world, &met).await;
@@ -447,7 +449,8 @@ fn a_durable_group_waits_for_an_operator_and_outlives_the_crash_of_the_founder()
     }
 }
 
-/// What time proves nothing of is given up where that is declared, on disks too.
+/// With `recover_after` set, a group gives up on missing voters without proof, even if the group is
+/// durable.
 #[test]
 #[ignore = "long"]
 fn where_a_time_is_declared_a_group_re_forms_after_it() {
@@ -473,12 +476,13 @@ fn where_a_time_is_declared_a_group_re_forms_after_it() {
                 let began = world.elapsed();
                 left.explained(&world, &["re-forms by itself", "as declared"])
                     .await;
-                assert_eq!(within(refounded).await, 2, "both may live");
+                assert_eq!(within(refounded).await, 2, "both lost voters may be alive");
                 let took = (world.elapsed() - began).as_secs_f64();
                 assert!((19.0..25.0).contains(&took), "{took}");
                 within(left.group.when().online()).await;
                 left.count(1).await;
-                // With its log of the ancestor, if it had one on a disk: it waits as long, then joins by itself.
+                // If the returning member has a durable log of the ancestor, it waits for
+                // `DECLARED` and then joins automatically.
                 let back = Member::join_declared(&world, &hosts[0], durable).await;
                 left.votes_among(2).await;
                 back.votes_among(2).await;

@@ -1,4 +1,4 @@
-//! Durable members whose disks go back to what they held earlier, as when a machine is set up again from a backup.
+//! Durable members whose disks roll back, as when a machine is restored from a backup.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use mosaik::{
 };
 use mosaik_tests::{machines::Counter, within};
 
-/// A member of a durable group of three. What it runs on lives as long as the process on the host.
+/// Joins a durable group of three. The network lives as long as the host's process.
 async fn join(world: &World, host: &Host) -> Group<Counter> {
     let builder = host.builder("rollback", &world.hosts()).data_dir("data");
     let (tell, told) = tokio::sync::oneshot::channel();
@@ -24,7 +24,7 @@ async fn join(world: &World, host: &Host) -> Group<Counter> {
     told.await.unwrap()
 }
 
-/// The groups of three hosts, once all vote.
+/// Founds the group on three hosts and waits until all members vote.
 pub(crate) async fn founded(world: &World, hosts: &[Host]) -> Vec<Group<Counter>> {
     let mut groups = Vec::new();
     for host in hosts {
@@ -37,7 +37,7 @@ pub(crate) async fn founded(world: &World, hosts: &[Host]) -> Vec<Group<Counter>
     groups
 }
 
-/// Who leads.
+/// The index of the leader's host.
 pub(crate) fn leader(hosts: &[Host], groups: &[Group<Counter>]) -> usize {
     let led = groups[0].leader().unwrap();
     hosts.iter().position(|host| host.peer() == led).unwrap()
@@ -59,7 +59,7 @@ async fn value(host: &Host, group: &Group<Counter>) -> u64 {
     within(asked).await.unwrap().unwrap()
 }
 
-/// Whether the explanation of a group holds these words.
+/// Waits until `explain()` contains `words`.
 async fn explained(world: &World, group: &Group<Counter>, words: &str) {
     let explained = async {
         while !group.explain().to_string().contains(words) {
@@ -69,7 +69,7 @@ async fn explained(world: &World, group: &Group<Counter>, words: &str) {
     within(explained).await;
 }
 
-/// Takes the power from a host, and starts it again; on another disk, where an image is given.
+/// Crashes and restarts a host. If `image` is given, the disk is restored from it first.
 async fn again(world: &World, host: &Host, image: Option<&DiskImage>) -> Group<Counter> {
     host.crash().await;
     if let Some(image) = image {
@@ -90,11 +90,11 @@ fn a_member_on_an_older_disk_becomes_another_and_catches_up() {
             count(&hosts[leads], &groups[leads], 10).await;
             let image = hosts[back].disk().image();
             count(&hosts[leads], &groups[leads], 10).await;
-            // On its own disk it is the same member.
+            // With an intact disk, the node restarts as the same member.
             groups[back] = again(&world, &hosts[back], None).await;
             within(groups[back].when().online()).await;
             count(&hosts[back], &groups[back], 1).await;
-            // On an older one it is another, which learns before it votes.
+            // With an older disk, the node becomes a new member and starts as a learner.
             groups[back] = again(&world, &hosts[back], Some(&image)).await;
             let mut events = groups[back].events();
             let told =
@@ -111,7 +111,7 @@ fn a_member_on_an_older_disk_becomes_another_and_catches_up() {
     }
 }
 
-/// Who leads by then has not heard what the member acknowledged; who led before has.
+/// Only the previous leader knows which entries the member acknowledged.
 #[test]
 fn a_leader_that_does_not_remember_takes_the_word_of_others() {
     for seed in 0..3 {
@@ -141,7 +141,8 @@ fn a_leader_that_does_not_remember_takes_the_word_of_others() {
     }
 }
 
-/// The other two would elect one of them, and what the leader had acknowledged since would be lost.
+/// Otherwise the two followers could elect a leader and lose the commands acknowledged since their
+/// backups.
 #[test]
 fn two_of_three_on_older_disks_outvote_nobody() {
     for seed in 0..3 {
@@ -178,7 +179,8 @@ fn two_of_three_on_older_disks_outvote_nobody() {
     }
 }
 
-/// What a vote on the disk says of the leader is of another life.
+/// A stored vote names a leader from before the restart, so the vote does not prove that a leader
+/// exists.
 #[test]
 fn after_the_power_is_back_nobody_is_online_before_somebody_leads() {
     for seed in 0..5 {

@@ -1,4 +1,4 @@
-//! Leaders whose followers answer late, as their disks are slow.
+//! Leaders whose followers reply late because of slow disks.
 
 use std::{cell::Cell, time::Duration};
 
@@ -7,8 +7,8 @@ use mosaik::sim::World;
 
 use crate::rollback::{founded, leader};
 
-/// An answer waits for one sync or two: longer than the 250 ms for which a leader's word holds, and longer than it
-/// takes to be taken for one that nobody hears. Whoever is there is heard all the same.
+/// Each reply waits for one or two syncs. That exceeds both the 250 ms leader lease and the time
+/// after which a leader counts as isolated. Live followers must still count as reachable.
 #[test]
 #[ignore = "long"]
 fn a_leader_whose_followers_sync_slowly_stays_one_and_goes_on() {
@@ -57,7 +57,7 @@ fn a_leader_whose_followers_sync_slowly_stays_one_and_goes_on() {
                 }
             };
             tokio::join!(join_all((0..9).map(client)), reader, watcher);
-            // Each waits for a few syncs at most, and never for a leader.
+            // A request waits for a few syncs at most, and never for an election.
             let slowest = slowest_command.get().max(slowest_query.get());
             assert!(slowest < sync * 6, "seed {seed}: {slowest:?}");
         });

@@ -1,4 +1,4 @@
-//! Streams whose consumers are slow, cut off or away.
+//! Streams with slow, cut or disconnected consumers.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use mosaik_tests::{simulated, within};
 #[mosaik::stream(name = "sim.number")]
 struct Number(u64);
 
-/// A datum whose buffer is small and whose slow consumers are soon cut.
+/// A datum of a topic with a small buffer and a short stall timeout.
 #[mosaik::stream(name = "sim.hasty", capacity = 16, stall = "200ms")]
 struct Hasty(u64);
 
@@ -38,7 +38,7 @@ fn a_consumer_that_takes_nothing_is_cut_and_told_how_much_it_missed() {
         let idle_node = simulated(&world, &hosts[1]).await;
         let busy_node = simulated(&world, &hosts[2]).await;
         let producer = Hasty::producer(&producing);
-        // A window of one byte: one chunk at most is on its way.
+        // With a one-byte window, at most one chunk is in flight.
         let mut idle = Hasty::consumer_builder(&idle_node).window(1).build();
         let mut busy = Hasty::consumer(&busy_node);
         within(producer.when().subscribed().at_least(2)).await;
@@ -53,7 +53,7 @@ fn a_consumer_that_takes_nothing_is_cut_and_told_how_much_it_missed() {
             assert_eq!(within(busy.next()).await.unwrap().0, expected);
         }
         let producer = within(sending).await.unwrap();
-        // Now the idle one wakes up: what it has, then a gap of exactly what it has not.
+        // The idle consumer reads its buffered datums, then a gap of exactly the missed datums.
         let (mut next, mut missed) = (0, 0);
         while next < COUNT {
             match within(idle.next_event()).await.unwrap() {
@@ -69,7 +69,7 @@ fn a_consumer_that_takes_nothing_is_cut_and_told_how_much_it_missed() {
             }
         }
         assert!(missed > 0 && next == COUNT, "missed {missed}, then {next}");
-        // It takes part again.
+        // The consumer is subscribed again.
         within(producer.when().subscribed().at_least(2)).await;
         producer.send(Hasty(COUNT)).await.unwrap();
         assert_eq!(within(idle.next()).await.unwrap().0, COUNT);
@@ -107,7 +107,7 @@ fn a_consumer_that_reconnects_in_time_misses_nothing() {
                 Event::Left(_) => {
                     lost += 1;
                     world.heal(&hosts[0], &hosts[1]);
-                    // Discovery would find it again by itself, in a while.
+                    // Discovery would also reconnect, but later.
                     redial(&consuming, &producing).await;
                 }
                 Event::Lagged { missed, .. } => panic!("missed {missed}"),
@@ -119,7 +119,8 @@ fn a_consumer_that_reconnects_in_time_misses_nothing() {
     });
 }
 
-/// Dials until it succeeds: a dial that began while nothing passed is shared, and may still fail.
+/// Dials until a dial succeeds. A call may share a dial that began during the outage, and fail with
+/// that dial.
 async fn redial(from: &Network, to: &Network) {
     let addr = to.local().addr();
     within(async { while from.discovery().dial(addr.clone()).await.is_err() {} }).await;
@@ -143,7 +144,7 @@ fn a_consumer_that_is_away_for_long_is_told_exactly_what_it_missed() {
             assert_eq!(within(misser.next()).await.unwrap().0, value);
             assert_eq!(within(other.next()).await.unwrap().0, value);
         }
-        // Away until all have given it up: its place at the producer, and its entry in the catalog.
+        // Stay disconnected until both the subscriber slot and the catalog entry have expired.
         let a = producing.local().id();
         world.cut(&hosts[0], &hosts[1]);
         let sending = tokio::spawn(async move {
@@ -177,11 +178,12 @@ fn a_consumer_that_is_away_for_long_is_told_exactly_what_it_missed() {
                 _ => {}
             }
         }
-        assert!(told > 0, "it was away");
+        assert!(told > 0, "no gap was reported");
     });
 }
 
-/// What a consumer of numbers gets until it was told of `count`: how many came, and how many it missed.
+/// Reads events until `from..count` is accounted for. Returns the numbers of datums received and
+/// missed.
 async fn told<T>(consumer: &mut Consumer<T>, count: u64, from: u64) -> (u64, u64)
 where
     T: Into<u64> + serde::de::DeserializeOwned,
@@ -232,7 +234,8 @@ fn a_slow_consumer_that_goes_on_taking_is_never_cut() {
                         }
                         other => panic!("{:?}", std::mem::discriminant(&other)),
                     }
-                    // Its work, a little and a lot in turn: a window of it takes far longer than `stall`.
+                    // Alternate short and long work. Processing a full window takes far longer than
+                    // `stall`.
                     let millis = if expected % 2 == 0 { 1 } else { 4_000 };
                     tokio::time::sleep(Duration::from_millis(millis)).await;
                 }
@@ -247,8 +250,8 @@ fn a_slow_consumer_that_goes_on_taking_is_never_cut() {
     });
 }
 
-/// Two nodes that are cut off from each other, and the consumer on the second: it took the first of a thousand
-/// numbers, the others were sent after the cut, and the producer has ended.
+/// Returns two disconnected nodes and the consumer on the second node. The consumer has received
+/// the first of 1,000 numbers. The producer sent the rest after the cut and then ended.
 async fn ended_while_cut_off(world: &World) -> (Vec<Host>, [Network; 2], Consumer<Number>) {
     let hosts = world.make_hosts(2);
     let producing = simulated(world, &hosts[0]).await;
@@ -283,9 +286,9 @@ fn a_consumer_that_comes_back_too_late_to_an_ended_producer_is_told_what_it_miss
         let (hosts, [producing, consuming], mut numbers) = ended_while_cut_off(&world).await;
         let mut catalogs = consuming.discovery().watch();
         within(async { while catalogs.next().await.unwrap().contains(&hosts[0].peer()) {} }).await;
-        // Until long after the place was given up.
+        // Wait until long after the subscriber slot has expired.
         world.sleep(Duration::from_secs(60)).await;
-        // Another life of the topic must not hide what the first one owes.
+        // A new producer of the topic must not hide the first producer's gap.
         let producer = Number::producer(&producing);
         world.heal(&hosts[0], &hosts[1]);
         redial(&consuming, &producing).await;
@@ -326,7 +329,7 @@ fn a_consumer_that_was_cut_is_told_what_it_missed_though_the_producer_has_ended(
 
 #[test]
 fn a_consumer_that_is_dropped_while_it_subscribes_leaves_no_seat() {
-    /// A datum that is kept for long.
+    /// A datum of a topic with a long stall timeout.
     #[mosaik::stream(name = "test.ghost", stall = "1h")]
     struct Ghost(u64);
 
@@ -342,7 +345,7 @@ fn a_consumer_that_is_dropped_while_it_subscribes_leaves_no_seat() {
             ..Conditions::default()
         });
         within(producer.when().subscribed()).await;
-        // The producer's answer is on its way.
+        // The producer's reply is still in flight.
         drop(consumer);
         within(producer.when().unsubscribed()).await;
         assert!(

@@ -14,10 +14,10 @@ use mosaik::{
 
 type Groups<M> = Arc<Mutex<BTreeMap<String, Group<M>>>>;
 
-/// How long something may take in a world in which nothing else happens.
+/// The deadline for a condition in an otherwise idle world.
 const SOON: Duration = Duration::from_secs(30);
 
-/// Three members of one group with default options, but for three founders.
+/// Three members of one group with three founders and otherwise default options.
 pub(crate) struct Trio<M: StateMachine> {
     pub(crate) world: World,
     pub(crate) hosts: Vec<Host>,
@@ -25,7 +25,7 @@ pub(crate) struct Trio<M: StateMachine> {
 }
 
 impl<M: StateMachine> Trio<M> {
-    /// The world of this seed, in which they are not started yet.
+    /// Creates the world and hosts without starting the members.
     pub(crate) fn new(seed: u64) -> Self {
         let world = World::new(seed);
         world.set_limit(Duration::from_secs(600));
@@ -36,7 +36,6 @@ impl<M: StateMachine> Trio<M> {
         }
     }
 
-    /// Starts all.
     pub(crate) fn start(&self) {
         for host in &self.hosts {
             let (world, groups) = (self.world.clone(), self.groups.clone());
@@ -60,7 +59,7 @@ impl<M: StateMachine> Trio<M> {
         self.groups.lock().unwrap().get(host.name()).cloned()
     }
 
-    /// Waits until something holds; how long that took.
+    /// Waits until `holds` is true, and returns the elapsed time.
     pub(crate) async fn until(&self, what: &str, holds: impl Fn(&Self) -> bool) -> Duration {
         let began = self.world.elapsed();
         while !holds(self) {
@@ -76,14 +75,14 @@ impl<M: StateMachine> Trio<M> {
         self.world.elapsed() - began
     }
 
-    /// Whether something holds wherever a host is up.
+    /// Whether `holds` is true on every running host.
     pub(crate) fn all(&self, holds: impl Fn(&Group<M>) -> bool) -> bool {
         let up = self.hosts.iter().filter(|host| host.is_up());
         up.map(|host| self.group(host))
             .all(|group| group.is_some_and(|group| holds(&group)))
     }
 
-    /// Who leads, as all see it.
+    /// The index of the first member that considers itself the leader.
     pub(crate) fn leader(&self) -> usize {
         let leads = |host: &Host| {
             let group = self.group(host).unwrap();

@@ -19,14 +19,14 @@ use mosaik_tests::{
     transfers::{ACCOUNTS, Bank, BankReader, BankWriter, Call, EACH, Fate, check},
 };
 
-/// Transactions of each client at most.
+/// The maximum number of transactions per client.
 const CALLS: u64 = 120;
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
-/// Time that all may take to be well again after the last fault.
+/// The time allowed for recovery after the last fault.
 const MEND: Duration = Duration::from_secs(90);
 
-/// What the tasks of a run share.
+/// State shared by the tasks of one run.
 #[derive(Clone)]
 struct Run {
     world: World,
@@ -35,12 +35,12 @@ struct Run {
     next: Arc<AtomicU64>,
     clock: Arc<AtomicU64>,
     calls: Arc<Mutex<BTreeMap<u64, Call>>>,
-    /// The writers and readers of the present processes.
+    /// The store handle of each host's current process.
     banks: Arc<Mutex<BTreeMap<String, BankReader>>>,
 }
 
 impl Run {
-    /// The life of one process.
+    /// The program of one simulated process.
     async fn live(self, host: Host, n: usize) {
         self.banks.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
@@ -81,7 +81,7 @@ impl Run {
         }
     }
 
-    /// A view is of one moment, on every node, whatever happens.
+    /// Checks that every view is a consistent snapshot, even under faults.
     async fn watch(&self, bank: &BankReader) {
         for _ in 0..600 {
             assert_eq!(bank.view().sum(), ACCOUNTS * EACH);
@@ -106,7 +106,7 @@ impl Run {
     async fn call(&self, bank: &BankWriter) {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let invoked = self.now();
-        // A process that is killed never says what became of it.
+        // Record the call up front, because a killed process never reports the outcome.
         self.note(id, invoked, u64::MAX, Fate::Unknown(id));
         let fate = if self.world.random(0..4) == 0 {
             bank.try_look(id).await
@@ -132,7 +132,7 @@ impl Run {
         self.calls.lock().unwrap().insert(id, call);
     }
 
-    /// Waits until all nodes have the same, which no transaction is under way to change.
+    /// Waits until all nodes have refreshed to the same version.
     async fn mended(&self, hosts: &[Host]) {
         loop {
             let banks = self.banks.lock().unwrap().clone();
@@ -150,7 +150,7 @@ impl Run {
     }
 }
 
-/// Runs one world; returns how many transfers were made, and how many of the calls were something else.
+/// Runs one world. Returns the number of applied transfers and the number of reads and refusals.
 fn run(world: &World, schedule: &Schedule, writers: usize, durable: bool) -> (usize, usize) {
     let run = Run {
         world: world.clone(),
@@ -169,7 +169,7 @@ fn run(world: &World, schedule: &Schedule, writers: usize, durable: bool) -> (us
         }
         schedule.carry_out(world).await;
         let mended = tokio::time::timeout(MEND, run.mended(&hosts)).await;
-        assert!(mended.is_ok(), "not well again");
+        assert!(mended.is_ok(), "the nodes did not recover");
         let banks = run.banks.lock().unwrap().clone();
         let views: Vec<_> = banks.values().map(|bank| bank.view()).collect();
         let moved: Vec<_> = views[0].moved.iter().cloned().collect();
@@ -188,7 +188,7 @@ fn run(world: &World, schedule: &Schedule, writers: usize, durable: bool) -> (us
     })
 }
 
-/// Runs seeds, in which something must have happened.
+/// Runs a campaign, and checks that enough calls completed.
 fn survive(
     name: &str,
     seeds: std::ops::Range<u64>,
@@ -210,7 +210,7 @@ fn survive(
     assert!(moved.into_inner() > count * 20 && seen.into_inner() > count * 5);
 }
 
-/// What goes wrong often, and for short.
+/// Frequent, short faults.
 fn hasty() -> Nemesis {
     Nemesis {
         every: Duration::from_secs(2),

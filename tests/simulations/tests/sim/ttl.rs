@@ -1,4 +1,4 @@
-//! Entries of maps that end, while clocks are set.
+//! Map entries expire on time even when wall clocks step.
 
 use std::{
     sync::{Arc, Mutex},
@@ -12,9 +12,9 @@ use mosaik::{
 
 /// An hour, in milliseconds.
 const HOUR: i64 = 3_600_000;
-/// For how long keys are there.
+/// The TTL of each key.
 const LIFE: Duration = Duration::from_secs(20);
-/// How much later they may be gone.
+/// The tolerated expiry delay.
 const LATE: Duration = Duration::from_secs(4);
 
 type Maps = Arc<Mutex<Vec<(String, MapWriter<u64, u64>)>>>;
@@ -48,7 +48,7 @@ impl Mapped {
         Self { world, hosts, maps }
     }
 
-    /// The map on a host, once it is there.
+    /// Waits until the map on host `n` is online.
     async fn map(&self, n: usize) -> MapWriter<u64, u64> {
         loop {
             let found = {
@@ -72,19 +72,19 @@ impl Mapped {
         }
     }
 
-    /// How long it takes until the keys are gone.
+    /// Waits until `keys` have expired on host `n`, and returns the elapsed time.
     async fn until_gone(&self, n: usize, keys: &[u64]) -> Duration {
         let (map, began) = (self.map(n).await, self.world.elapsed());
         while keys.iter().any(|key| map.contains_key(key)) {
             self.world.sleep(Duration::from_millis(10)).await;
             let took = self.world.elapsed() - began;
-            assert!(took < LIFE * 10, "{keys:?} stay");
+            assert!(took < LIFE * 10, "{keys:?} did not expire");
         }
         self.world.elapsed() - began
     }
 }
 
-/// What became of two keys of 20 s: one put before all clocks are set, one after.
+/// Checks the expiry of two keys: one inserted before all clocks step, and one after.
 fn live(seed: u64, ahead: i64) {
     let mapped = Mapped::new(seed);
     mapped.world.run(async {
@@ -95,12 +95,12 @@ fn live(seed: u64, ahead: i64) {
         map.insert_for(1, 1, LIFE).await.unwrap();
         mapped.set_clocks(ahead);
         mapped.world.sleep(LIFE / 2).await;
-        assert!(map.contains_key(&1), "gone before its time");
+        assert!(map.contains_key(&1), "expired early");
         map.insert_for(2, 2, LIFE).await.unwrap();
-        assert!(map.contains_key(&1), "gone before its time");
+        assert!(map.contains_key(&1), "expired early");
         let took = mapped.until_gone(1, &[1]).await;
         assert!(took < LIFE / 2 + LATE, "{took:?}");
-        assert!(map.contains_key(&2), "gone before its time");
+        assert!(map.contains_key(&2), "expired early");
         let took = mapped.until_gone(2, &[2]).await;
         assert!(took < LIFE / 2 + LATE, "{took:?}");
     });

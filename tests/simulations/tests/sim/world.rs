@@ -1,4 +1,4 @@
-//! The world itself: time, chance, crashes, disks, and that a seed gives the same run twice.
+//! The simulator itself: time, randomness, crashes, disks and determinism.
 
 use std::{
     cell::Cell,
@@ -21,7 +21,7 @@ use mosaik_tests::{simulated, within};
 #[mosaik::stream(name = "sim.count")]
 struct Count(u64);
 
-/// Three nodes, a producer and two consumers, and a node that crashes; returns the digest of the run.
+/// Runs a producer, two consumers and a node that crashes. Returns the digest of the run.
 fn busy(seed: u64) -> String {
     let world = World::new(seed);
     world.set_conditions(Conditions::bad());
@@ -79,7 +79,7 @@ fn an_idle_minute_takes_a_moment() {
     let took = began.elapsed();
     println!("{:?} of virtual time in {took:?}", world.elapsed());
     assert!(world.elapsed() >= Duration::from_secs(60));
-    // Far above what it takes, on a loaded machine.
+    // The limit is generous, to allow for a loaded machine.
     assert!(took < Duration::from_secs(20), "{took:?}");
 }
 
@@ -155,7 +155,7 @@ fn a_host_that_stands_still_is_given_up_and_comes_back() {
         within(known(1, 1)).await;
         let before = beats.load(Ordering::Relaxed);
         world.sleep(Duration::from_secs(60)).await;
-        assert_eq!(beats.load(Ordering::Relaxed), before, "it stands still");
+        assert_eq!(beats.load(Ordering::Relaxed), before, "a paused host ran");
         hosts[2].resume();
         for n in 0..3 {
             within(known(n, 2)).await;
@@ -185,9 +185,9 @@ fn a_host_that_crashes_in_a_write_finds_its_key_or_none() {
                 host.crash().await;
             };
             let (first, ()) = tokio::join!(build(), crash);
-            // A file that is torn would be refused here.
+            // A torn key file would fail this build.
             let second = build().await.unwrap().unwrap().local().id();
-            // What was said to be built has a key that stays.
+            // If the first build succeeded, its key must be durable.
             if let Ok(first) = first {
                 assert_eq!(first.unwrap().local().id(), second, "seed {seed}");
                 same.set(same.get() + 1);
@@ -201,7 +201,7 @@ fn a_host_that_crashes_in_a_write_finds_its_key_or_none() {
             assert_ne!(third, fourth, "seed {seed}");
         });
     }
-    assert!((1..100).contains(&same.get()), "both cases were seen");
+    assert!((1..100).contains(&same.get()), "both cases must occur");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn the_power_may_be_cut_before_any_change_of_a_disk() {
         let host = world.host("durable");
         let build = || host.run(Network::builder("key").data_dir("state").build());
         let mut cuts = 0;
-        // Until so many changes are enough to start.
+        // Cut the power one disk change later each time, until startup succeeds.
         loop {
             host.disk().wipe();
             host.disk().cut_power_after(cuts);
@@ -226,7 +226,7 @@ fn the_power_may_be_cut_before_any_change_of_a_disk() {
             cuts += 1;
         }
         assert!(cuts > 4, "{cuts}");
-        // The same, of a disk that fails from some change on.
+        // Repeat with write failures instead of power cuts.
         for changes in 0..cuts {
             host.disk().wipe();
             host.disk().fail_writes_after(changes, io::ErrorKind::Other);
@@ -323,14 +323,14 @@ fn a_node_whose_clock_lost_its_date_is_seen_after_a_restart() {
         };
         within(known(before.discovery().me().boot())).await;
         hosts[1].crash().await;
-        // As a machine without a battery starts: in 1970.
+        // A machine without a clock battery starts in 1970.
         hosts[1].set_clock(-1_750_000_000_000);
         let after = simulated(&world, &hosts[1]).await;
         within(known(after.discovery().me().boot())).await;
     });
 }
 
-/// What running `scenario` panics with.
+/// Runs `scenario` and returns its panic message.
 fn panic_of(scenario: impl Future<Output = ()>, world: &World) -> String {
     let run = AssertUnwindSafe(|| world.run(scenario));
     let panic = catch_unwind(run).unwrap_err();
@@ -385,7 +385,7 @@ fn what_a_crash_interrupts_says_so() {
     });
 }
 
-/// Says when it is dropped.
+/// Increments the counter when dropped.
 struct Held(Arc<AtomicU64>);
 
 impl Drop for Held {
