@@ -1,1 +1,1 @@
-//! Nothing but a home for `tests/searches.rs`.
+//! An empty crate that hosts `tests/searches.rs`.

@@ -1,5 +1,5 @@
-//! What decides in groups, built once more with optimizations: searches through its models take a tenth of the time, and
-//! the whole library would take longer to optimize than they run.
+//! The group protos, compiled separately with optimizations so that model searches run ten times
+//! faster. Optimizing the whole library would take longer than the searches.
 
 #![allow(dead_code, unreachable_pub, unexpected_cfgs, unused_imports)]
 
