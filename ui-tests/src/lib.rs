@@ -1,6 +1,7 @@
-//! What the attribute macros accept, and what they say to what they do not.
+//! Tests of the attribute macros: accepted forms and diagnostics.
 //!
-//! `tests/accepted/` has a module for each accepted form, and `fail/` a program for each diagnostic, with the expected
-//! output beside it. `TRYBUILD=overwrite cargo test -p mosaik-ui-tests -- --ignored` writes it; read it before you keep
-//! it. The other tests are programs of their own, and `edition-2021` and `strict` are crates, which declare what such
-//! ones do.
+//! `tests/accepted/` has a module for each accepted form. `fail/` has a program for each
+//! diagnostic, next to the expected output.
+//! `TRYBUILD=overwrite cargo test -p mosaik-ui-tests -- --ignored` regenerates that output; review
+//! it before you commit. The other tests are separate binaries. The crates `edition-2021` and
+//! `strict` check the expansions under that edition and under strict lints.

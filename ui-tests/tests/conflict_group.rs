@@ -1,4 +1,5 @@
-//! Two groups of one name and different states are refused, with both places named; a topic of that name is none.
+//! Two groups with the same name and different states are refused, and the error names both
+//! locations. A topic with that name does not conflict.
 
 #![allow(missing_debug_implementations, unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! Two stores of one name and other collections do not go together in one program, and it is told where they are.
+//! Two stores with the same name and different collections are refused, and the error names both.
 
 #![allow(unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! Two declarations of one name and different schemas: both places are told, and the difference.
+//! Topics with one name and different schemas: the error names both locations and the difference.
 
 #![allow(unreachable_pub)]
 

@@ -1,8 +1,9 @@
-//! What the attribute macros refuse, with what they say to it.
+//! Programs that the attribute macros reject, with the expected diagnostics.
 
 #[test]
 #[ignore = "long"]
 fn programs_that_are_wrong() {
-    // None that is to compile may be among them: each would then be built by itself, for minutes.
+    // Add no passing case here: trybuild would then build each program separately, which takes
+    // minutes.
     trybuild::TestCases::new().compile_fail("fail/*/*.rs");
 }

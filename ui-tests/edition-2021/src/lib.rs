@@ -1,1 +1,1 @@
-//! The attributes expand to what is right in the edition 2021, too: `tests/` has what such a crate declares.
+//! Checks that the macro expansions are valid in edition 2021. The declarations are in `tests/`.

@@ -1,4 +1,4 @@
-//! What a crate of the edition 2021 declares: the attributes expand to what is right in that, too.
+//! Topics, groups and stores declared in an edition 2021 crate compile and run.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use mosaik::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What is told.
+/// A numbered datum.
 #[mosaik::stream]
 #[derive(Debug, PartialEq)]
 pub struct Tick(pub u64);
 
-/// What is agreed on.
+/// A replicated counter.
 #[derive(Debug, Default)]
 #[mosaik::group(founders = 1)]
 pub struct Tally {
@@ -22,43 +22,43 @@ pub struct Tally {
 
 #[mosaik::group]
 impl Tally {
-    /// Adds to it.
+    /// Adds `number` and returns the new total.
     #[command]
     pub fn add(&mut self, number: u64) -> u64 {
         self.count += number;
         self.count
     }
 
-    /// What there is.
+    /// Returns the current total.
     #[query]
     pub fn total(&self) -> u64 {
         self.count
     }
 }
 
-/// What a book holds.
+/// An entry of the order book.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// How many.
+    /// The quantity ordered.
     pub size: u32,
 }
 
-/// What is replicated.
+/// A replicated order book.
 #[mosaik::replicated(founders = 1)]
 pub struct Book {
-    /// By number.
+    /// Orders by id.
     pub orders: Map<u64, Order>,
-    /// By price.
+    /// Bids by price.
     pub bids: PriorityQueue<u64, u64, Order>,
-    /// Whether nobody may trade.
+    /// Whether trading is suspended.
     pub halted: Cell<bool>,
-    /// Orders there ever were.
+    /// The number of orders ever placed.
     pub count: Counter,
-    /// Who settles.
+    /// Held by the node that settles trades.
     pub settlement: Lock,
 }
 
-/// Prices, by whatever has one.
+/// Prices by a generic key.
 #[mosaik::replicated(founders = 1)]
 pub struct PricesOf<K>(pub Map<K, u64>);
 
@@ -85,7 +85,7 @@ async fn a_group_and_stores_run() -> anyhow::Result<()> {
     assert_eq!(book.view().orders.get(&1), Some(&Order { size: 3 }));
     let prices = PricesOf::<u64>::writer(&network);
     prices.when().online().await;
-    // Futures of methods borrow nothing, which in this edition is not so by itself.
+    // The returned future must not borrow the handle, which is not automatic in this edition.
     let insert = {
         let prices = prices.clone();
         prices.insert(1, 2)

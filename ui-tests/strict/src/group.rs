@@ -1,4 +1,4 @@
-//! Groups.
+//! Group declarations under strict lints.
 
 use mosaik::Ctx;
 
@@ -11,7 +11,7 @@ pub struct Counter {
 
 #[mosaik::group]
 impl Counter {
-    /// Adds.
+    /// Adds `amount` and returns the new value.
     #[command]
     pub fn add(&mut self, amount: u64) -> u64 {
         self.value += amount;
@@ -23,14 +23,14 @@ impl Counter {
         self.value += ctx.index();
     }
 
-    /// How much it is.
+    /// Returns the current value.
     #[query]
     #[must_use]
     pub fn value(&self) -> u64 {
         self.value
     }
 
-    /// Was there once.
+    /// A deprecated alias of `value`.
     #[deprecated = "use `value`"]
     #[query]
     #[must_use]
@@ -39,7 +39,7 @@ impl Counter {
     }
 }
 
-/// A generic one.
+/// A generic group that holds an optional value.
 #[mosaik::group]
 #[derive(Debug, Default)]
 pub struct Slot<T> {
@@ -48,7 +48,7 @@ pub struct Slot<T> {
 
 #[mosaik::group]
 impl<T> Slot<T> {
-    /// Sets.
+    /// Replaces the value.
     #[command]
     pub fn set(&mut self, to: Option<T>) {
         self.inner = to;
@@ -58,7 +58,7 @@ impl<T> Slot<T> {
 mod private {
     //! A module that is not public.
 
-    /// Of the crate only.
+    /// A crate-private group.
     #[mosaik::group]
     #[derive(Debug, Default)]
     pub(crate) enum Side {

@@ -1,5 +1,5 @@
-//! What a crate declares that is strict with itself: what the macros write trips none of these lints, nor those that
-//! `cargo clippy` adds.
+//! Declarations in a crate with strict lints. The macro expansions must trigger none of these rustc
+//! or Clippy lints.
 #![forbid(unsafe_code)]
 #![deny(
     missing_docs,
@@ -17,7 +17,7 @@ pub mod stream;
 
 #[cfg(test)]
 mod tests {
-    /// Two of each kind: what is generic is declared when it is used.
+    /// Expects two declarations of each kind. Generic declarations only register on first use.
     #[test]
     fn all_are_declared() {
         assert_eq!(mosaik::declarations().len(), 6);

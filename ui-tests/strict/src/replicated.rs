@@ -1,4 +1,4 @@
-//! Replicated collections.
+//! Store declarations under strict lints.
 
 use mosaik::collections::{Map, Vec};
 
@@ -6,15 +6,15 @@ use mosaik::collections::{Map, Vec};
 #[mosaik::replicated(name = "book", founders = 3, evict_after = "10s")]
 #[derive(Debug)]
 pub struct Book {
-    /// Orders.
+    /// Orders by id.
     pub orders: Map<u64, u64>,
-    /// Was there once.
+    /// A deprecated collection.
     #[deprecated = "use `orders`"]
     pub old: Map<u64, u64>,
     trades: Vec<u64>,
 }
 
-/// One by itself.
+/// A generic store with a single collection.
 #[mosaik::replicated]
 #[derive(Debug)]
 pub struct Prices<T>(Map<T, u64>);
@@ -24,10 +24,9 @@ mod private {
 
     use mosaik::collections::Cell;
 
-    /// Of the crate only.
+    /// A crate-private store.
     #[mosaik::replicated]
     pub(crate) struct Flag {
-        /// Whether it is set.
         pub(super) set: Cell<bool>,
     }
 }

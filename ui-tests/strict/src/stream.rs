@@ -1,25 +1,25 @@
-//! Topics.
+//! Topic declarations under strict lints.
 
 /// A price.
 #[mosaik::stream(name = "price", capacity = 2)]
 #[derive(Debug)]
 pub struct Price {
-    /// In cents.
+    /// The price in cents.
     pub cents: u64,
 }
 
-/// A wrapper.
+/// A generic topic.
 #[mosaik::stream]
 #[derive(Debug)]
 pub struct Wrap<T> {
-    /// What it wraps.
+    /// The wrapped value.
     pub inner: T,
 }
 
 mod private {
     //! A module that is not public.
 
-    /// Of the crate only.
+    /// A crate-private topic.
     #[mosaik::stream]
     #[derive(Debug)]
     pub(crate) enum Side {

@@ -1,4 +1,4 @@
-//! What `#[mosaik::group]` accepts.
+//! Forms that `#[mosaik::group]` accepts.
 
 mod apart;
 mod arguments;

@@ -1,8 +1,8 @@
-//! What the attribute macros accept, a module for each form.
+//! Forms that the attribute macros accept, one module per form.
 
 #![allow(dead_code, missing_debug_implementations, unreachable_pub)]
 
-/// What the file that says this declares.
+/// Lists the declarations in the calling file.
 macro_rules! here {
     () => {
         mosaik::declarations()

@@ -1,4 +1,4 @@
-//! What `#[mosaik::replicated]` accepts.
+//! Forms that `#[mosaik::replicated]` accepts.
 
 mod exchange;
 mod from_macro;

@@ -1,4 +1,4 @@
-//! What `#[mosaik::stream]` accepts.
+//! Forms that `#[mosaik::stream]` accepts.
 
 mod agreement;
 mod beside_other_crates;

@@ -1,4 +1,4 @@
-//! The runtime under another name, while something else has its usual one.
+//! The macros work when the crate is renamed and `mosaik` refers to another crate.
 
 #![allow(unreachable_pub)]
 

@@ -1,4 +1,4 @@
-//! All that arguments and results may be.
+//! All supported kinds of arguments and results.
 
 use mosaik::Network;
 

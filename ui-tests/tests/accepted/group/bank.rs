@@ -1,4 +1,4 @@
-//! The bank of the documentation, by one node alone.
+//! The bank from the documentation, on a single node.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Commands and queries that a condition leaves out, and attributes of other kinds.
+//! Commands and queries with `#[cfg]` and other attributes.
 
 #[mosaik::group]
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Written by a macro.
+//! Groups declared by a user's macro.
 
 macro_rules! counter {
     ($name:ident, $ty:ty) => {

@@ -1,4 +1,4 @@
-//! Parameters, bounds and conditions, on the state and on its methods.
+//! Generic parameters, bounds and `where` clauses, on the state and on its methods.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use mosaik::{Network, groups::DeclaredGroup};
 trait Token {}
 impl Token for u64 {}
 
-/// A default that the methods rely on, a bound on `Self`, and names that the expansion might have taken.
+/// Has a default that the methods rely on, a bound on `Self`, and names that could collide with
+/// generated names.
 #[mosaik::group]
 #[derive(Default)]
 struct Calc<Outputs, const N: usize = 3>

@@ -1,4 +1,4 @@
-//! Names that the expansion might have taken for itself.
+//! User names that could collide with generated names.
 
 use mosaik::Network;
 
@@ -55,7 +55,7 @@ impl Ledger {
     }
 
     #[query]
-    #[expect(non_snake_case, reason = "it is what it is")]
+    #[expect(non_snake_case, reason = "tests names that are not snake case")]
     fn asRef(&self, Group: std::borrow::Cow<'static, str>) -> usize {
         Group.len()
     }

@@ -1,4 +1,4 @@
-//! Derives that stand below the attribute, or are opted out of.
+//! Derives that are written below the attribute, or skipped.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! A member that may not take part gets a handle that says why.
+//! A member that cannot join gets a closed handle that reports the reason.
 
 use mosaik::{GroupError, Network};
 

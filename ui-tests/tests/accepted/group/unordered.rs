@@ -1,4 +1,4 @@
-//! Collections of no order, where the author vouches for them.
+//! Unordered collections marked `#[nondeterministic_ok]`.
 
 use std::collections::{HashMap, HashSet};
 

@@ -16,7 +16,7 @@ pub struct Order {
 pub struct Exchange {
     /// All orders that are open.
     pub orders: Map<u64, Order>,
-    /// Those that want to buy.
+    /// Buy orders by price.
     pub bids: PriorityQueue<u64, u64, Order>,
     pub(crate) trades: Vec<Order>,
     pub halted: Cell<bool>,

@@ -1,4 +1,4 @@
-//! Declared by a user's macro, with types that it is given.
+//! A store declared by a user's macro, with field types passed as arguments.
 
 use mosaik::collections::{Map, Vec};
 
@@ -13,7 +13,7 @@ macro_rules! store {
 }
 
 store!(
-    /// Made.
+    /// A doc comment passed through the macro.
     Made { orders: Map<u64, String>, trades: Vec<u8> }
 );
 

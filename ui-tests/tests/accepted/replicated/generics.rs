@@ -1,4 +1,5 @@
-//! Parameters, bounds, defaults and conditions; the bounds that the collections need are not said.
+//! Generic parameters, bounds, defaults and `where` clauses. The bounds that the collections need
+//! are implied.
 
 use mosaik::{
     Network,
@@ -16,7 +17,7 @@ where
     others: Map<u8, std::vec::Vec<K>>,
 }
 
-/// The bounds may be said all the same.
+/// The implied bounds may also be written out.
 #[mosaik::replicated]
 struct Bounded<K: Key, V: Value> {
     orders: Map<K, V>,

@@ -1,4 +1,4 @@
-//! Stores that are declared inside functions, and two of one name beside each other.
+//! Stores declared inside functions, including two with the same type name.
 
 use mosaik::{
     __private::DeclaredStore as _,

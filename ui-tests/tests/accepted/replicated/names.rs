@@ -1,4 +1,4 @@
-//! Names that the expansion might have taken for itself, raw ones, and std's under other meanings.
+//! Names that could collide with generated names, raw identifiers, and shadowed std names.
 
 #![allow(non_camel_case_types, dead_code)]
 

@@ -1,4 +1,4 @@
-//! One collection with a name, which is that of the collection by itself.
+//! A newtype store, which names a single collection and uses that collection's handles.
 
 use mosaik::{
     Network,

@@ -1,4 +1,4 @@
-//! What a program may do with the types: name them in its own, and pass them on.
+//! A program can name the generated types in its own types and pass them to functions.
 
 use mosaik::collections::{
     Collection, Map, Reader, Store, Transaction, View, Writer,
@@ -10,7 +10,7 @@ struct Balances {
     balances: Map<u32, u64>,
 }
 
-/// Known here only, as is what holds it.
+/// A private type, used only in private fields of public stores.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Note(String);
 
@@ -40,7 +40,8 @@ fn debit(balances: &mut MapTransaction<u32, u64>, from: u32, cents: u64) -> Resu
 }
 
 impl Service {
-    /// What went wrong is kept outside: the transaction itself says no more than that it was not applied.
+    /// Captures the error outside the closure, because a transaction only reports that it was not
+    /// applied.
     async fn debit(&self, from: u32, cents: u64) -> anyhow::Result<Result<u64, String>> {
         let mut why = None;
         let done = self.ledger.transaction(|ledger| {

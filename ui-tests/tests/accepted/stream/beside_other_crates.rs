@@ -1,4 +1,4 @@
-//! All that is at mosaik's root, in scope beside crates whose names are common words.
+//! A glob import of mosaik's root does not shadow crates with common names.
 
 use mosaik::*;
 use serde::Serialize;

@@ -54,7 +54,7 @@ impl<T> Owner<T> {
 }
 
 mod module {
-    /// Its name is that of the marker in the expansion.
+    /// Has the same name as the marker type in the expansion.
     #[mosaik::stream]
     pub struct Marker<T>(pub T);
 

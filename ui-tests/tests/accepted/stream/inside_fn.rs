@@ -1,4 +1,4 @@
-//! Declarations in function bodies and in several scopes of one name.
+//! Declarations in function bodies, with the same type name in several scopes.
 
 use mosaik::declare::Declared;
 

@@ -18,7 +18,7 @@ impl<'de> Deserialize<'de> for Pence {
     }
 }
 
-/// What cannot be cloned.
+/// A type without `Clone`.
 #[derive(Serialize, Deserialize)]
 struct Once;
 

@@ -1,4 +1,4 @@
-//! Derives that stand below the attribute are not added again, however they are spelt.
+//! Derives below the attribute are not added again, however their paths are spelled.
 
 use mosaik::declare::Declared;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ struct All {
 }
 
 #[mosaik::stream]
-// Two attributes, of which rustfmt would make one.
+// Keep rustfmt from merging the two derive attributes.
 #[rustfmt::skip]
 #[derive(Debug, serde::Serialize)]
 #[derive(std::clone::Clone, Copy)]
