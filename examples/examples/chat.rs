@@ -23,7 +23,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tracing_subscriber::EnvFilter;
 
 /// Maximum number of messages to keep.
-const MOST: usize = 100;
+const MAX_MESSAGES: usize = 100;
 
 /// One line that a participant sent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ async fn say(chat: &ChatWriter, name: &str, text: &str) -> anyhow::Result<()> {
             from: name.to_owned(),
             text: text.to_owned(),
         });
-        if chat.messages.len() > MOST {
+        if chat.messages.len() > MAX_MESSAGES {
             chat.messages.pop_front();
         }
         Some(())

@@ -67,7 +67,7 @@ pub struct Book {
 
 /// An order as parsed from one line of the file.
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct NewOrder {
     id: Id,
     buys: bool,
     cents: Cents,
@@ -78,7 +78,7 @@ impl BookTransaction {
     /// Matches `order` against the opposite side and adds the remainder to the book.
     ///
     /// Returns the filled quantity, or `None` if the order was already placed.
-    fn place(&mut self, order: Wanted) -> Option<u64> {
+    fn place(&mut self, order: NewOrder) -> Option<u64> {
         if self.placed.contains(&order.id) {
             return None;
         }
@@ -160,7 +160,7 @@ async fn main() -> anyhow::Result<()> {
 async fn run(
     network: &Network,
     book: &BookWriter,
-    orders: &[Wanted],
+    orders: &[NewOrder],
     once: bool,
 ) -> anyhow::Result<()> {
     book.when().online().await;
@@ -214,7 +214,7 @@ fn print(book: &BookView) {
 
 /// Parses a file of orders, skipping lines that start with `#`. Accepts any line ending and a
 /// leading byte-order mark.
-fn parse(file: &str) -> anyhow::Result<std::vec::Vec<Wanted>> {
+fn parse(file: &str) -> anyhow::Result<std::vec::Vec<NewOrder>> {
     let file = file.trim_start_matches('\u{feff}');
     let file = file.replace("\r\n", "\n").replace('\r', "\n");
     let lines = file
@@ -228,7 +228,7 @@ fn parse(file: &str) -> anyhow::Result<std::vec::Vec<Wanted>> {
             ["sell", cents, quantity] => (false, cents, quantity),
             _ => anyhow::bail!("line {id}: expected `buy CENTS QUANTITY` or `sell CENTS QUANTITY`"),
         };
-        Ok(Wanted {
+        Ok(NewOrder {
             id,
             buys,
             cents: cents

@@ -33,10 +33,7 @@ impl Running {
     }
 
     fn output(mut self) -> Output {
-        let child = self
-            .0
-            .take()
-            .expect("the child is taken only once");
+        let child = self.0.take().expect("the child is taken only once");
         child.wait_with_output().expect("the output is readable")
     }
 }
@@ -52,7 +49,7 @@ impl Drop for Running {
 }
 
 #[test]
-fn three_order_books_are_one() {
+fn three_order_books_converge() {
     let network = unique("order book");
     let orders = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("data/orders.txt");
     // Copies of the file with a byte-order mark and other line endings.

@@ -32,13 +32,13 @@ const CLIENTS: u64 = 1000;
 /// Number of concurrent operations per client in a crowded campaign.
 const CROWD: u64 = 40;
 /// Idle time after which a lazy group quiesces.
-const HASTE: Duration = Duration::from_millis(100);
+const QUIESCE_AFTER: Duration = Duration::from_millis(100);
 /// One-way latency between distant hosts.
-const OCEAN: Duration = Duration::from_millis(60);
+const WAN_LATENCY: Duration = Duration::from_millis(60);
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
 /// How long the group may take to recover after the last fault.
-const MEND: Duration = Duration::from_secs(90);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Whether this member sees the group as quiesced.
 pub fn rests<M: StateMachine>(group: &Group<M>) -> bool {
@@ -350,7 +350,7 @@ struct Run {
     handles: Arc<Mutex<BTreeMap<String, Handle>>>,
     acknowledged: Arc<Mutex<Vec<u64>>>,
     /// The reason why the last health probe failed.
-    amiss: Arc<Mutex<String>>,
+    last_error: Arc<Mutex<String>>,
 }
 
 /// Runs one world with a schedule of faults and checks all guarantees.
@@ -365,12 +365,12 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         ids: Arc::default(),
         handles: Arc::default(),
         acknowledged: Arc::default(),
-        amiss: Arc::default(),
+        last_error: Arc::default(),
     };
     if plan.far {
         world.set_conditions(Conditions {
-            latency: OCEAN,
-            jitter: OCEAN / 4,
+            latency: WAN_LATENCY,
+            jitter: WAN_LATENCY / 4,
             ..Conditions::default()
         });
     }
@@ -378,12 +378,16 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     world.run(async {
         for (n, host) in hosts.iter().enumerate() {
             let run = run.clone();
-            host.start(move |host| run.clone().live(host, n));
+            host.start(move |host| run.clone().run_process(host, n));
         }
         schedule.carry_out(world).await;
-        let mended = tokio::time::timeout(MEND, run.mended(&hosts)).await;
-        let amiss = run.amiss.lock().unwrap().clone();
-        assert!(mended.is_ok(), "did not recover: {amiss}; {}", run.explain());
+        let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;
+        let last_error = run.last_error.lock().unwrap().clone();
+        assert!(
+            healed.is_ok(),
+            "did not recover: {last_error}; {}",
+            run.explain()
+        );
         run.check_states(&hosts).await;
     });
     run.check_history()
@@ -391,7 +395,7 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
 
 /// Panics on a rollback. A simulated disk may lose unsynced data or all data, but is never restored
 /// to an older image.
-async fn nothing_went_back(mut events: Events) {
+async fn assert_no_rollback(mut events: Events) {
     while let Some(event) = events.next().await {
         if let Event::RolledBack(why) = event {
             panic!("acknowledged data was rolled back: {why}");
@@ -401,7 +405,7 @@ async fn nothing_went_back(mut events: Events) {
 
 impl Run {
     /// Runs one process: a member, and a client that uses it.
-    async fn live(self, host: Host, n: usize) {
+    async fn run_process(self, host: Host, n: usize) {
         // The handle of a killed process no longer responds.
         self.handles.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
@@ -418,7 +422,7 @@ impl Run {
             .command_timeout(Duration::from_secs(3))
             .durable(durable);
         if self.plan.lazy {
-            builder = builder.quiesce_after(HASTE);
+            builder = builder.quiesce_after(QUIESCE_AFTER);
         }
         let members = self.plan.writers + self.plan.observers;
         let handle = if n < self.plan.writers {
@@ -430,8 +434,8 @@ impl Run {
         };
         let name = host.name().to_owned();
         self.handles.lock().unwrap().insert(name, handle.clone());
-        let (events, used) = (handle.events(), self.use_it(&handle, n as u64));
-        tokio::join!(nothing_went_back(events), used);
+        let (events, used) = (handle.events(), self.run_client(&handle, n as u64));
+        tokio::join!(assert_no_rollback(events), used);
         std::future::pending::<()>().await;
     }
 
@@ -450,7 +454,7 @@ impl Run {
         }
     }
 
-    async fn use_it(&self, group: &Handle, client: u64) {
+    async fn run_client(&self, group: &Handle, client: u64) {
         group.online().await;
         for _ in 0..COMMANDS {
             let at_once = (0..self.plan.at_once).map(|n| self.operate(group, client + n * CLIENTS));
@@ -508,9 +512,9 @@ impl Run {
     }
 
     /// Waits until every host applies the same commands.
-    async fn mended(&self, hosts: &[Host]) {
+    async fn healed(&self, hosts: &[Host]) {
         while let Err(why) = self.probe(hosts).await {
-            *self.amiss.lock().unwrap() = why;
+            *self.last_error.lock().unwrap() = why;
             self.world.sleep(Duration::from_millis(500)).await;
         }
     }
@@ -650,7 +654,11 @@ pub fn followers(count: usize) -> (Duration, Duration) {
             all.push(group);
         }
         let members = all[0].members();
-        assert_eq!(members.len(), 3, "observers are listed as members: {members:?}");
+        assert_eq!(
+            members.len(),
+            3,
+            "observers are listed as members: {members:?}"
+        );
         let before = spread(&world, &all, 1).await;
         // Crash a follower, so that only its observers have to find another source.
         let gone = all[..3]

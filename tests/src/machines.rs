@@ -188,8 +188,8 @@ impl StateMachine for Registers {
         self.applied.push(change.id);
         let millis = ctx.now().duration_since(std::time::UNIX_EPOCH);
         let millis = millis.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(0));
-        let chance = ctx.rng().next_u64();
-        self.context = self.context.rotate_left(7) ^ millis ^ chance ^ ctx.index();
+        let random = ctx.rng().next_u64();
+        self.context = self.context.rotate_left(7) ^ millis ^ random ^ ctx.index();
         let value = self.values.entry(change.key).or_default();
         *value += change.add;
         *value

@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_passes_and_every_mistake_is_found() {
+    fn checker_accepts_only_valid_histories() {
         let moved = [transfer(1, 60, (100, 100)), transfer(2, 30, (40, 160))];
         let first = call(1, 4, Fate::Moved(1));
         let second = call(3, 6, Fate::Moved(2));
@@ -373,11 +373,7 @@ mod tests {
         wrong(&with(Fate::Saw(saw(1, 100)), 2, 5), &moved, "never existed");
         wrong(&with(Fate::Saw(saw(3, 10)), 2, 9), &moved, "never existed");
         wrong(&with(Fate::Saw(saw(0, 100)), 5, 6), &moved, "has missed");
-        wrong(
-            &with(Fate::Saw(saw(2, 10)), 1, 2),
-            &moved,
-            "invoked later",
-        );
+        wrong(&with(Fate::Saw(saw(2, 10)), 1, 2), &moved, "invoked later");
         wrong(
             &with(Fate::Refused(4, saw(1, 40)), 7, 8),
             &moved,
@@ -385,13 +381,13 @@ mod tests {
         );
 
         // While the second transfer is in flight, one read sees it and a later read does not.
-        let under_way = [
+        let in_flight = [
             first,
             call(2, 90, Fate::Moved(2)),
             call(10, 11, Fate::Saw(saw(2, 10))),
         ];
-        assert_eq!(check(&under_way, &moved), Ok(()));
-        let mut back = under_way.to_vec();
+        assert_eq!(check(&in_flight, &moved), Ok(()));
+        let mut back = in_flight.to_vec();
         back.push(call(12, 13, Fate::Saw(saw(1, 40))));
         wrong(&back, &moved, "has missed");
     }

@@ -32,7 +32,7 @@ pub struct Tick {
 }
 
 #[tokio::test]
-async fn a_declared_topic_is_found_by_its_type() -> Result<()> {
+async fn declared_topic_is_found_by_type() -> Result<()> {
     let name = unique("api");
     let network = loopback(&name).build().await?;
     let other = loopback(&name)
@@ -59,7 +59,7 @@ async fn a_declared_topic_is_found_by_its_type() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_options_of_a_declaration_count() -> Result<()> {
+async fn declared_options_take_effect() -> Result<()> {
     let name = unique("api options");
     let network = loopback(&name).build().await?;
     let producer = Tick::producer(&network);
@@ -79,7 +79,7 @@ async fn the_options_of_a_declaration_count() -> Result<()> {
 }
 
 #[test]
-fn a_binary_lists_what_it_declares() {
+fn binary_lists_its_declarations() {
     let declared = declarations();
     let tick = declared.iter().find_map(|decl| match decl {
         Declaration::Topic(topic) if topic.name == "oracle.price" => Some(topic),

@@ -13,7 +13,7 @@ use mosaik_tests::{
     node, unique, within,
 };
 
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts three nodes that bootstrap from the first.
 async fn three(name: &str) -> [Network; 3] {
@@ -24,7 +24,7 @@ async fn three(name: &str) -> [Network; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_does_all_that_a_member_can() {
+async fn client_supports_all_member_calls() {
     let name = unique("client");
     let networks = three(&name).await;
     let here = node(&name, &[&networks[2]]).await;
@@ -76,7 +76,7 @@ async fn a_client_does_all_that_a_member_can() {
             .to_string()
             .contains(&format!("served by {leader}"))
         {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within(served).await;
@@ -101,7 +101,7 @@ async fn count(client: &GroupClient<Counter>, stop: &tokio::sync::Notify) -> u64
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_outlives_whoever_serves_it() {
+async fn client_survives_serving_member_shutdown() {
     let name = unique("outlives");
     let mut networks = Vec::from(three(&name).await);
     // Five voters tolerate the loss of two.
@@ -138,17 +138,17 @@ async fn a_client_outlives_whoever_serves_it() {
                     .leader()
                     .is_some_and(|leader| others.contains(&leader))
                 {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
             within(follows).await;
             let further = u64::from(before) + 100;
-            let goes_on = async {
+            let advanced = async {
                 while u64::from(client.version()) < further {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
-            within(goes_on).await;
+            within(advanced).await;
         }
         stop.notify_one();
     };
@@ -162,7 +162,7 @@ async fn a_client_outlives_whoever_serves_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_waits_for_a_group_and_says_what_for() {
+async fn client_waits_for_group_with_reason() {
     let name = unique("waits");
     let first = node(&name, &[]).await;
     let here = node(&name, &[&first]).await;
@@ -205,7 +205,7 @@ async fn a_client_waits_for_a_group_and_says_what_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_differs_is_told_why() {
+async fn mismatched_client_is_refused_with_reason() {
     let name = unique("differs");
     let first = node(&name, &[]).await;
     let here = node(&name, &[&first]).await;
@@ -241,7 +241,7 @@ async fn a_client_that_differs_is_told_why() {
 
 /// Dropping a client closes its session, so short-lived clients leave no state behind.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_lives_as_long_as_a_handle_or_a_command() {
+async fn client_session_closes_with_last_handle() {
     let name = unique("lives");
     let first = loopback(&name).build().await.unwrap();
     let here = node(&name, &[&first]).await;
@@ -262,14 +262,14 @@ async fn a_client_lives_as_long_as_a_handle_or_a_command() {
     // Closing the session appends a log entry.
     within(async {
         while bank.version() <= before {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_condition_and_a_query_too_many_do_no_harm() {
+async fn client_handles_drop_large_query_and_shutdown() {
     let name = unique("harm");
     let first = node(&name, &[]).await;
     let here = node(&name, &[&first]).await;
@@ -301,7 +301,7 @@ async fn a_condition_and_a_query_too_many_do_no_harm() {
 
 /// A refusal by one member does not imply that the other members refuse too.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_refuses_a_client_is_passed_over() {
+async fn client_skips_refusing_member() {
     let name = unique("passed over");
     let odd = node(&name, &[]).await;
     let even = node(&name, &[&odd]).await;
@@ -316,7 +316,7 @@ async fn one_that_refuses_a_client_is_passed_over() {
     let client = here.groups().connect::<Counter>("counter");
     within(async {
         while !client.explain().to_string().contains("refused") {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
     .await;

@@ -22,13 +22,13 @@ async fn node(network: &str, dht: &[String]) -> Network {
 }
 
 /// Waits until the node's catalog has at least `count` peers.
-async fn until_it_knows(network: &Network, count: usize) {
+async fn wait_for_peers(network: &Network, count: usize) {
     let mut catalogs = network.discovery().watch();
     while catalogs.next().await.expect("a node that runs").len() < count {}
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
+async fn nodes_with_same_name_and_secret_meet() {
     let dht = testnet();
     let (name, other) = (unique("dht"), unique("another"));
     let secret = |secret: &str| loopback(&name).shared_secret(secret);
@@ -49,7 +49,7 @@ async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
         .into_iter()
         .map(Result::unwrap)
         .collect();
-    within(join_all(nodes.iter().map(|node| until_it_knows(node, 1)))).await;
+    within(join_all(nodes.iter().map(|node| wait_for_peers(node, 1)))).await;
     for pair in nodes.chunks(2) {
         let [one, two] = pair else { panic!("a pair") };
         let known = one
@@ -76,7 +76,7 @@ async fn nodes_with_nothing_but_the_same_name_and_secret_meet() {
 
 /// Otherwise each node would found its own group, and one of the two values would be lost.
 #[tokio::test(flavor = "multi_thread")]
-async fn lone_founder_looks_in_the_dht_for_a_group_that_exists() {
+async fn lone_founder_finds_existing_group_in_dht() {
     let dht = testnet();
     let name = unique("dht group");
     let cell = |network: &Network| Cell::<u64>::builder(network, "cell").founders(1).writer();
@@ -92,11 +92,11 @@ async fn lone_founder_looks_in_the_dht_for_a_group_that_exists() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn sixteen_nodes_that_start_together_know_each_other() {
+async fn sixteen_nodes_starting_together_meet() {
     let dht = testnet();
     let name = unique("dht crowd");
     let nodes = join_all((0..16).map(|_| node(&name, &dht.bootstrap))).await;
-    within(join_all(nodes.iter().map(|node| until_it_knows(node, 15)))).await;
+    within(join_all(nodes.iter().map(|node| wait_for_peers(node, 15)))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,12 +110,12 @@ async fn sixty_four_nodes_over_a_minute_know_each_other() {
         starts.tick().await;
         nodes.push(node(&name, &dht.bootstrap).await);
     }
-    within(join_all(nodes.iter().map(|node| until_it_knows(node, 63)))).await;
+    within(join_all(nodes.iter().map(|node| wait_for_peers(node, 63)))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn dht_that_comes_up_late_is_found() {
+async fn late_starting_dht_is_found() {
     // Reserve the port until the DHT binds it.
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     let port = silent.local_addr().expect("its address").port();
@@ -136,6 +136,6 @@ async fn dht_that_comes_up_late_is_found() {
     let builder = builder.server_mode().no_bootstrap().port(port);
     let dht = builder.bind_address(Ipv4Addr::LOCALHOST).build();
     let _dht = dht.expect("a node of a DHT on loopback");
-    within(until_it_knows(&one, 1)).await;
-    within(until_it_knows(&two, 1)).await;
+    within(wait_for_peers(&one, 1)).await;
+    within(wait_for_peers(&two, 1)).await;
 }

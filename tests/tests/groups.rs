@@ -90,7 +90,7 @@ async fn three_members_count_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ledger_keeps_its_money_whatever_panics() {
+async fn ledger_survives_panicking_commands() {
     let networks = three(&unique("ledger")).await;
     let groups = networks.each_ref().map(ledger);
     for group in &groups {
@@ -136,7 +136,7 @@ async fn a_ledger_keeps_its_money_whatever_panics() {
 
 /// Concurrent calls on one node are batched, but each call gets the result that it would get alone.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_calls_at_once_are_each_answered_for_themselves() {
+async fn batched_calls_get_independent_results() {
     const CALLS: u64 = 300;
     let networks = three(&unique("crowd")).await;
     let groups = networks.each_ref().map(ledger);
@@ -185,7 +185,7 @@ async fn many_calls_at_once_are_each_answered_for_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_declared_bank_is_the_same_for_all() {
+async fn declared_bank_is_consistent_on_all_members() {
     let name = unique("bank");
     let networks = three(&name).await;
     let banks = networks.each_ref().map(Bank::join);
@@ -246,7 +246,7 @@ async fn a_declared_bank_is_the_same_for_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_joins_later_follows_and_votes() {
+async fn late_joiner_catches_up_and_votes() {
     let name = unique("late");
     let networks = three(&name).await;
     let groups = networks.each_ref().map(counter);
@@ -311,7 +311,7 @@ async fn leadership_is_handed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_differs_is_refused_and_told_why() {
+async fn mismatched_member_is_refused_with_reason() {
     let name = unique("refused");
     let first = node(&name, &[]).await;
     let second = node(&name, &[&first]).await;
@@ -408,7 +408,7 @@ fn processes_share_a_counter_and_a_ledger_in_memory() {
 }
 
 #[test]
-fn processes_that_are_all_killed_come_back_with_everything() {
+fn durable_state_survives_killing_all_processes() {
     let name = unique("durable");
     let dirs: Vec<tempfile::TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let paths: Vec<String> = dirs
@@ -443,7 +443,7 @@ fn processes_that_are_all_killed_come_back_with_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn development_mode_needs_nobody() {
+async fn development_mode_needs_no_peers() {
     let dir = tempfile::tempdir().unwrap();
     let name = unique("development");
     for round in 1..=3 {
@@ -457,7 +457,7 @@ async fn development_mode_needs_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_is_too_large_is_not_sent() {
+async fn oversized_batch_is_not_sent() {
     let network = node(&unique("batch"), &[]).await;
     // The group lacks two founders, so a batch that was sent would block.
     let group = counter(&network);
@@ -469,7 +469,7 @@ async fn a_batch_that_is_too_large_is_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_cannot_be_opened_is_named_at_once() {
+async fn unopenable_log_is_reported_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let logs = dir.path().join("groups");
     std::fs::write(&logs, "in the way").unwrap();
@@ -507,7 +507,7 @@ async fn a_log_that_cannot_be_opened_is_named_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_answers_and_states_hold_the_values_that_were_sent() {
+async fn values_round_trip_through_calls_and_export() {
     let name = unique("desk");
     let network = node(&name, &[]).await;
     let away = node(&name, &[&network]).await;
@@ -549,12 +549,13 @@ async fn commands_answers_and_states_hold_the_values_that_were_sent() {
 
     let error = within(remote.order(Side::Buy, Client::new(1, 7))).await;
     let error = error.unwrap_err();
-    let is_words = matches!(&error, GroupError::Encoding(why) if why.contains("`fee` of `Client`"));
-    assert!(is_words, "{error}");
+    let names_cause =
+        matches!(&error, GroupError::Encoding(why) if why.contains("`fee` of `Client`"));
+    assert!(names_cause, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_of_what_cannot_be_carried_is_refused_with_a_way_out() {
+async fn unsupported_type_is_refused_with_hint() {
     let network = node(&unique("dynamic"), &[]).await;
     let group = Dynamic::join(&network);
     let error = within(group.put("a".into())).await.unwrap_err();

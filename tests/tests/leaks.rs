@@ -106,7 +106,7 @@ async fn refused(name: &str, first: &Network) {
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
-fn nothing_is_left_after_shutdown_or_drop_whatever_happened() {
+fn shutdown_and_drop_leak_nothing_after_faults() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

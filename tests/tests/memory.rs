@@ -27,7 +27,7 @@ static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 #[test]
 #[ignore = "long"]
-fn a_reader_that_never_reads_and_is_cut_leaves_memory_flat() {
+fn cut_idle_consumer_keeps_memory_flat() {
     alone(async {
         let name = unique("never reads");
         let producing = node(&name, &[]).await;
@@ -55,7 +55,7 @@ fn a_reader_that_never_reads_and_is_cut_leaves_memory_flat() {
 
 #[test]
 #[ignore = "long"]
-fn a_reader_that_never_reads_and_stays_connected_makes_the_producer_wait_and_memory_flat() {
+fn idle_consumer_blocks_producer_with_flat_memory() {
     for size in [1, 1022] {
         alone(held(size));
     }

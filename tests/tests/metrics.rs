@@ -22,9 +22,9 @@ impl Recorded {
     }
 }
 
-struct One(String, Recorded);
+struct NamedHistogram(String, Recorded);
 
-impl HistogramFn for One {
+impl HistogramFn for NamedHistogram {
     fn record(&self, value: f64) {
         let mut recorded = self.1.0.lock().expect("the lock is not poisoned");
         recorded.entry(self.0.clone()).or_default().push(value);
@@ -47,7 +47,7 @@ impl Recorder for Recorded {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::new(One(key.name().into(), self.clone())))
+        Histogram::from_arc(Arc::new(NamedHistogram(key.name().into(), self.clone())))
     }
 }
 

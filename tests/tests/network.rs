@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use mosaik::{
-    discovery::{DepartReason, Event as Seen},
+    discovery::{DepartReason, Event as DiscoveryEvent},
     *,
 };
 use mosaik_tests::{loopback, node, unique, within};
 
 #[tokio::test]
-async fn every_form_of_bootstrap_works_and_a_bad_one_fails_the_build() {
+async fn bootstrap_accepts_all_forms_and_rejects_garbage() {
     let name = unique("bootstrap");
     let first = node(&name, &[]).await;
     let addr = first.local().addr();
@@ -48,7 +48,7 @@ async fn every_form_of_bootstrap_works_and_a_bad_one_fails_the_build() {
 }
 
 #[tokio::test]
-async fn host_name_and_port_are_enough_to_start_from() {
+async fn host_name_and_port_work_as_bootstrap() {
     let name = unique("hosts");
     // A node that bootstraps from a host name also answers on its own TCP port.
     let first = loopback(&name).bootstrap(["localhost:1"]).build();
@@ -102,7 +102,7 @@ async fn external_address_is_in_entry_and_ticket() {
 }
 
 #[tokio::test]
-async fn a_peer_of_another_network_is_refused_with_a_reason() {
+async fn peer_of_other_network_is_refused_with_reason() {
     let ours = node(&unique("ours"), &[]).await;
     let theirs = node(&unique("theirs"), &[]).await;
     let error = within(ours.discovery().dial(theirs.local().addr())).await;
@@ -113,7 +113,7 @@ async fn a_peer_of_another_network_is_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn a_shared_secret_keeps_out_who_does_not_know_it() {
+async fn wrong_shared_secret_is_refused() {
     let name = unique("secret");
     let first = loopback(&name).shared_secret("right").build().await;
     let first = first.unwrap();
@@ -133,7 +133,7 @@ async fn a_shared_secret_keeps_out_who_does_not_know_it() {
 }
 
 #[tokio::test]
-async fn an_empty_shared_secret_fails_the_build() {
+async fn empty_shared_secret_fails_build() {
     let builder = || loopback(&unique("empty"));
     let replaced = builder().shared_secret("new").also_accept_secret("");
     for builder in [builder().shared_secret(""), replaced] {
@@ -143,7 +143,7 @@ async fn an_empty_shared_secret_fails_the_build() {
 }
 
 #[tokio::test]
-async fn nodes_accept_each_other_in_each_round_of_replacing_the_secret() {
+async fn nodes_connect_throughout_secret_rotation() {
     let name = unique("replaced secret");
     let secret = |secret: &str| loopback(&name).shared_secret(secret);
     let rounds = [
@@ -172,7 +172,7 @@ async fn nodes_accept_each_other_in_each_round_of_replacing_the_secret() {
 }
 
 #[tokio::test]
-async fn who_was_refused_is_seen_by_who_refused() {
+async fn refusing_node_reports_refused_peer() {
     let name = unique("refusals");
     let secretive = || loopback(&name).shared_secret("right");
     let ours = secretive().build().await.unwrap();
@@ -188,7 +188,7 @@ async fn who_was_refused_is_seen_by_who_refused() {
         assert!(dialed.is_err());
         let id = stranger.local().id();
         let reason = loop {
-            if let Some(Seen::Refused { peer, reason }) = within(seen.next()).await
+            if let Some(DiscoveryEvent::Refused { peer, reason }) = within(seen.next()).await
                 && peer == id
             {
                 break reason;
@@ -203,7 +203,7 @@ async fn who_was_refused_is_seen_by_who_refused() {
 }
 
 #[tokio::test]
-async fn a_bootstrap_peer_is_explained_as_it_is() {
+async fn explain_shows_bootstrap_peer_state() {
     let name = unique("explained");
     let key = SecretKey::from_bytes([7; 32]);
     // An offline node cannot dial a bare peer id, so the peer has to connect first.
@@ -226,8 +226,8 @@ async fn a_bootstrap_peer_is_explained_as_it_is() {
     let late = late.await.unwrap();
     let mut catalogs = waiting.discovery().watch();
     while !within(catalogs.next()).await.unwrap().contains(&key.peer()) {}
-    let told = line(&waiting);
-    assert!(told.ends_with(": connected"), "{told}");
+    let status = line(&waiting);
+    assert!(status.ends_with(": connected"), "{status}");
     within(late.shutdown()).await;
     let other = SecretKey::from_bytes([8; 32]);
     let itself = loopback(&name).secret_key(other.clone());
@@ -241,7 +241,7 @@ async fn a_bootstrap_peer_is_explained_as_it_is() {
 }
 
 #[tokio::test]
-async fn a_data_directory_keeps_the_peer_who_it_is() {
+async fn data_dir_preserves_peer_id() {
     let dir = tempfile::tempdir().unwrap();
     let name = unique("data");
     let first = loopback(&name).data_dir(dir.path()).build().await.unwrap();
@@ -275,7 +275,7 @@ async fn a_data_directory_keeps_the_peer_who_it_is() {
 }
 
 #[tokio::test]
-async fn nodes_that_were_all_down_meet_again() {
+async fn nodes_reconnect_after_full_outage() {
     let name = unique("outage");
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let start = async |dir: &tempfile::TempDir, peers: Vec<PeerAddr>| {
@@ -317,7 +317,7 @@ async fn nodes_that_were_all_down_meet_again() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_a_named_error() {
+async fn port_in_use_is_named_in_error() {
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap();
     let built = Network::builder("taken")
@@ -331,7 +331,7 @@ async fn a_port_that_is_taken_is_a_named_error() {
 }
 
 #[tokio::test]
-async fn processes_of_one_machine_find_each_other_without_any_address() {
+async fn local_rendezvous_needs_no_address() {
     let dir = tempfile::tempdir().unwrap();
     let name = unique("rendezvous");
     let at = |name: &str| {
@@ -371,7 +371,7 @@ async fn tags_and_departures_are_seen_by_all() {
     within(second.shutdown()).await;
     let reason = within(async {
         loop {
-            if let Some(Seen::Departed { peer, reason }) = seen.next().await
+            if let Some(DiscoveryEvent::Departed { peer, reason }) = seen.next().await
                 && peer == id
             {
                 return reason;
@@ -384,7 +384,7 @@ async fn tags_and_departures_are_seen_by_all() {
 }
 
 #[tokio::test]
-async fn a_shutdown_that_is_given_up_can_be_completed() {
+async fn cancelled_shutdown_can_be_completed() {
     /// A datum larger than any window, so that an idle consumer blocks the shutdown.
     #[mosaik::stream(name = "test.stuck")]
     struct Stuck(Vec<u8>);
@@ -402,7 +402,10 @@ async fn a_shutdown_that_is_given_up_can_be_completed() {
             .unwrap();
     }
     let given_up = tokio::time::timeout(Duration::from_millis(50), producing.shutdown()).await;
-    assert!(given_up.is_err(), "the idle consumer must block the shutdown");
+    assert!(
+        given_up.is_err(),
+        "the idle consumer must block the shutdown"
+    );
     for _ in 0..3 {
         within(consumer.next()).await.unwrap();
     }
@@ -411,7 +414,7 @@ async fn a_shutdown_that_is_given_up_can_be_completed() {
 }
 
 #[tokio::test]
-async fn dropping_the_network_ends_its_producers_and_consumers() {
+async fn network_drop_ends_producers_and_consumers() {
     let network = node(&unique("dropped"), &[]).await;
     let producer = network.streams().produce::<String>();
     let streams = network.streams().clone();
@@ -428,7 +431,7 @@ async fn dropping_the_network_ends_its_producers_and_consumers() {
 }
 
 #[test]
-fn a_runtime_whose_tasks_own_networks_shuts_down() {
+fn runtime_with_task_owned_network_shuts_down() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -451,7 +454,7 @@ fn a_runtime_whose_tasks_own_networks_shuts_down() {
 }
 
 #[tokio::test]
-async fn a_port_is_free_again_after_shutdown_whatever_handles_live_on() {
+async fn shutdown_frees_port_despite_live_handles() {
     let name = unique("port");
     let network = node(&name, &[]).await;
     let producer = network.streams().produce::<String>();
@@ -477,7 +480,7 @@ async fn a_port_is_free_again_after_shutdown_whatever_handles_live_on() {
 }
 
 #[test]
-fn nothing_of_std_is_shadowed_and_everything_named_is_at_the_root() {
+fn glob_import_does_not_shadow_std_prelude() {
     // Compiles only if the glob import leaves std's prelude alone.
     fn prelude() -> Result<Vec<Option<String>>, Box<dyn std::error::Error>> {
         let all: Vec<Option<String>> = Vec::from([Some(String::from("x"))]);
@@ -488,7 +491,7 @@ fn nothing_of_std_is_shadowed_and_everything_named_is_at_the_root() {
 }
 
 #[tokio::test]
-async fn a_dial_goes_on_without_being_awaited() {
+async fn dial_proceeds_without_await() {
     let name = unique("dial");
     let one = node(&name, &[]).await;
     let other = node(&name, &[]).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mosaik::{discovery::Event as Seen, streams::*, *};
+use mosaik::{discovery::Event as DiscoveryEvent, streams::*, *};
 use mosaik_tests::{Child, node, unique, within};
 
 /// Matches the declaration in the `numbers` program.
@@ -18,7 +18,7 @@ fn ticket(child: &Child) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_killed_in_mid_stream_holds_nobody_up_for_long() {
+async fn killed_consumer_stalls_stream_only_briefly() {
     let name = unique("killed consumer");
     let network = node(&name, &[]).await;
     let producer = Number::producer(&network);
@@ -67,7 +67,7 @@ async fn a_consumer_killed_in_mid_stream_holds_nobody_up_for_long() {
     assert!(producer.when().subscribed().at_least(2).not().holds());
     // Discovery notices too.
     loop {
-        if let Some(Seen::Departed { peer, .. }) = within(seen.next()).await
+        if let Some(DiscoveryEvent::Departed { peer, .. }) = within(seen.next()).await
             && peer == victim
         {
             break;
@@ -76,7 +76,7 @@ async fn a_consumer_killed_in_mid_stream_holds_nobody_up_for_long() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_killed_and_restarted_with_its_key_is_found_on_its_new_port() {
+async fn restarted_producer_is_found_on_new_port() {
     let name = unique("restarted producer");
     let network = node(&name, &[]).await;
     let own = network.local().ticket().to_string();
@@ -112,7 +112,7 @@ async fn a_producer_killed_and_restarted_with_its_key_is_found_on_its_new_port()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_binaries_whose_nested_types_differ_refuse_each_other_in_words() {
+async fn nested_type_mismatch_is_refused_with_reason() {
     let name = unique("schemas");
     let one = Child::start("quote_one", &["produce", &name, "-"]);
     let two = Child::start("quote_two", &["consume", &name, &ticket(&one)]);
@@ -134,7 +134,7 @@ fn ticket_of(_producer: &Child, consumer: &Child) -> String {
 }
 
 #[test]
-fn declarations_that_contradict_each_other_fail_the_build_and_are_both_named() {
+fn conflicting_declarations_are_both_named() {
     let source = include_str!("../src/bin/conflict.rs").lines();
     let numbered = source.enumerate();
     let declared = numbered.filter(|(_, line)| line.contains("#[mosaik::stream"));

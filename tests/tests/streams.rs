@@ -66,7 +66,7 @@ async fn datums_arrive_in_order_from_every_producer() {
 }
 
 #[tokio::test]
-async fn a_full_buffer_makes_the_sender_wait_and_loses_nothing() {
+async fn full_buffer_blocks_sender_without_loss() {
     /// One datum is a megabyte, so a few fill ring and window.
     #[mosaik::stream(name = "test.large", capacity = 4)]
     struct Large(Vec<u8>);
@@ -101,7 +101,7 @@ async fn a_full_buffer_makes_the_sender_wait_and_loses_nothing() {
 }
 
 #[tokio::test]
-async fn conditions_follow_who_is_connected() {
+async fn conditions_track_connected_consumers() {
     let name = unique("conditions");
     let producing = node(&name, &[]).await;
     let producer = Pair::producer(&producing);
@@ -147,7 +147,7 @@ async fn conditions_follow_who_is_connected() {
 }
 
 #[tokio::test]
-async fn a_condition_sees_the_tags_of_its_own_node() {
+async fn condition_sees_local_tags() {
     let network = node(&unique("own tags"), &[]).await;
     let producer = Number::producer(&network);
     let _numbers = Number::consumer(&network);
@@ -205,7 +205,7 @@ async fn sinks_and_streams_work_with_combinators() {
 }
 
 #[tokio::test]
-async fn channels_tell_what_went_through() {
+async fn channels_report_traffic() {
     let name = unique("channels");
     let producing = node(&name, &[]).await;
     let consuming = node(&name, &[&producing]).await;
@@ -233,7 +233,7 @@ async fn channels_tell_what_went_through() {
 }
 
 #[tokio::test]
-async fn handles_of_a_network_that_is_shut_down_say_so() {
+async fn handles_report_closed_after_shutdown() {
     let name = unique("closed");
     let network = node(&name, &[]).await;
     let producer = Number::producer(&network);
@@ -249,7 +249,7 @@ async fn handles_of_a_network_that_is_shut_down_say_so() {
 }
 
 #[tokio::test]
-async fn an_instance_of_a_generic_declaration_is_refused_by_type_and_served_by_name() {
+async fn generic_instance_gets_own_topic() {
     #[mosaik::stream(name = "test.wrap")]
     struct Wrap<T> {
         inner: T,
@@ -266,7 +266,7 @@ async fn an_instance_of_a_generic_declaration_is_refused_by_type_and_served_by_n
 }
 
 #[tokio::test]
-async fn a_name_that_cannot_be_announced_is_refused_and_keeps_no_other_from_it() {
+async fn invalid_topic_name_is_refused_in_isolation() {
     let name = unique("names");
     let producing = node(&name, &[]).await;
     let consuming = node(&name, &[&producing]).await;
@@ -296,7 +296,7 @@ struct Boxed<T> {
 }
 
 #[tokio::test]
-async fn a_generic_instance_by_type_never_gets_a_default_topic() {
+async fn generic_instance_by_type_is_refused() {
     let name = unique("generic by type");
     let network = node(&name, &[]).await;
     let producer = network.streams().produce::<Boxed<u64>>();
@@ -311,7 +311,7 @@ async fn a_generic_instance_by_type_never_gets_a_default_topic() {
 }
 
 #[tokio::test]
-async fn dropping_the_last_handle_of_a_network_delivers_what_was_sent() {
+async fn network_drop_delivers_sent_datums() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -338,7 +338,7 @@ async fn dropping_the_last_handle_of_a_network_delivers_what_was_sent() {
 }
 
 #[tokio::test]
-async fn datums_with_skipped_variants_and_fields_arrive_as_they_were_sent() {
+async fn datums_with_serde_skips_round_trip() {
     #[mosaik::stream(name = "test.order")]
     #[derive(Debug, PartialEq)]
     enum Order {
@@ -374,13 +374,13 @@ async fn datums_with_skipped_variants_and_fields_arrive_as_they_were_sent() {
         (placed(Side::Buy, 7), "the field `fee` of `Client`"),
     ] {
         let error = within(producer.send(refused)).await.unwrap_err();
-        let is_words = matches!(&error, SendError::Encode(why) if why.contains(words));
-        assert!(is_words, "{error}");
+        let names_cause = matches!(&error, SendError::Encode(why) if why.contains(words));
+        assert!(names_cause, "{error}");
     }
 }
 
 #[tokio::test]
-async fn failing_serialize_is_reported_with_its_message_topic_and_type() {
+async fn serialize_error_names_cause_topic_and_type() {
     /// A price that must be finite.
     #[derive(Clone, Debug, PartialEq, Deserialize)]
     struct Price(f64);
@@ -411,7 +411,7 @@ async fn failing_serialize_is_reported_with_its_message_topic_and_type() {
 }
 
 #[tokio::test]
-async fn a_type_that_asks_what_comes_next_is_refused_with_a_way_out() {
+async fn self_describing_type_is_refused_with_hint() {
     #[mosaik::stream(name = "test.dynamic", schema = "v1")]
     #[derive(Debug)]
     struct Dynamic {
@@ -419,27 +419,27 @@ async fn a_type_that_asks_what_comes_next_is_refused_with_a_way_out() {
     }
 
     let network = node(&unique("dynamic"), &[]).await;
-    let is_way_out = |why: &str| why.contains("`String` of JSON");
+    let has_hint = |why: &str| why.contains("`String` of JSON");
     let producer = Dynamic::producer(&network);
     let sent = producer.send(Dynamic { body: None });
     let error = within(sent).await.unwrap_err();
-    let is_refused = matches!(&error, SendError::Refused(why) if is_way_out(why));
+    let is_refused = matches!(&error, SendError::Refused(why) if has_hint(why));
     assert!(is_refused, "{error}");
     let error = within(Dynamic::consumer(&network).recv())
         .await
         .unwrap_err();
-    let is_refused = matches!(&error, RecvError::Refused(why) if is_way_out(why));
+    let is_refused = matches!(&error, RecvError::Refused(why) if has_hint(why));
     assert!(is_refused, "{error}");
     let values = network.streams().topic::<serde_json::Value>("test.value");
     let error = within(values.produce().send(1.into())).await.unwrap_err();
-    let is_refused = matches!(&error, SendError::Refused(why) if is_way_out(why));
+    let is_refused = matches!(&error, SendError::Refused(why) if has_hint(why));
     assert!(is_refused, "{error}");
     let explained = network.explain().to_string();
-    assert!(is_way_out(&explained), "{explained}");
+    assert!(has_hint(&explained), "{explained}");
 }
 
 #[tokio::test]
-async fn a_type_that_accepts_only_certain_strings_is_carried_with_a_stated_schema() {
+async fn validated_string_works_with_stated_schema() {
     /// The code of an exchange.
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     #[serde(try_from = "String")]

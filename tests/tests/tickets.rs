@@ -19,8 +19,8 @@ use mosaik_tests::{loopback, machines::Counter, unique, within};
 const SECRET: &str = "not so secret";
 const HOUR: Duration = Duration::from_secs(3600);
 /// How long a test waits to confirm that something does not happen.
-const WHILE: Duration = Duration::from_millis(500);
-const LOOK: Duration = Duration::from_millis(5);
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn traders() -> Jwt {
     let jwt = Jwt::secret(Algorithm::Hs256, SECRET).unwrap();
@@ -75,16 +75,16 @@ async fn found(networks: &[Network]) -> Vec<Group<Counter>> {
 }
 
 /// Polls until the condition holds.
-async fn until<F: Future<Output = bool>>(so: impl Fn() -> F) {
+async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
     let asked = async {
-        while !so().await {
-            tokio::time::sleep(LOOK).await;
+        while !condition().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     within(asked).await;
 }
 
-fn lacks_one(error: &GroupError) -> bool {
+fn lacks_ticket(error: &GroupError) -> bool {
     matches!(
         error,
         GroupError::Unavailable(Unavailable::Ticket { class, why })
@@ -93,7 +93,7 @@ fn lacks_one(error: &GroupError) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_those_with_tickets_take_part() {
+async fn joining_group_requires_ticket() {
     let name = unique("tickets");
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
@@ -104,7 +104,7 @@ async fn only_those_with_tickets_take_part() {
     let alone = late.groups().builder::<Counter>("guarded");
     let alone = alone.ticket(traders()).founders(3).join();
     let answer = within(alone.execute(1)).await.unwrap_err();
-    assert!(lacks_one(&answer), "{answer:?}");
+    assert!(lacks_ticket(&answer), "{answer:?}");
     let text = alone.explain().to_string();
     let said = "this node has no valid ticket of class `jwt`: it carries none; add one";
     assert!(text.contains(said), "{text}");
@@ -122,7 +122,7 @@ async fn only_those_with_tickets_take_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_carry_tickets_too() {
+async fn clients_require_tickets() {
     let name = unique("clients");
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
@@ -149,7 +149,7 @@ async fn clients_carry_tickets_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
+async fn expired_ticket_cuts_member_off_until_renewed() {
     let name = unique("ends");
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
@@ -182,7 +182,7 @@ async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
         assert_eq!(within(groups[1].execute(1)).await.unwrap(), count);
     }
     let reached = guest.when().reaches(groups[1].version());
-    assert!(tokio::time::timeout(WHILE, reached).await.is_err());
+    assert!(tokio::time::timeout(QUIET_PERIOD, reached).await.is_err());
     assert_eq!(guest.version(), seen);
     // The open group keeps working over new connections.
     assert_eq!(within(mine.execute(1)).await.unwrap(), before + 1);
@@ -194,7 +194,7 @@ async fn whose_ticket_ends_is_cut_off_and_comes_back_with_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ticket_that_is_renewed_in_time_costs_nothing() {
+async fn timely_renewal_causes_no_interruption() {
     let name = unique("renewed");
     let networks = nodes(&name, 3).await;
     let groups = found(&networks).await;
@@ -211,7 +211,7 @@ async fn a_ticket_that_is_renewed_in_time_costs_nothing() {
     })
     .await;
     let mut count = 0;
-    while tokio::time::Instant::now() < ends + WHILE {
+    while tokio::time::Instant::now() < ends + QUIET_PERIOD {
         count += 1;
         assert_eq!(within(guest.execute(1)).await.unwrap(), count);
         for group in &groups {
@@ -226,7 +226,7 @@ async fn next(prices: &mut Consumer<Price>) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_is_for_those_with_tickets() {
+async fn topic_requires_tickets() {
     let name = unique("topic");
     let producing = node(&name, &[]).await;
     let consuming = node(&name, std::slice::from_ref(&producing)).await;
@@ -244,7 +244,7 @@ async fn a_topic_is_for_those_with_tickets() {
     refused(lacks).await;
     give(&producing, HOUR);
     assert!(
-        tokio::time::timeout(WHILE, producer.when().online())
+        tokio::time::timeout(QUIET_PERIOD, producer.when().online())
             .await
             .is_err()
     );
@@ -302,7 +302,7 @@ impl JwtVerifier for Reversed {
 
 /// `jsonwebtoken` has one back end for the whole process.
 #[tokio::test(flavor = "multi_thread")]
-async fn program_that_uses_jsonwebtoken_chooses_its_back_end() {
+async fn application_chooses_jsonwebtoken_back_end() {
     let network = node(&unique("back end"), &[]).await;
     give(&network, HOUR);
     let entry = network.discovery().me();

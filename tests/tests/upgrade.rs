@@ -130,7 +130,10 @@ impl Cluster {
             if answers.iter().any(|answer| answer == "led Ok(())") {
                 return;
             }
-            assert!(began.elapsed() < DEADLINE, "{at} does not lead: {answers:?}");
+            assert!(
+                began.elapsed() < DEADLINE,
+                "{at} does not lead: {answers:?}"
+            );
         }
     }
 
@@ -141,7 +144,7 @@ impl Cluster {
 
 #[test]
 #[ignore = "long"]
-fn three_members_are_upgraded_one_after_the_other_under_load() {
+fn rolling_upgrade_succeeds_under_load() {
     let mut cluster = Cluster::founded("rolling", "bank_v1");
     for at in 0..3 {
         cluster.load(at);
@@ -186,7 +189,7 @@ fn three_members_are_upgraded_one_after_the_other_under_load() {
 }
 
 #[test]
-fn before_a_command_is_used_the_old_version_votes_and_is_waited_for() {
+fn old_version_votes_and_blocks_unused_command() {
     let mut cluster = Cluster::founded("unused", "bank_v2");
     cluster.lead(0);
     let gap = |line: &str| line.contains("is not known to");
@@ -214,7 +217,7 @@ fn before_a_command_is_used_the_old_version_votes_and_is_waited_for() {
 }
 
 #[test]
-fn once_a_command_was_used_the_old_version_is_no_member() {
+fn old_version_is_refused_after_command_is_used() {
     let mut cluster = Cluster::founded("used", "bank_v2");
     assert_eq!(cluster.member(0).ask("deposit load"), "deposited 1");
     cluster
@@ -256,7 +259,7 @@ fn once_a_command_was_used_the_old_version_is_no_member() {
 }
 
 #[test]
-fn a_command_that_changed_under_its_name_is_refused_in_words() {
+fn changed_command_types_are_refused_with_reason() {
     let mut cluster = Cluster::new("changed");
     cluster.add("bank_v1");
     cluster.add("bank_changed");
@@ -304,7 +307,7 @@ mod later {
 
 /// Clients may be upgraded before or after the members. The group ignores a client's state type.
 #[test]
-fn a_client_of_a_later_version_is_told_who_has_to_be_updated() {
+fn newer_client_learns_which_member_is_outdated() {
     let mut cluster = Cluster::founded("later client", "bank_v1");
     let ids: Vec<String> = (0..3).map(|at| cluster.id(at)).collect();
     let ticket = cluster.member(0).ticket.clone();

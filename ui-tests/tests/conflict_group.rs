@@ -31,7 +31,7 @@ struct Price {
 }
 
 #[tokio::test]
-async fn they_are_refused() {
+async fn conflicting_groups_are_refused() {
     let _ = (
         first::Bank::default().total,
         second::Bank::default().total,

@@ -19,7 +19,7 @@ struct Other {
 }
 
 #[tokio::test]
-async fn they_are_refused() {
+async fn conflicting_stores_are_refused() {
     let built = mosaik::Network::builder("ui-tests conflict")
         .offline()
         .build()

@@ -17,7 +17,7 @@ mod theirs {
 }
 
 #[test]
-fn they_are_refused() {
+fn conflicting_topics_are_refused() {
     let _ = (
         ours::Price { cents: 1 }.cents,
         theirs::Price { cents: 1 }.cents,

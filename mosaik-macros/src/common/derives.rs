@@ -17,7 +17,7 @@ pub(crate) struct Derives {
 
 impl Derives {
     /// Records the traits listed in a `derive` attribute. Ignores other attributes.
-    pub(crate) fn see(&mut self, attribute: &Attribute) {
+    pub(crate) fn record(&mut self, attribute: &Attribute) {
         if !attribute.path().is_ident("derive") {
             return;
         }

@@ -33,7 +33,7 @@ pub(crate) fn parse(tokens: TokenStream, complaint: &str) -> syn::Result<Declare
         generics,
     };
     for attribute in declared.attributes().to_vec() {
-        declared.derives.see(&attribute);
+        declared.derives.record(&attribute);
     }
     Ok(declared)
 }
@@ -52,7 +52,7 @@ fn subject(item: &Item) -> TokenStream {
 }
 
 /// Returns the name of a type that is generated for `item`.
-pub(crate) fn beside(item: &Ident, suffix: &str) -> Ident {
+pub(crate) fn derived_ident(item: &Ident, suffix: &str) -> Ident {
     Ident::new(&format!("{}{suffix}", item.unraw()), item.span())
 }
 

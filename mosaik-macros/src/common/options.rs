@@ -36,7 +36,7 @@ const VALID: [&str; 16] = [
 const REPEATED: [&str; 1] = ["ticket"];
 
 /// Upper limit for `founders` and `voters`.
-const MOST: u64 = 9;
+const MAX_VOTERS: u64 = 9;
 
 /// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
@@ -194,10 +194,10 @@ impl Setting {
 fn founders(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     let literal: LitInt = value(meta)?.parse()?;
     let count = literal::count(&literal, 1)?;
-    if count > MOST {
+    if count > MAX_VOTERS {
         return Err(syn::Error::new(
             literal.span(),
-            format!("this must be at most {MOST}"),
+            format!("this must be at most {MAX_VOTERS}"),
         ));
     }
     Ok(count)
@@ -206,11 +206,11 @@ fn founders(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
 fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     let literal: LitInt = value(meta)?.parse()?;
     let count = literal::count(&literal, 1)?;
-    if count > MOST || count.is_multiple_of(2) {
+    if count > MAX_VOTERS || count.is_multiple_of(2) {
         return Err(syn::Error::new(
             literal.span(),
             format!(
-                "this must be odd and at most {MOST}: one voter more than an odd number bears no more failures"
+                "this must be odd and at most {MAX_VOTERS}: one voter more than an odd number bears no more failures"
             ),
         ));
     }

@@ -99,8 +99,8 @@ impl Expansion<'_> {
 
     fn interface(&self) -> TokenStream {
         let private = &self.private;
-        let travelling = self.methods.iter().filter(|each| each.travels);
-        let entries = travelling.map(|method| {
+        let on_wire = self.methods.iter().filter(|each| each.sendable);
+        let entries = on_wire.map(|method| {
             let (conditions, name) = (&method.conditions, method.name());
             let (arguments, output) = (method.owned_tuple(), &method.output);
             let add = variable(&method.kind.to_string());

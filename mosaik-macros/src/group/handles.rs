@@ -152,8 +152,8 @@ impl Expansion<'_> {
             Handle::Member => self.query(method),
             Handle::Client => self.remote_query(method),
         });
-        let untravelled = self.methods.iter().filter(|each| !each.travels);
-        let stubs = untravelled.filter(|each| each.stands_in);
+        let unsendable = self.methods.iter().filter(|each| !each.sendable);
+        let stubs = unsendable.filter(|each| each.can_stub);
         let stubs = stubs.map(|method| self.stub(method));
         let (parameters, _, conditions) = self.generics.split_for_impl();
         quote! {

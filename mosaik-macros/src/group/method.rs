@@ -57,7 +57,7 @@ impl Kind {
     }
 
     /// The reason why this kind of method cannot be `async`.
-    pub(super) fn haste(self) -> &'static str {
+    pub(super) fn why_not_async(self) -> &'static str {
         match self {
             Self::Command => "is applied by every member, at once and alike",
             Self::Query => "is answered from the state as it is",
@@ -82,9 +82,9 @@ pub(super) struct Method {
     /// Whether the handle gets a `_many` variant.
     pub(super) has_many: bool,
     /// Whether the signature allows a call to be sent over the network.
-    pub(super) travels: bool,
+    pub(super) sendable: bool,
     /// Whether the handle can have a stub with this signature.
-    pub(super) stands_in: bool,
+    pub(super) can_stub: bool,
     /// Whether the method was parsed without errors.
     pub(super) sound: bool,
 }
@@ -136,8 +136,8 @@ pub(super) fn take(function: &mut ImplItemFn) -> Option<(Method, Vec<syn::Error>
             ReturnType::Default => parse_quote!(()),
             ReturnType::Type(_, ty) => (**ty).clone(),
         },
-        travels: parsed.travels && !reserved,
-        stands_in: parsed.stands_in && !reserved,
+        sendable: parsed.sendable && !reserved,
+        can_stub: parsed.can_stub && !reserved,
         sound: errors.is_empty(),
     };
     Some((method, errors))
@@ -201,7 +201,7 @@ pub(super) fn clashes(methods: &mut [Method]) -> Vec<syn::Error> {
         let of = methods[at].ident.unraw();
         let taken = format!("{of}_many");
         let other = methods.iter().find(|other| other.ident.unraw() == taken);
-        let Some(other) = other.filter(|_| methods[at].has_many && methods[at].travels) else {
+        let Some(other) = other.filter(|_| methods[at].has_many && methods[at].sendable) else {
             continue;
         };
         let text = format!(

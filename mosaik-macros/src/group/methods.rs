@@ -8,9 +8,9 @@ use syn::{
 };
 
 use super::{
-    beside,
+    derived_ident,
     method::{self, Kind, Method},
-    peeled, replace_self,
+    replace_self, strip_parens,
 };
 use crate::{
     common::{
@@ -82,7 +82,7 @@ fn state(block: &ItemImpl) -> syn::Result<Path> {
             "commands and queries are methods of the state itself: put `#[group]` on an `impl` block without a trait",
         ));
     }
-    match peeled(&block.self_ty) {
+    match strip_parens(&block.self_ty) {
         Type::Path(TypePath {
             qself: None, path, ..
         }) => Ok(path.clone()),
@@ -136,15 +136,15 @@ impl<'a> Expansion<'a> {
                     GenericParam::Lifetime(_) => None,
                 });
             let parameters: Vec<Ident> = parameters.collect();
-            let travelling = methods.iter().filter(|each| each.travels);
-            let travelling = travelling.flat_map(Method::travelling);
-            let travelling = travelling.filter(|ty| mentions(ty, &parameters));
-            let travelling = travelling.map(|ty| -> syn::WherePredicate {
+            let on_wire = methods.iter().filter(|each| each.sendable);
+            let on_wire = on_wire.flat_map(Method::on_wire);
+            let on_wire = on_wire.filter(|ty| mentions(ty, &parameters));
+            let on_wire = on_wire.map(|ty| -> syn::WherePredicate {
                 parse_quote!(
                     #ty: #serde::Serialize + #serde::de::DeserializeOwned + ::core::marker::Send + 'static
                 )
             });
-            let mut predicates: Vec<syn::WherePredicate> = travelling.collect();
+            let mut predicates: Vec<syn::WherePredicate> = on_wire.collect();
             predicates.push(parse_quote!(
                 #state: ::core::clone::Clone
                     + ::core::default::Default
@@ -174,7 +174,7 @@ impl<'a> Expansion<'a> {
         let Some(last) = path.segments.last_mut() else {
             return TokenStream::new();
         };
-        last.ident = beside(&last.ident, suffix);
+        last.ident = derived_ident(&last.ident, suffix);
         let own = match std::mem::replace(&mut last.arguments, PathArguments::None) {
             PathArguments::AngleBracketed(own) => {
                 let own = own.args;
@@ -187,7 +187,7 @@ impl<'a> Expansion<'a> {
 
     pub(super) fn of(&self, kind: Kind) -> impl Iterator<Item = &'a Method> + use<'a> {
         let methods = self.methods.iter();
-        methods.filter(move |each| each.kind == kind && each.travels)
+        methods.filter(move |each| each.kind == kind && each.sendable)
     }
 }
 
@@ -234,7 +234,7 @@ impl Method {
     }
 
     /// The owned argument types and the return type.
-    fn travelling(&self) -> Vec<Type> {
+    fn on_wire(&self) -> Vec<Type> {
         let owned = self.owned().into_iter().map(|ty| parse_quote!(#ty));
         owned.chain([self.output.clone()]).collect()
     }

@@ -15,7 +15,7 @@ use syn::{Generics, Item, parse_quote};
 
 use crate::common::{
     error,
-    item::{beside, variable},
+    item::{derived_ident, variable},
 };
 
 /// Expands the attribute. Emits any errors first, then an expansion that causes no further errors.
@@ -28,10 +28,10 @@ pub(crate) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
 }
 
 /// Removes parentheses and the invisible groups that macros put around their arguments.
-fn peeled(ty: &syn::Type) -> &syn::Type {
+fn strip_parens(ty: &syn::Type) -> &syn::Type {
     match ty {
-        syn::Type::Group(group) => peeled(&group.elem),
-        syn::Type::Paren(parentheses) => peeled(&parentheses.elem),
+        syn::Type::Group(group) => strip_parens(&group.elem),
+        syn::Type::Paren(parentheses) => strip_parens(&parentheses.elem),
         ty => ty,
     }
 }

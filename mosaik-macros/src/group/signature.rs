@@ -5,9 +5,9 @@ use syn::{
     Type, TypeImplTrait, TypeReference, spanned::Spanned, visit::Visit,
 };
 
-use super::{method::Kind, peeled, valid, variable};
+use super::{method::Kind, strip_parens, valid, variable};
 
-const MOST_ARGUMENTS: usize = 12;
+const MAX_ARGUMENTS: usize = 12;
 
 pub(super) struct Argument {
     pub(super) ident: Ident,
@@ -22,9 +22,9 @@ pub(super) struct Parsed {
     pub(super) has_context: bool,
     pub(super) arguments: Vec<Argument>,
     /// Whether the arguments and the return value can be sent over the network.
-    pub(super) travels: bool,
+    pub(super) sendable: bool,
     /// Whether the handle can have a stub with this signature, even if a call cannot be sent.
-    pub(super) stands_in: bool,
+    pub(super) can_stub: bool,
     pub(super) errors: Vec<syn::Error>,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
     let mut errors = Vec::new();
     modifiers(kind, signature, &mut errors);
     errors.extend(receiver(kind, signature));
-    let untravelled = errors.len();
+    let errors_before_types = errors.len();
     let mut has_context = false;
     let mut arguments = Vec::new();
     let first = usize::from(signature.receiver().is_some());
@@ -64,29 +64,29 @@ pub(super) fn parse(kind: Kind, signature: &mut Signature) -> Parsed {
             ));
         }
     }
-    if let Some(argument) = arguments.get(MOST_ARGUMENTS) {
+    if let Some(argument) = arguments.get(MAX_ARGUMENTS) {
         errors.push(syn::Error::new(
             argument.ident.span(),
-            format!("a {kind} has at most {MOST_ARGUMENTS} arguments: gather some in a struct"),
+            format!("a {kind} has at most {MAX_ARGUMENTS} arguments: gather some in a struct"),
         ));
     }
     let mut is_opaque = false;
     if let ReturnType::Type(_, ty) = &signature.output {
-        let mut travel = Travel::default();
-        travel.visit_type(ty);
-        is_opaque = !travel.opaque.is_empty();
+        let mut parts = UnsendableParts::default();
+        parts.visit_type(ty);
+        is_opaque = !parts.opaque.is_empty();
         if kind == Kind::Command {
             errors.extend(unordered(ty, "sort what it returns"));
         }
-        errors.extend(travel.errors(&format!(
+        errors.extend(parts.errors(&format!(
             "what a {kind} returns travels to whoever asked, so it cannot borrow"
         )));
     }
     Parsed {
         has_context,
         arguments,
-        travels: errors.len() == untravelled,
-        stands_in: !is_opaque && signature.generics.params.is_empty(),
+        sendable: errors.len() == errors_before_types,
+        can_stub: !is_opaque && signature.generics.params.is_empty(),
         errors,
     }
 }
@@ -109,11 +109,11 @@ fn exceptions(signature: &mut Signature) -> Vec<usize> {
 }
 
 /// Returns an error for each unordered collection in a command's argument type or return type.
-fn unordered(ty: &Type, way_out: &str) -> Vec<syn::Error> {
+fn unordered(ty: &Type, remedy: &str) -> Vec<syn::Error> {
     let found = valid::unordered(ty).into_iter();
     let errors = found.map(|(found, instead)| {
         let text = format!(
-            "a `{found}` has another order on each replica, which would differ then: use a `{instead}`, or {way_out}"
+            "a `{found}` has another order on each replica, which would differ then: use a `{instead}`, or {remedy}"
         );
         syn::Error::new(found.span(), text)
     });
@@ -125,7 +125,7 @@ fn modifiers(kind: Kind, signature: &Signature, errors: &mut Vec<syn::Error>) {
     if let Some(token) = &signature.asyncness {
         errors.push(syn::Error::new(
             token.span(),
-            format!("a {kind} cannot wait: it {}", kind.haste()),
+            format!("a {kind} cannot wait: it {}", kind.why_not_async()),
         ));
     }
     if let Safety::Unsafe(token) = &signature.safety {
@@ -181,9 +181,9 @@ fn receiver(kind: Kind, signature: &Signature) -> Option<syn::Error> {
 /// Returns `None` if the argument is not a `Ctx`. A `Ctx` is an error unless it is a command's
 /// first argument and a shared reference.
 fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
-    let ty = peeled(ty);
+    let ty = strip_parens(ty);
     let inner = match ty {
-        Type::Reference(reference) => peeled(&reference.elem),
+        Type::Reference(reference) => strip_parens(&reference.elem),
         ty => ty,
     };
     let Type::Path(path) = inner else {
@@ -208,7 +208,7 @@ fn context(kind: Kind, ty: &Type, first: bool) -> Option<syn::Result<()>> {
 
 /// Parses the argument at position `at` and collects its errors.
 fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<syn::Error>) {
-    let ty = peeled(ty);
+    let ty = strip_parens(ty);
     let mut errors = Vec::new();
     let ident = match pattern {
         Pat::Ident(PatIdent {
@@ -223,7 +223,7 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
             variable(&format!("argument_{at}"))
         }
     };
-    let mut travel = Travel::default();
+    let mut parts = UnsendableParts::default();
     let mut borrowed = None;
     match ty {
         Type::Reference(reference) if kind == Kind::Query => {
@@ -232,14 +232,14 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
                 errors.push(syn::Error::new(mutable.span(), text));
             }
             if let Some(lifetime) = &reference.lifetime {
-                travel.visit_lifetime(lifetime);
+                parts.visit_lifetime(lifetime);
             }
-            travel.visit_type(&reference.elem);
+            parts.visit_type(&reference.elem);
             borrowed = Some((*reference.elem).clone());
         }
-        ty => travel.visit_type(ty),
+        ty => parts.visit_type(ty),
     }
-    errors.extend(travel.errors(match kind {
+    errors.extend(parts.errors(match kind {
         Kind::Command => {
             "a command is kept in the log, so it owns its arguments: `String` for `&str`, `Vec<T>` for `&[T]`"
         }
@@ -257,13 +257,13 @@ fn argument(kind: Kind, pattern: &Pat, ty: &Type, at: usize) -> (Argument, Vec<s
 
 /// Collects the parts of a type that cannot be sent over the network.
 #[derive(Default)]
-struct Travel {
+struct UnsendableParts {
     references: Vec<Token![&]>,
     lifetimes: Vec<Lifetime>,
     opaque: Vec<Token![impl]>,
 }
 
-impl Travel {
+impl UnsendableParts {
     /// Returns an error for each part. `borrows` is the message for references and lifetimes.
     fn errors(self, borrows: &str) -> Vec<syn::Error> {
         let references = self.references.iter().map(Spanned::span);
@@ -277,7 +277,7 @@ impl Travel {
     }
 }
 
-impl<'ast> Visit<'ast> for Travel {
+impl<'ast> Visit<'ast> for UnsendableParts {
     fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
         self.references.push(reference.and_token);
         // Skip the lifetime, so that each reference causes only one error.

@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{Generics, Ident, Visibility, parse_quote};
 
-use super::{beside, borrowing, valid};
+use super::{borrowing, derived_ident, valid};
 use crate::common::{
     declaration, derives, error,
     item::{self, Declared},
@@ -13,10 +13,10 @@ use crate::common::{
 };
 
 /// The error message for an unsupported kind of item.
-const COMPLAINT: &str = "`#[group]` declares the state of a group: it stands on a struct or an enum, and on its `impl` block";
+const UNSUPPORTED_ITEM: &str = "`#[group]` declares the state of a group: it stands on a struct or an enum, and on its `impl` block";
 
 pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
-    let mut declared = match item::parse(item.clone(), COMPLAINT) {
+    let mut declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
@@ -78,10 +78,10 @@ impl<'a> Expansion<'a> {
             generics,
             root,
             private,
-            handle: beside(ident, "Group"),
-            client: beside(ident, "Client"),
-            local: beside(ident, "Local"),
-            batch: beside(ident, "Batch"),
+            handle: derived_ident(ident, "Group"),
+            client: derived_ident(ident, "Client"),
+            local: derived_ident(ident, "Local"),
+            batch: derived_ident(ident, "Batch"),
             state,
         }
     }

@@ -74,7 +74,7 @@ fn named(fields: &FieldsNamed) -> Result<Shape, Vec<syn::Error>> {
     let mut named = Vec::new();
     for field in &fields.named {
         errors.extend(attributes(&field.attrs));
-        errors.extend(mistaken(&field.ty));
+        errors.extend(check_collection_type(&field.ty));
         let Some(name) = &field.ident else {
             continue;
         };
@@ -101,7 +101,7 @@ fn named(fields: &FieldsNamed) -> Result<Shape, Vec<syn::Error>> {
 fn newtype(declared: &Declared, fields: &FieldsUnnamed) -> Result<Shape, Vec<syn::Error>> {
     let field = &fields.unnamed[0];
     let mut errors = attributes(&field.attrs);
-    errors.extend(mistaken(&field.ty));
+    errors.extend(check_collection_type(&field.ty));
     if !errors.is_empty() {
         return Err(errors);
     }
@@ -163,7 +163,7 @@ const INSTEAD: [(&[&str], &str); 8] = [
 ];
 
 /// Returns an error if the type is clearly not a collection. The compiler checks all other types.
-fn mistaken(ty: &Type) -> Option<syn::Error> {
+fn check_collection_type(ty: &Type) -> Option<syn::Error> {
     let Type::Path(path) = ty else {
         return None;
     };

@@ -26,7 +26,7 @@ impl Expansion<'_> {
             ..
         } = self;
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
-        let (writer, reader) = (self.beside("Writer"), self.beside("Reader"));
+        let (writer, reader) = (self.derived_ident("Writer"), self.derived_ident("Reader"));
         let (writer, reader) = (quote!(#writer #arguments), quote!(#reader #arguments));
         quote! {
             #[allow(dead_code, private_bounds, unreachable_pub, clippy::all, clippy::pedantic)]
@@ -140,8 +140,8 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let ident = self.beside("Writer");
-        let reader = self.beside("Reader");
+        let ident = self.derived_ident("Writer");
+        let reader = self.derived_ident("Reader");
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let doc = format!(
             "Reads and writes the collections of [`{}`].\n\n\
@@ -186,7 +186,10 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let (ident, transaction) = (self.beside("Writer"), self.beside("Transaction"));
+        let (ident, transaction) = (
+            self.derived_ident("Writer"),
+            self.derived_ident("Transaction"),
+        );
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let names: Vec<_> = fields.iter().map(|field| &field.name).collect();
         let listed = list(names.iter());
@@ -248,7 +251,7 @@ impl Expansion<'_> {
             content,
             ..
         } = self;
-        let (ident, view) = (self.beside("Reader"), self.beside("View"));
+        let (ident, view) = (self.derived_ident("Reader"), self.derived_ident("View"));
         let (parameters, arguments, conditions) = self.replicated.split_for_impl();
         let doc = format!(
             "Reads the collections of [`{}`].\n\n\
@@ -300,7 +303,7 @@ impl Expansion<'_> {
 
     fn view(&self, fields: &[Field]) -> TokenStream {
         let root = &self.root;
-        let ident = self.beside("View");
+        let ident = self.derived_ident("View");
         let (parameters, arguments, conditions) = self.generics.split_for_impl();
         let doc = format!(
             "A consistent view of the collections of [`{}`]. Later writes do not change the view.",
@@ -333,7 +336,7 @@ impl Expansion<'_> {
 
     fn transaction(&self, fields: &[Field]) -> TokenStream {
         let root = &self.root;
-        let ident = self.beside("Transaction");
+        let ident = self.derived_ident("Transaction");
         let (parameters, arguments, conditions) = self.generics.split_for_impl();
         let doc = format!(
             "The collections of [`{}`] in a transaction: see `mosaik::collections::transaction` for what counts as read.",

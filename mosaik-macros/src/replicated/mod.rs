@@ -17,13 +17,13 @@ use crate::common::{
 };
 
 /// The error message for an unsupported kind of item.
-const COMPLAINT: &str =
+const UNSUPPORTED_ITEM: &str =
     "`#[replicated]` stands on a struct whose fields are collections of `mosaik::collections`";
 /// The error message for a lifetime parameter.
 const BORROWS: &str = "what is replicated outlives whoever wrote it, so it must own what it holds";
 
 pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
-    let declared = match item::parse(item.clone(), COMPLAINT) {
+    let declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
@@ -114,8 +114,8 @@ impl<'a> Expansion<'a> {
         }
     }
 
-    fn beside(&self, suffix: &str) -> Ident {
-        item::beside(&self.declared.ident, suffix)
+    fn derived_ident(&self, suffix: &str) -> Ident {
+        item::derived_ident(&self.declared.ident, suffix)
     }
 
     /// Generates the marker type through which generated code finds the struct's collections.

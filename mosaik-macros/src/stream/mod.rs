@@ -10,12 +10,12 @@ use proc_macro2::TokenStream;
 use crate::common::{error, item};
 
 /// The error message for an unsupported kind of item.
-const COMPLAINT: &str =
+const UNSUPPORTED_ITEM: &str =
     "`#[stream]` declares the datums of a stream: it stands on a struct or an enum";
 
 /// Expands the attribute. Emits any errors first, then an expansion that causes no further errors.
 pub(crate) fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
-    let declared = match item::parse(item.clone(), COMPLAINT) {
+    let declared = match item::parse(item.clone(), UNSUPPORTED_ITEM) {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };

@@ -30,10 +30,7 @@ const PROBE: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Writes with `callers` concurrent callers for `span`.
-    Write {
-        callers: usize,
-        span: Duration,
-    },
+    Write { callers: usize, span: Duration },
     /// Reads with `callers` concurrent callers for `span`.
     Read {
         callers: usize,
@@ -79,7 +76,7 @@ pub(crate) async fn run(args: Vec<String>) -> anyhow::Result<()> {
         ended = serve(&args, inbox) => ended,
     };
     if let Err(error) = &ended {
-        say(&Reply::Failed(format!("{error:#}")))?;
+        send_reply(&Reply::Failed(format!("{error:#}")))?;
     }
     // Returning would wait for the compared systems' threads, some of which never end.
     std::process::exit(ended.is_err().into());
@@ -118,12 +115,12 @@ async fn serve(args: &[String], inbox: mpsc::Receiver<Request>) -> anyhow::Resul
 async fn answer(member: impl Member, mut inbox: mpsc::Receiver<Request>) -> anyhow::Result<()> {
     let member = Arc::new(member);
     online(&*member).await?;
-    say(&Reply::Online {
+    send_reply(&Reply::Online {
         process: member.process(),
     })?;
     while let Some(request) = inbox.recv().await {
         let reply = handle(&member, request).await;
-        say(&reply.unwrap_or_else(|error| Reply::Failed(format!("{error:#}"))))?;
+        send_reply(&reply.unwrap_or_else(|error| Reply::Failed(format!("{error:#}"))))?;
     }
     Ok(())
 }
@@ -203,7 +200,7 @@ async fn probe<M: Member>(member: &Arc<M>) -> anyhow::Result<u64> {
     }
 }
 
-fn say(reply: &Reply) -> anyhow::Result<()> {
+fn send_reply(reply: &Reply) -> anyhow::Result<()> {
     // Start a new line, in case a library has printed a partial line.
     println!("\n{}", serde_json::to_string(reply)?);
     Ok(())

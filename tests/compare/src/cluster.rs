@@ -24,8 +24,8 @@ use crate::{
 };
 
 /// How long to wait for a child to exit after its input is closed.
-const ENDING: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(5);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A running cluster. Dropping it ends its processes and removes its files.
 pub(crate) struct Cluster {
@@ -68,7 +68,7 @@ impl Cluster {
                 return Ok((leader, (leader + 1) % MEMBERS));
             }
             ensure!(Instant::now() < deadline, "these lead: {leaders:?}");
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -230,14 +230,14 @@ impl Drop for Remote {
     /// Lets the child stop its server, and waits until no process writes to the directory.
     fn drop(&mut self) {
         self.input = None;
-        let deadline = Instant::now() + ENDING;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while matches!(self.child.try_wait(), Ok(None)) || process::runs(self.process) {
             if Instant::now() > deadline {
                 // The child may have just exited.
                 let _ = self.child.start_kill();
                 return;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }

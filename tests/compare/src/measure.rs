@@ -31,7 +31,7 @@ where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let started = Instant::now();
-    let callers = (0..callers).map(|_| tokio::spawn(in_turn(started + span, call.clone())));
+    let callers = (0..callers).map(|_| tokio::spawn(sequential(started + span, call.clone())));
     let times = try_join_all(callers).await?;
     let took = started.elapsed();
     let times: Vec<_> = times.into_iter().collect::<anyhow::Result<_>>()?;
@@ -45,7 +45,7 @@ where
 }
 
 /// Makes sequential calls up to the deadline, at least one, and returns their latencies.
-async fn in_turn<F>(until: Instant, call: impl Fn() -> F) -> anyhow::Result<Vec<Duration>>
+async fn sequential<F>(until: Instant, call: impl Fn() -> F) -> anyhow::Result<Vec<Duration>>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quantile_is_a_time_that_was_measured() {
+    fn quantile_returns_nearest_rank() {
         let mut times: Vec<_> = (1..=100).rev().map(Duration::from_millis).collect();
         let expected = [(0.5, 50), (0.99, 99), (1.0, 100), (0.0, 1)];
         for (share, millis) in expected {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_counts_what_all_callers_did() -> anyhow::Result<()> {
+    async fn load_counts_calls_of_all_callers() -> anyhow::Result<()> {
         let call = || async { Ok(()) };
         let load = load(3, Duration::ZERO, call).await?;
         assert_eq!(load.done, 3);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_fails_fails_the_load() {
+    async fn failed_call_fails_load() {
         let call = || async { anyhow::bail!("refused") };
         assert!(load(2, Duration::ZERO, call).await.is_err());
     }

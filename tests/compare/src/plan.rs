@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_takes_part_beside_mosaik() -> anyhow::Result<()> {
+    fn named_system_is_selected_with_mosaik() -> anyhow::Result<()> {
         let wanted = |args: &[&str]| -> anyhow::Result<Vec<&str>> {
             let plan = parse(args)?;
             let wanted = System::ALL.into_iter().filter(|system| plan.wants(*system));
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_refused() {
+    fn unknown_argument_is_rejected() {
         assert!(parse(&["consul"]).is_err());
         assert!(parse(&["--fast"]).is_err());
     }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_no_anonymous_memory() -> anyhow::Result<()> {
+    fn anonymous_memory_excludes_executable() -> anyhow::Result<()> {
         let held = memory(std::process::id())?;
         assert!(
             held.anonymous > 0 && held.resident > held.anonymous,
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_killed_runs_no_more() -> anyhow::Result<()> {
+    async fn killed_process_stops_running() -> anyhow::Result<()> {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn()?;
         assert!(runs(child.id()));
         let held = memory(child.id())?;

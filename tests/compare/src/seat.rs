@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_listen_on_one_port() -> anyhow::Result<()> {
+    fn member_ports_are_distinct() -> anyhow::Result<()> {
         let seats = Seat::all(System::Etcd, "somewhere".into())?;
         let addresses = seats.iter().map(Seat::own_addresses);
         let addresses: BTreeSet<_> = addresses

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_medians_and_what_they_are_of_ours() {
+    fn row_shows_medians_and_ratio_to_mosaik() {
         let mut table = Table::default();
         for figure in [0.001, 0.9, 0.002] {
             table.note(System::Mosaik, Case::Start, figure);

@@ -29,16 +29,16 @@ async fn main() -> anyhow::Result<()> {
     let producer = (role == "produce").then(|| Quote::producer(&network));
     let consumer = (role == "consume").then(|| Quote::consumer(&network));
     // Print each new schema mismatch that `explain()` reports, until killed.
-    let mut told = String::new();
+    let mut printed = String::new();
     loop {
         let explained = network.explain().to_string();
         for line in explained
             .lines()
             .filter(|line| line.contains("differently"))
         {
-            if !told.contains(line) {
+            if !printed.contains(line) {
                 println!("{line}");
-                told.push_str(line);
+                printed.push_str(line);
             }
         }
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;

@@ -21,7 +21,7 @@ async fn founded(world: &World, name: &str) -> (Network, Group<Counter>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_two_charters_ends_and_resumes_as_an_operator_says() {
+async fn operator_ends_and_resumes_charter() {
     let world = World::new("charters");
     let (one, first) = founded(&world, "one").await;
     let (two, second) = founded(&world, "two").await;

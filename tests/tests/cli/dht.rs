@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[test]
-fn published_peers_are_shown_to_those_who_know_the_secret() {
+fn published_peers_are_shown_only_with_secret() {
     let dht = Testnet::builder(10).build().expect("a DHT on loopback");
     let dht = dht.bootstrap.join(",");
     // The processes share no rendezvous folder, so they can only meet through the DHT.

@@ -20,7 +20,7 @@ fn text_of_other_encodings_arrives_as_utf_8() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_of_any_bytes_arrive_as_they_are() {
+async fn binary_lines_arrive_unchanged() {
     let world = World::new("bytes");
     let network = node(&world.network, &[]).await;
     let mut lines = network.streams().topic::<Vec<u8>>("frames").consume();

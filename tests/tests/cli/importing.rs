@@ -76,7 +76,7 @@ async fn exported(world: &World, file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_goes_into_a_group_that_is_founded_anew() {
+async fn import_fills_new_group() {
     let world = World::new("import");
     let file = world.runtime.path().join("counts.export");
     exported(&world, &file).await;
@@ -110,7 +110,7 @@ async fn a_state_goes_into_a_group_that_is_founded_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_group_holds_is_only_replaced_where_that_is_said() {
+async fn import_overwrites_only_with_replace_flag() {
     let world = World::new("replace");
     let file = world.runtime.path().join("counts.export");
     exported(&world, &file).await;
@@ -184,7 +184,7 @@ impl StateMachine for Other {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_of_something_else_is_refused() {
+async fn import_of_other_machine_or_group_is_refused() {
     let world = World::new("something else");
     let file = world.runtime.path().join("counts.export");
     exported(&world, &file).await;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use terminal::{Mosaik, World};
 
 #[test]
-fn every_line_arrives_once_and_in_order_by_way_of_a_beacon() {
+fn lines_arrive_once_and_in_order_via_beacon() {
     const LINES: usize = 20_000;
     let world = World::new("three terminals");
     let (mut beacon, ticket) = world.beacon();
@@ -69,7 +69,7 @@ enum Side {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_topic_is_printed_as_json_by_the_schema_of_its_producer() {
+async fn sub_prints_json_using_producer_schema() {
     let world = World::new("json");
     let network = node(&world.network, &[]).await;
     let producer = Order::producer(&network);
@@ -114,7 +114,7 @@ fn value(line: &str) -> serde_json::Value {
 }
 
 #[test]
-fn strings_are_json_too_when_asked_for() {
+fn json_flag_quotes_strings() {
     let world = World::new("json strings");
     let mut sub = world.start(&["sub", "logs", "--json", "--count", "2"]);
     let mut publish = world.start(&["pub", "logs"]);
@@ -217,7 +217,7 @@ fn options_may_come_from_the_environment() {
 }
 
 #[test]
-fn peers_are_watched_as_they_come_and_go() {
+fn peers_watch_shows_arrivals_and_departures() {
     let world = World::new("watch");
     let mut watch = world.start(&["peers", "--watch"]);
     let mut sub = world.start(&["sub", "logs", "--tag", "reader"]);
@@ -258,7 +258,7 @@ fn help_has_examples_and_exit_codes() {
 }
 
 #[test]
-fn completions_of_every_shell_know_subcommands_and_options() {
+fn completions_cover_subcommands_and_options() {
     let world = World::new("completions");
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let mut completions = Mosaik::start(&world, &["completions", shell]);
@@ -271,7 +271,7 @@ fn completions_of_every_shell_know_subcommands_and_options() {
 }
 
 #[test]
-fn arguments_that_make_no_sense_are_named() {
+fn invalid_arguments_are_named() {
     let world = World::new("usage");
     let check = |args: &[&str], named: &str| {
         let mut refused = world.start(args);
@@ -299,7 +299,7 @@ fn arguments_that_make_no_sense_are_named() {
 }
 
 #[test]
-fn failures_at_the_start_are_readable() {
+fn startup_failures_are_readable() {
     let world = World::new("failures");
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();
@@ -309,7 +309,7 @@ fn failures_at_the_start_are_readable() {
 }
 
 #[test]
-fn a_beacon_serves_several_networks_and_keeps_its_id() {
+fn beacon_serves_several_networks_and_keeps_id() {
     let world = World::new("beacon");
     let data = world.runtime.path().join("data");
     let data = data.to_str().unwrap();
@@ -330,7 +330,7 @@ fn a_beacon_serves_several_networks_and_keeps_its_id() {
 }
 
 #[test]
-fn input_that_cannot_be_sent_is_named_by_its_line() {
+fn unsendable_input_reports_line_number() {
     let check = |input: Vec<u8>, named: &str| {
         let world = World::new("bad input");
         let mut sub = world.start(&["sub", "logs", "--count", "2"]);
@@ -346,7 +346,7 @@ fn input_that_cannot_be_sent_is_named_by_its_line() {
 }
 
 #[test]
-fn a_consumer_that_dies_for_good_is_an_error_in_bounded_time() {
+fn pub_times_out_after_consumer_dies() {
     let world = World::new("dead consumer");
     let mut sub = world.start(&["sub", "logs"]);
     let mut publish = world.start(&["pub", "logs", "--timeout", "2s"]);
@@ -369,7 +369,7 @@ fn a_consumer_that_dies_for_good_is_an_error_in_bounded_time() {
 }
 
 #[test]
-fn another_consumer_takes_over_where_one_left() {
+fn second_consumer_takes_over_from_first() {
     let world = World::new("second consumer");
     let mut first = world.start(&["sub", "logs"]);
     let mut publish = world.start(&["pub", "logs"]);
@@ -387,7 +387,7 @@ fn another_consumer_takes_over_where_one_left() {
 }
 
 #[test]
-fn all_consumers_that_were_asked_for_get_everything() {
+fn all_required_consumers_get_every_line() {
     let world = World::new("two consumers");
     let mut publish = world.start(&["pub", "logs", "--consumers", "2"]);
     publish.feed("one\ntwo");
@@ -401,7 +401,7 @@ fn all_consumers_that_were_asked_for_get_everything() {
 }
 
 #[test]
-fn no_consumer_in_time_is_an_error() {
+fn pub_without_consumer_times_out() {
     let world = World::new("no consumer");
     let mut publish = world.start(&["pub", "logs", "--wait", "200ms"]);
     publish.feed("one\n");
@@ -410,7 +410,7 @@ fn no_consumer_in_time_is_an_error() {
 }
 
 #[test]
-fn whoever_closes_the_pipe_has_seen_enough() {
+fn sub_exits_cleanly_on_closed_pipe() {
     let world = World::new("closed pipe");
     let mut sub = world.start(&["sub", "logs"]);
     let mut publish = world.start(&["pub", "logs"]);

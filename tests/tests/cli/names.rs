@@ -13,7 +13,7 @@ use crate::{
 const NODE: [&str; 3] = ["--offline", "--bind", "127.0.0.1:0"];
 
 #[test]
-fn new_network_is_joined_with_the_lines_that_its_beacon_prints() {
+fn new_network_is_joined_with_printed_variables() {
     // The processes share no rendezvous folder, so they can only meet through the printed
     // variables.
     let (world, elsewhere) = (World::new("new"), World::new("new elsewhere"));
@@ -49,7 +49,7 @@ fn new_network_is_joined_with_the_lines_that_its_beacon_prints() {
 }
 
 #[test]
-fn new_network_has_no_other_name() {
+fn new_flag_conflicts_with_network_flag() {
     let world = World::new("new and named");
     let mut refused = world.start(&["beacon", "--new"]);
     assert_eq!(refused.code(), 2);
@@ -57,7 +57,7 @@ fn new_network_has_no_other_name() {
 }
 
 #[test]
-fn public_network_is_warned_of_once() {
+fn public_network_warns_once() {
     let world = World::new("public");
     // A stand-in DHT node that never replies.
     let dht = UdpSocket::bind("127.0.0.1:0").expect("a socket on loopback");

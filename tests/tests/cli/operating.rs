@@ -61,7 +61,7 @@ pub(crate) async fn run(mut command: Mosaik) -> (Vec<String>, i32, Vec<String>) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn groups_are_listed_with_what_their_members_say() {
+async fn groups_are_listed_with_member_status() {
     let world = World::new("groups");
     let members = counting(&world, "no key is needed to look").await;
     let (first, group) = &members[0];
@@ -149,7 +149,7 @@ async fn groups_are_listed_with_what_their_members_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_without_a_quorum_is_founded_anew_where_an_operator_says() {
+async fn recover_refounds_group_at_chosen_member() {
     let world = World::new("recover");
     let members = counting(&world, "sesame").await;
     let (first, group) = &members[0];
@@ -213,7 +213,7 @@ fn read(file: &Path) -> Export {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_state_is_exported_to_a_file() {
+async fn export_writes_state_to_file() {
     let world = World::new("export");
     let members = counting(&world, "sesame").await;
     let (first, group) = &members[0];
@@ -327,7 +327,7 @@ async fn texts(network: &Network, at: PeerId) -> Texts {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn states_of_many_chunks_and_superseded_ones_are_exported() {
+async fn large_and_superseded_states_are_exported() {
     let world = World::new("superseded");
     let [one, two] = [
         node(&world.network, &[]).await,

@@ -106,7 +106,10 @@ impl Mosaik {
                 return status.code().expect("an exit code, not a signal");
             }
             if began.elapsed() > DEADLINE {
-                panic!("still running after {DEADLINE:?}; stderr: {:#?}", self.err.seen);
+                panic!(
+                    "still running after {DEADLINE:?}; stderr: {:#?}",
+                    self.err.seen
+                );
             }
             thread::sleep(Duration::from_millis(10));
         }

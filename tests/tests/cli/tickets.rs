@@ -11,7 +11,7 @@ use mosaik_tests::{loopback, machines::Counter, within};
 use crate::{operating::run, terminal::World};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_carries_a_ticket_too() {
+async fn admin_request_requires_ticket() {
     let world = World::new("tickets");
     let issuer = JwtIssuer::secret(Algorithm::Hs256, "s3cret").unwrap();
     let issue = |key: &SecretKey| issuer.issue(key.peer(), Duration::from_secs(3600)).unwrap();

@@ -11,7 +11,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_waited_for_until_they_have_caught_up() {
+async fn wait_returns_once_members_catch_up() {
     let world = World::new("waiting");
     let members = counting(&world, "no key is needed to look").await;
     let (first, group) = &members[0];

@@ -71,7 +71,7 @@ async fn documented(x: ExchangeWriter, r: ExchangeReader) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documented_exchange_works() -> Result<()> {
+async fn documented_exchange_works() -> Result<()> {
     let name = unique("exchange");
     let networks = crate::three(&name).await;
     let [x, two, three] = networks.each_ref().map(Exchange::writer);

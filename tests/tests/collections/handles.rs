@@ -33,7 +33,7 @@ async fn maps(networks: &[Network; 3], name: &str) -> [MapWriter<String, u64>; 3
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_map_is_the_same_everywhere_and_answers_as_std_does() {
+async fn map_replicates_and_behaves_like_std() {
     let networks = three(&unique("map")).await;
     let [one, two, three] = maps(&networks, "prices").await;
     let key = |name: &str| name.to_owned();
@@ -75,7 +75,7 @@ async fn a_map_is_the_same_everywhere_and_answers_as_std_does() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn updates_of_many_nodes_lose_nothing() {
+async fn concurrent_updates_are_not_lost() {
     let networks = three(&unique("updates")).await;
     let maps = maps(&networks, "counters").await;
     let add = |map: &MapWriter<String, u64>| {
@@ -97,7 +97,7 @@ async fn updates_of_many_nodes_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sorted_map_has_ranges() {
+async fn sorted_map_supports_ranges() {
     let network = node(&unique("sorted"), &[]).await;
     let map = SortedMap::<u64, String>::writer(&network, "sorted");
     within(map.when().online()).await;
@@ -117,7 +117,7 @@ async fn a_sorted_map_has_ranges() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_vector_says_what_its_indices_have_come_to() {
+async fn vec_supports_checked_index_operations() {
     let networks = three(&unique("vec")).await;
     let [one, two, three] = networks
         .each_ref()
@@ -151,7 +151,7 @@ async fn a_vector_says_what_its_indices_have_come_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sets_meet_in_views() {
+async fn set_views_support_set_operations() {
     let network = node(&unique("set"), &[]).await;
     let [left, right] = ["left", "right"].map(|name| Set::<u64>::writer(&network, name));
     within(left.when().online()).await;
@@ -177,7 +177,7 @@ async fn sets_meet_in_views() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_of_many_decides_once_and_all_hear_of_it() {
+async fn once_has_one_winner_seen_by_all() {
     let networks = three(&unique("once")).await;
     let cells = networks.each_ref().map(|network| {
         Once::<usize>::builder(network, "genesis")
@@ -225,7 +225,7 @@ async fn one_of_many_decides_once_and_all_hear_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_popped_is_popped_once_and_in_its_turn() {
+async fn queue_pops_each_entry_once_in_order() {
     let networks = three(&unique("queue")).await;
     let queues = networks.each_ref().map(|network| {
         PriorityQueue::<u64, String, u32>::builder(network, "bids")
@@ -291,7 +291,7 @@ async fn what_is_popped_is_popped_once_and_in_its_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_follow_and_handles_are_one_store() {
+async fn readers_follow_and_handles_share_store() {
     let name = unique("readers");
     let networks = three(&name).await;
     let [one, ..] = maps(&networks, "prices").await;
@@ -327,7 +327,7 @@ async fn readers_follow_and_handles_are_one_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stores_of_one_name_and_other_types_refuse_each_other() {
+async fn same_name_with_other_types_is_refused() {
     let name = unique("types");
     let first = node(&name, &[]).await;
     let map = Map::<u64, u64>::writer(&first, "store");
@@ -352,7 +352,7 @@ async fn stores_of_one_name_and_other_types_refuse_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_on_disk_is_there_again() {
+async fn durable_queue_survives_restart() {
     let name = unique("disk");
     let dir = tempfile::tempdir().unwrap();
     let start = async || loopback(&name).data_dir(dir.path()).build().await.unwrap();
@@ -377,7 +377,7 @@ async fn what_is_on_disk_is_there_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_follows_a_feed_has_the_same() {
+async fn change_feed_reproduces_map() {
     let networks = three(&unique("feed")).await;
     let [one, two, _] = maps(&networks, "prices").await;
     let key = |n: u64| n.to_string();
@@ -506,7 +506,7 @@ async fn all_collections_have_feeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn values_that_are_encoded_in_many_ways_are_the_same_everywhere() {
+async fn values_with_unstable_encoding_replicate() {
     type Bags = HashMap<u64, u64>;
     let networks = three(&unique("bags")).await;
     let maps = networks.each_ref().map(|network| {
@@ -533,7 +533,7 @@ async fn values_that_are_encoded_in_many_ways_are_the_same_everywhere() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn what_could_not_be_taken_out_is_not_put_in() {
+async fn value_too_large_to_return_is_refused() {
     const MIB: usize = 1024 * 1024;
     let network = node(&unique("large"), &[]).await;
     let list = List::<Vec<u8>>::writer(&network, "list");
@@ -558,7 +558,7 @@ async fn what_could_not_be_taken_out_is_not_put_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_follows_a_store_says_that_it_cannot_vote() {
+async fn writer_after_reader_on_one_node_is_refused() {
     let name = unique("follows");
     let first = node(&name, &[]).await;
     let writer = Map::<u64, u64>::writer(&first, "store");
@@ -586,7 +586,7 @@ async fn a_node_that_follows_a_store_says_that_it_cannot_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_on_disk_shows_in_the_version_that_it_belongs_to() {
+async fn restored_data_is_visible_at_its_version() {
     let name = unique("versions");
     let dir = tempfile::tempdir().unwrap();
     let start = async || loopback(&name).data_dir(dir.path()).build().await.unwrap();

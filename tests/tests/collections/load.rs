@@ -94,7 +94,7 @@ async fn join(name: &str, first: &Network, behind: mosaik::Version) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long"]
-async fn readers_join_while_others_write_and_snapshots_are_taken() {
+async fn readers_join_during_writes_and_snapshots() {
     let name = unique("deeds");
     let networks = {
         let first = node(&name, &[]).await;
@@ -160,7 +160,7 @@ struct Fragile {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_panics_leaves_all_collections_as_they_were() {
+async fn panicking_write_leaves_store_unchanged() {
     let networks = three(&unique("fragile")).await;
     let [one, two, _three] = networks.each_ref().map(Fragile::writer);
     for writer in [&one, &two] {
@@ -205,7 +205,7 @@ async fn a_write_that_panics_leaves_all_collections_as_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_was_recovered_goes_on_with_all_that_was_there() {
+async fn recovered_store_keeps_its_data() {
     let networks = three(&unique("recovered")).await;
     let writers = networks.each_ref().map(Deeds::writer);
     for writer in &writers {

@@ -70,7 +70,7 @@ async fn acquired(lock: &LockWriter, peer: mosaik::PeerId) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_free_when_its_guard_is_dropped_or_who_waits_gives_up() {
+async fn dropped_guard_or_acquire_frees_lock() {
     let networks = three(&unique("guards")).await;
     let [one, two, _three] = networks
         .each_ref()
@@ -117,7 +117,7 @@ async fn a_lock_is_free_when_its_guard_is_dropped_or_who_waits_gives_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_is_renewed_while_it_is_held_and_ends_with_its_node() {
+async fn lease_renews_until_node_stops() {
     let name = unique("leases");
     let first = node(&name, &[]).await;
     let second = node(&name, &[&first]).await;

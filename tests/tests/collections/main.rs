@@ -2,10 +2,10 @@
 
 mod exchange;
 mod handles;
-mod lives;
 mod load;
 mod locks;
 mod transactions;
+mod ttl;
 mod values;
 
 use mosaik::Network;

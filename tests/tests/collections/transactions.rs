@@ -49,7 +49,7 @@ async fn transfer(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn money_is_moved_by_all_nodes_at_once_and_never_made() {
+async fn concurrent_transfers_conserve_money() {
     let networks = three(&unique("bank")).await;
     let banks = networks.each_ref().map(Bank::writer);
     within(banks[0].when().online()).await;
@@ -124,7 +124,7 @@ async fn counters_within(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_read_and_changed_meanwhile_is_tried_again() {
+async fn conflicting_transaction_is_retried() {
     let (_networks, maps) = counters("increments").await;
     within(maps[0].insert(9, 9)).await.unwrap();
     let calls = AtomicU64::new(0);
@@ -171,7 +171,7 @@ async fn what_was_read_and_changed_meanwhile_is_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_is_always_late_says_so() {
+async fn endless_conflicts_return_contended() {
     let limit = Duration::from_secs(3);
     let (_networks, maps) = counters_within("late", [limit, DEADLINE, DEADLINE]).await;
     let writing = maps[1].clone();
@@ -196,7 +196,7 @@ async fn a_transaction_that_is_always_late_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_decided_by_what_is_out_of_date() {
+async fn transaction_never_acts_on_stale_reads() {
     let (_networks, maps) = counters("stale").await;
     for n in 0..50 {
         within(maps[0].insert(n, 7)).await.unwrap();
@@ -211,7 +211,7 @@ async fn nothing_is_decided_by_what_is_out_of_date() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_sent_is_refused_before_it_is() {
+async fn oversized_transaction_is_refused() {
     let networks = three(&unique("large")).await;
     let [map, _, _] = networks.each_ref().map(|network| {
         Map::<u8, Vec<u8>>::builder(network, "large")
@@ -237,7 +237,7 @@ async fn what_cannot_be_sent_is_refused_before_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_timed_out_is_answered_later_as_it_would_have_been() {
+async fn timed_out_write_reports_outcome_later() {
     let networks = three(&unique("impatient")).await;
     let [patient, impatient, _third] = [10_000, 1, 10_000].map(Duration::from_millis).map({
         let mut networks = networks.iter();
@@ -297,7 +297,7 @@ impl serde::Serialize for Unspeakable {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_encoded_is_an_error() {
+async fn unencodable_value_fails_transaction() {
     let networks = three(&unique("unspeakable")).await;
     let [map, _, _] = networks.each_ref().map(|network| {
         let builder = Map::<u8, Unspeakable>::builder(network, "unspeakable");
@@ -321,28 +321,28 @@ async fn what_cannot_be_encoded_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_only_looks_is_answered_however_much_is_written() {
+async fn read_only_transaction_is_not_starved() {
     let (_networks, maps) = counters("busy").await;
     within(maps[0].insert(0, 0)).await.unwrap();
-    let goes = std::sync::atomic::AtomicBool::new(true);
+    let running = std::sync::atomic::AtomicBool::new(true);
     let writing = join_all((0..8).map(|n| {
-        let (map, goes) = (&maps[n % 2], &goes);
+        let (map, running) = (&maps[n % 2], &running);
         async move {
             let mut count = 0;
-            while goes.load(Ordering::Relaxed) {
+            while running.load(Ordering::Relaxed) {
                 count += 1;
                 map.insert(n as u8, count).await.unwrap();
             }
         }
     }));
-    let looking = async {
+    let reading = async {
         for _ in 0..30 {
             let mut calls = 0;
-            let looked = maps[2].transaction(|map| {
+            let counted = maps[2].transaction(|map| {
                 calls += 1;
                 Some(map.iter().count())
             });
-            assert!(looked.await.unwrap().is_some_and(|count| count > 0));
+            assert!(counted.await.unwrap().is_some_and(|count| count > 0));
             assert!(calls <= 2, "{calls} calls");
             let aborted: Option<()> = maps[2]
                 .transaction(|map| (map.len() > 1_000).then_some(()))
@@ -350,7 +350,7 @@ async fn who_only_looks_is_answered_however_much_is_written() {
                 .unwrap();
             assert_eq!(aborted, None);
         }
-        goes.store(false, Ordering::Relaxed);
+        running.store(false, Ordering::Relaxed);
     };
-    within(async { tokio::join!(writing, looking) }).await;
+    within(async { tokio::join!(writing, reading) }).await;
 }

@@ -11,7 +11,7 @@ use mosaik_tests::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_and_values_are_everywhere_as_they_were_written() {
+async fn keys_and_values_replicate_unchanged() {
     let name = unique("sides");
     let here = node(&name, &[]).await;
     let there = node(&name, &[&here]).await;
@@ -45,12 +45,13 @@ async fn keys_and_values_are_everywhere_as_they_were_written() {
 
     let lacking = vec![(Side::Buy, Client::new(1, 7))];
     let error = within(map.insert(Side::Buy, lacking)).await.unwrap_err();
-    let is_words = matches!(&error, GroupError::Encoding(why) if why.contains("`fee` of `Client`"));
-    assert!(is_words, "{error}");
+    let names_cause =
+        matches!(&error, GroupError::Encoding(why) if why.contains("`fee` of `Client`"));
+    assert!(names_cause, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collection_of_what_cannot_be_carried_is_refused_with_a_way_out() {
+async fn unsupported_value_type_is_refused_with_hint() {
     let network = node(&unique("values"), &[]).await;
     let map = Map::<u8, serde_json::Value>::writer(&network, "values");
     let error = within(map.insert(1, 2.into())).await.unwrap_err();

@@ -192,7 +192,7 @@ async fn swapped_fields_are_refused_before_a_value_is_read() {
 
 /// The released version stored only a fingerprint of the state, in the charter.
 #[tokio::test(flavor = "multi_thread")]
-async fn data_with_only_a_fingerprint_opens_if_that_is_the_same() {
+async fn fingerprint_only_data_opens_with_same_types() {
     let (name, dir) = (unique("fingerprint"), tempfile::tempdir().unwrap());
     let dir = dir.path();
     write(&name, dir).await;

@@ -86,7 +86,7 @@ const LINTS: [&str; 5] = [
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 #[test]
-fn every_file_says_what_it_is_for() {
+fn every_file_has_module_docs() {
     let mut wrong = Violations::new("open the file with a `//!` line that says what it is for");
     for file in rust_files(&SOURCES) {
         if !read(&file).starts_with("//!") {
@@ -97,7 +97,7 @@ fn every_file_says_what_it_is_for() {
 }
 
 #[test]
-fn modules_use_only_what_is_below_them() {
+fn modules_use_only_lower_layers() {
     let direction = BTreeMap::from(DIRECTION);
     let known = top_modules();
     let exports = root_exports(&known);
@@ -142,7 +142,7 @@ fn modules_use_only_what_is_below_them() {
 }
 
 #[test]
-fn no_command_is_called_like_a_method_of_its_handle() {
+fn handle_method_names_are_reserved() {
     let reserved = read(&root().join("mosaik-macros/src/group/method.rs"));
     let mut wrong = Violations::new("add the name to `RESERVED` in mosaik-macros");
     for (file, handle) in [
@@ -173,7 +173,7 @@ fn no_command_is_called_like_a_method_of_its_handle() {
 }
 
 #[test]
-fn protocols_decide_and_nothing_else() {
+fn protos_have_no_io_or_clock() {
     let crates = dependencies();
     let mut wrong = Violations::new("keep clocks, tasks, sockets and other modules out of `proto`");
     for file in rust_files(&["mosaik/src"]) {
@@ -246,7 +246,7 @@ fn every_channel_is_bounded() {
 /// An unbiased `select!` picks among ready branches with randomness that the simulation seed does
 /// not control. The CLI is exempt because it is not simulated.
 #[test]
-fn every_select_has_an_order() {
+fn every_select_is_biased() {
     let mut wrong = Violations::new("write `biased;` and put the rarely ready branches first");
     for file in rust_files(&["mosaik/src"]) {
         if file.starts_with(root().join("mosaik/src/cli")) {
@@ -263,7 +263,7 @@ fn every_select_has_an_order() {
 }
 
 #[test]
-fn random_numbers_come_from_the_operating_system() {
+fn randomness_comes_from_the_os() {
     let mut wrong = Violations::new("draw through `rt`, or from `rand::rngs::SysRng`");
     for file in rust_files(&["mosaik/src"]) {
         let tokens = shipped(&read(&file));
@@ -280,7 +280,7 @@ fn random_numbers_come_from_the_operating_system() {
 }
 
 #[test]
-fn nothing_names_the_machine_it_was_written_on() {
+fn files_mention_no_local_paths() {
     // Each word is split so that this file does not match.
     let words = [
         concat!("/wo", "rk/"),
@@ -310,7 +310,7 @@ fn nothing_names_the_machine_it_was_written_on() {
 }
 
 #[test]
-fn every_crate_holds_to_the_lints() {
+fn every_crate_uses_workspace_lints() {
     let mut wrong = Violations::new("keep the workspace's lints");
     let workspace = root().join("Cargo.toml");
     let text = read(&workspace);
@@ -327,7 +327,7 @@ fn every_crate_holds_to_the_lints() {
 }
 
 #[test]
-fn every_feature_is_explained_in_the_crate_documentation() {
+fn every_feature_is_documented() {
     let lib = root().join("mosaik/src/lib.rs");
     let docs: Vec<_> = read(&lib)
         .lines()
@@ -349,7 +349,7 @@ fn every_feature_is_explained_in_the_crate_documentation() {
 }
 
 #[test]
-fn every_page_of_the_book_is_listed_and_compiled() {
+fn book_pages_are_listed_and_compiled() {
     let summary = read(&root().join("book/src/SUMMARY.md"));
     let doctests = ["examples", "tests"].map(|name| read(&root().join(name).join("src/lib.rs")));
     let mut wrong = Violations::new("list the page in SUMMARY.md, include it in examples or tests");

@@ -319,7 +319,7 @@ fn literal_end(chars: &[char], i: usize) -> usize {
 }
 
 #[test]
-fn the_scanner_finds_paths() {
+fn scanner_finds_paths() {
     #[track_caller]
     fn check(module: &str, source: &str, expected: &[&str]) {
         let module: Vec<_> = module.split("::").map(ToOwned::to_owned).collect();
@@ -388,7 +388,7 @@ fn the_scanner_finds_paths() {
 }
 
 #[test]
-fn the_scanner_measures_functions() {
+fn scanner_measures_functions() {
     let source = "fn one() {}\n\nimpl A {\n    const fn two(\n        f: fn(u8) -> u8,\n    ) -> [u8; 1] {\n        \
                   let brace = '{';\n        \"}\";\n    }\n    fn none();\n}\n";
     let found = functions(&shipped(source));

@@ -68,7 +68,7 @@ async fn network(name: &str) -> anyhow::Result<mosaik::Network> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_and_stores_run() -> anyhow::Result<()> {
+async fn group_and_stores_run() -> anyhow::Result<()> {
     let network = network("stores").await?;
     let tally = Tally::join(&network);
     tally.when().online().await;
@@ -96,7 +96,7 @@ async fn a_group_and_stores_run() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_flows() -> anyhow::Result<()> {
+async fn stream_delivers_datum() -> anyhow::Result<()> {
     let network = network("streams").await?;
     let producer = Tick::producer(&network);
     let mut consumer = Tick::consumer(&network);

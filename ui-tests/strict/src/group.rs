@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_work() {
+    fn declared_groups_work() {
         assert_eq!(Counter::declaration().name, "counter");
         assert!(Slot::<u8>::declaration().name.ends_with("/Slot<u8>"));
         let mut side = private::Side::default();

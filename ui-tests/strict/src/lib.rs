@@ -19,7 +19,7 @@ pub mod stream;
 mod tests {
     /// Expects two declarations of each kind. Generic declarations only register on first use.
     #[test]
-    fn all_are_declared() {
+    fn non_generic_declarations_are_registered() {
         assert_eq!(mosaik::declarations().len(), 6);
     }
 }

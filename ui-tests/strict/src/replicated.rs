@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_work() {
+    fn declared_stores_compile() {
         let _ = (Book::writer, BookWriter::clone, Prices::<u8>::reader);
         let _ = |book: &BookReader, flag: &private::FlagReader| (book.trades.len(), flag.set.get());
     }

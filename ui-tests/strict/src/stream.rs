@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_work() {
+    fn declared_topics_work() {
         assert_eq!(Price::declaration().name, "price");
         assert!(Wrap::<u8>::declaration().name.ends_with("/Wrap<u8>"));
         let sides = [private::Side::Long, private::Side::Short];

@@ -14,7 +14,7 @@ use crate::seat::Seat;
 
 const PROGRAM: &str = "etcd";
 /// How often to check whether the server has started or exited.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Bytes at the end of a server's log that an error shows.
 const LOG_TAIL: usize = 2000;
 
@@ -58,7 +58,7 @@ impl Etcd {
             if let Some(ended) = server.0.try_wait()? {
                 bail!("the server ended, {ended}: {}", tail(&log(seat)));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let member = Self {
             keys: client.kv_client(),
@@ -131,7 +131,7 @@ impl Drop for Server {
         // The server may have exited already. Either way, it no longer writes to its directory.
         if self.0.start_kill().is_ok() {
             while let Ok(None) = self.0.try_wait() {
-                thread::sleep(LOOK);
+                thread::sleep(POLL_INTERVAL);
             }
         }
     }

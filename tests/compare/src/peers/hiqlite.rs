@@ -20,7 +20,7 @@ const BALANCE: &str = "SELECT balance FROM accounts WHERE account = ?1";
 const SECRET: &str = "for this machine alone";
 
 /// How often to check whether the node is healthy.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A member of the cluster.
 pub(crate) struct Hiqlite {
@@ -57,7 +57,7 @@ impl Hiqlite {
         let client = hiqlite::start_node(config).await?;
         // hiqlite's own wait function polls only twice per second.
         while client.is_healthy_db().await.is_err() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if seat.number == 0 {
             client.execute(CREATE, vec![]).await?;

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_built_in_has_a_version() -> anyhow::Result<()> {
+    fn built_in_system_has_version() -> anyhow::Result<()> {
         let version = System::Mosaik.version()?;
         assert!(
             version.starts_with(|c: char| c.is_ascii_digit()),

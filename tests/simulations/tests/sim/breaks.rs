@@ -16,9 +16,9 @@ use mosaik_tests::within;
 struct Number(u64);
 
 /// The time allowed to detect that a silent peer is gone.
-const MISSED: Duration = Duration::from_secs(8);
+const DETECTION_LIMIT: Duration = Duration::from_secs(8);
 /// The time allowed for full recovery after an outage.
-const BACK: Duration = Duration::from_secs(1);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(1);
 /// Outage lengths typical of a relay restart or a Wi-Fi scan.
 const BREAKS: [Duration; 4] = [
     Duration::from_secs(6),
@@ -59,7 +59,7 @@ async fn time(world: &World, future: impl Future<Output = ()>) -> Duration {
 }
 
 #[test]
-fn node_cut_off_for_seconds_is_missed_and_listed_again_at_once() {
+fn short_outage_delists_and_relists_node() {
     for (seed, broken) in (0..).zip(BREAKS.repeat(5)) {
         let world = World::new(seed);
         world.run(async {
@@ -73,11 +73,17 @@ fn node_cut_off_for_seconds_is_missed_and_listed_again_at_once() {
             world.partition(&hosts[away..=away], &others);
             let parted = |at| if at == away { 0 } else { 2 };
             let missed = time(&world, listed(&networks, parted)).await;
-            assert!(missed <= MISSED, "seed {seed}: loss detected after {missed:?}");
+            assert!(
+                missed <= DETECTION_LIMIT,
+                "seed {seed}: loss detected after {missed:?}"
+            );
             world.sleep(broken.saturating_sub(missed)).await;
             world.heal_all();
             let back = time(&world, listed(&networks, |_| 3)).await;
-            assert!(back <= BACK, "seed {seed}: back {back:?} after {broken:?}");
+            assert!(
+                back <= RECOVERY_LIMIT,
+                "seed {seed}: back {back:?} after {broken:?}"
+            );
         });
     }
 }
@@ -117,7 +123,7 @@ fn subscription_continues_without_a_gap_after_a_break() {
                 world.sleep(broken).await;
                 assert!(taken[1].get() < 100 && taken[2].get() > 300, "{taken:?}");
                 world.heal(&hosts[0], &hosts[1]);
-                world.sleep(BACK).await;
+                world.sleep(RECOVERY_LIMIT).await;
                 // Allow for datums in flight.
                 let late = taken.iter().find(|taken| taken.get() + 5 < sent.get());
                 assert_eq!(late, None, "seed {seed}, {broken:?}: {taken:?} of {sent:?}");
@@ -133,7 +139,7 @@ fn subscription_continues_without_a_gap_after_a_break() {
 }
 
 #[test]
-fn shutdown_waits_for_no_peer_that_is_silent() {
+fn shutdown_does_not_wait_for_silent_peer() {
     for seed in 0..10 {
         let world = World::new(seed);
         world.run(async {

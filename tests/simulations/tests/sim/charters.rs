@@ -154,7 +154,7 @@ async fn forgotten(world: &World, hosts: &[Host], recover_after: Option<Duration
 }
 
 /// Executes one command per second, rotating through `members`. Every command must succeed.
-pub(crate) async fn goes_on(world: &World, members: &[Member], seconds: usize) {
+pub(crate) async fn assert_serving(world: &World, members: &[Member], seconds: usize) {
     for member in members.iter().cycle().take(seconds) {
         member.execute(1).await.unwrap();
         world.sleep(Duration::from_secs(1)).await;
@@ -162,7 +162,7 @@ pub(crate) async fn goes_on(world: &World, members: &[Member], seconds: usize) {
 }
 
 #[test]
-fn forgotten_disk_waits_next_to_a_group_that_goes_on() {
+fn forgotten_disk_waits_beside_serving_group() {
     forgotten_disk_waits(0..1);
 }
 
@@ -182,7 +182,7 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
             let mut events = healthy[0].group.events();
             let old = Member::join(&world, &hosts[2], None).await;
             old.explained(&world, "has a quorum, and this one").await;
-            goes_on(&world, &healthy, 30).await;
+            assert_serving(&world, &healthy, 30).await;
             assert!(!old.group.is_online());
             let met = async {
                 while !matches!(
@@ -209,13 +209,13 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
             healthy[0].end(old_charter).await.unwrap();
             within(old.group.when().online()).await;
             assert_eq!(old.value().await, 40);
-            goes_on(&world, &healthy, 3).await;
+            assert_serving(&world, &healthy, 3).await;
         });
     }
 }
 
 #[test]
-fn newcomers_name_the_forgotten_disk_that_they_wait_for() {
+fn blocked_newcomers_name_forgotten_disk() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -239,7 +239,7 @@ fn newcomers_name_the_forgotten_disk_that_they_wait_for() {
 }
 
 #[test]
-fn members_of_an_empty_charter_join_the_one_that_has_commands() {
+fn empty_charter_yields_to_used_charter() {
     let world = World::new(3);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -256,14 +256,14 @@ fn members_of_an_empty_charter_join_the_one_that_has_commands() {
             }
         };
         within(joined).await;
-        goes_on(&world, &empty, 3).await;
+        assert_serving(&world, &empty, 3).await;
         assert_eq!(serving[0].value().await, 13);
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
+fn timed_recovery_defers_to_charter_with_quorum() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -273,7 +273,7 @@ fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
         let old = Member::join(&world, &hosts[2], declared).await;
         old.explained(&world, "has a quorum, and this one").await;
         let charter = old.charter().await;
-        goes_on(&world, &healthy, 60).await;
+        assert_serving(&world, &healthy, 60).await;
         assert_eq!(old.charter().await, charter);
         // Manual recovery still works. Both charters then serve until an operator ends one.
         old.recover().await;
@@ -281,13 +281,13 @@ fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
         let both = "it has a quorum";
         old.explained(&world, both).await;
         healthy[0].explained(&world, both).await;
-        goes_on(&world, &healthy, 30).await;
+        assert_serving(&world, &healthy, 30).await;
         old.execute(1).await.unwrap();
         assert_eq!((old.value().await, healthy[0].value().await), (12, 100));
         let charter = old.charter().await;
         healthy[0].end(charter).await.unwrap();
         assert!(matches!(old.execute(1).await, Err(GroupError::Superseded)));
-        goes_on(&world, &healthy, 3).await;
+        assert_serving(&world, &healthy, 3).await;
         // A charter that was ended by mistake can be resumed.
         let groups = healthy[0].network.groups().clone();
         let resumed = async move { groups.resume_charter("counter", charter, None).await };
@@ -299,7 +299,7 @@ fn group_that_re_forms_in_time_does_not_next_to_one_with_a_quorum() {
 
 #[test]
 #[ignore = "long"]
-fn disk_that_re_formed_twice_is_no_descendant_of_another_group() {
+fn twice_recovered_disk_spares_unrelated_group() {
     let world = World::new(2);
     world.run(async {
         let hosts = world.make_hosts(8);
@@ -328,7 +328,7 @@ fn disk_that_re_formed_twice_is_no_descendant_of_another_group() {
         world.sleep(Duration::from_secs(10)).await;
         let old = Member::join(&world, &hosts[2], None).await;
         old.explained(&world, "it has a quorum").await;
-        goes_on(&world, &healthy, 30).await;
+        assert_serving(&world, &healthy, 30).await;
         old.execute(1).await.unwrap();
         let newcomer = Member::join(&world, &hosts[6], None).await;
         within(newcomer.group.when().online()).await;

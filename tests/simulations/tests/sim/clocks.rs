@@ -125,7 +125,7 @@ impl Trio<Moments> {
 
     /// Executes commands on each member in turn for `time`, asserting that they see the correct
     /// time.
-    async fn go_on(&self, zero: u64, time: Duration) {
+    async fn check_time_for(&self, zero: u64, time: Duration) {
         let until = self.world.elapsed() + time;
         let members: Vec<usize> = self.up().collect();
         for n in members.into_iter().cycle() {
@@ -147,27 +147,27 @@ impl Trio<Moments> {
 
 #[test]
 #[ignore = "long"]
-fn leader_whose_clock_is_set_leads_on_and_tells_the_median() {
+fn leader_with_stepped_clock_stays_and_uses_median() {
     for (seed, ahead) in [(1, HOUR), (2, -HOUR)] {
         let trio = Trio::new(seed);
         trio.world.run(async {
             let zero = trio.begin().await;
             let (leader, term) = (trio.agreed().await, trio.term());
             trio.hosts[leader].set_clock(ahead);
-            trio.go_on(zero, Duration::from_secs(25)).await;
+            trio.check_time_for(zero, Duration::from_secs(25)).await;
             let side = if ahead > 0 { "ahead of" } else { "behind" };
             let words = format!("clock is 3600 s {side} the voters' median; while it leads");
             assert!(trio.explains(leader, &words));
             assert_eq!((trio.agreed().await, trio.term()), (leader, term));
             trio.hosts[leader].set_clock(0);
-            trio.go_on(zero, Duration::from_secs(5)).await;
+            trio.check_time_for(zero, Duration::from_secs(5)).await;
             assert!(!trio.explains(leader, "median"));
         });
     }
 }
 
 #[test]
-fn member_that_begins_with_a_wrong_clock_may_lead_and_tells_the_median() {
+fn member_with_wrong_clock_leads_with_median_time() {
     let right = Trio::new(9);
     // All worlds begin on the same day.
     let zero = right.world.run(right.begin());
@@ -182,16 +182,17 @@ fn member_that_begins_with_a_wrong_clock_may_lead_and_tells_the_median() {
                     let peer = trio.hosts[leader].peer();
                     let handed = trio.member(old).transfer_leadership(peer).await;
                     handed.unwrap();
-                    trio.until("led by the transfer target", |trio| trio.is_led_by(leader)).await;
+                    trio.until("led by the transfer target", |trio| trio.is_led_by(leader))
+                        .await;
                 }
-                trio.go_on(zero, Duration::from_secs(2)).await;
+                trio.check_time_for(zero, Duration::from_secs(2)).await;
             }
         });
     }
 }
 
 #[test]
-fn clocks_that_step_together_cost_no_election() {
+fn common_clock_step_causes_no_election() {
     for (seed, ahead) in [(50, -HOUR), (51, HOUR)] {
         let trio = Trio::new(seed);
         trio.world.run(async {

@@ -70,7 +70,7 @@ fn all_arrives(conditions: &Conditions, end: impl AsyncFn(Network, mosaik::Produ
 
 #[test]
 #[ignore = "long"]
-fn what_was_sent_before_a_shutdown_arrives() {
+fn datums_sent_before_shutdown_arrive() {
     let end = async |network: Network, producer| {
         network.shutdown().await;
         drop(producer);
@@ -82,7 +82,7 @@ fn what_was_sent_before_a_shutdown_arrives() {
 
 #[test]
 #[ignore = "long"]
-fn what_was_sent_before_the_producer_is_dropped_arrives() {
+fn datums_sent_before_producer_drop_arrive() {
     let end = async |_, producer| drop(producer);
     all_arrives(&Conditions::lan(), end);
     all_arrives(&Conditions::bad(), end);
@@ -117,7 +117,7 @@ fn flush_after_consumer_crash_counts_datums() {
 }
 
 #[test]
-fn what_was_flushed_is_there_when_the_producer_crashes() {
+fn flushed_datums_survive_producer_crash() {
     for seed in 0..40 {
         let world = World::new(seed);
         world.set_conditions(Conditions::bad());

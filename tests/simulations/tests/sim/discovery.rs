@@ -16,7 +16,7 @@ use mosaik::{
 use mosaik_tests::report_seeds;
 
 /// The time allowed for catalogs to converge after the last fault.
-const MEND: Duration = Duration::from_secs(90);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 
 /// The observations of a host's current incarnation.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl View {
 
 /// Runs a node that changes its tags at random intervals. All nodes but the first two get a new
 /// address on each start.
-async fn live(world: World, host: Host, views: Views) {
+async fn run_node(world: World, host: Host, views: Views) {
     let hosts = world.hosts();
     let builder = if hosts[..2].iter().any(|known| known.name() == host.name()) {
         host.builder("sim", &hosts)
@@ -136,7 +136,7 @@ fn scenario(world: &World, schedule: &Schedule) {
     world.run(async {
         for host in &hosts {
             let (world, views) = (world.clone(), views.clone());
-            host.start(move |host| live(world.clone(), host, views.clone()));
+            host.start(move |host| run_node(world.clone(), host, views.clone()));
         }
         // One node leaves halfway through. Its host may be down then and restart later, so the host
         // gets an empty program.
@@ -155,7 +155,7 @@ fn scenario(world: &World, schedule: &Schedule) {
                 world.sleep(Duration::from_millis(100)).await;
             }
         };
-        let agreed = tokio::time::timeout(MEND, agreed).await;
+        let agreed = tokio::time::timeout(RECOVERY_LIMIT, agreed).await;
         assert!(agreed.is_ok(), "no agreement: {:?}", agree(&views, &leaver));
     });
     for (host, view) in &mut *views.lock().unwrap() {
@@ -182,7 +182,7 @@ fn catalogs_agree_with_a_few_seeds() {
 
 #[test]
 #[ignore = "long"]
-fn catalogs_agree_after_partitions_pauses_and_bad_ways() {
+fn catalogs_agree_after_link_faults_and_pauses() {
     campaign(0..100, 0);
 }
 
@@ -193,7 +193,7 @@ fn catalogs_agree_after_crashes() {
 }
 
 #[test]
-fn many_nodes_find_each_other_within_seconds_and_miss_the_dead() {
+fn many_nodes_converge_and_detect_crashes() {
     const COUNT: usize = 40;
     let world = World::new(1);
     world.run(async {

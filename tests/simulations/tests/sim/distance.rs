@@ -34,7 +34,7 @@ fn terms(trio: &Trio<Counter>) -> Vec<String> {
 
 /// A vote across an ocean takes longer than the single-site election timeout.
 #[test]
-fn a_group_across_an_ocean_forms_and_keeps_its_leader() {
+fn distant_group_forms_and_keeps_leader() {
     let trio = Trio::<Counter>::new(1);
     trio.world.run(async {
         set_latency(&trio.world, Duration::from_millis(90));
@@ -69,7 +69,7 @@ fn a_group_across_an_ocean_forms_and_keeps_its_leader() {
 }
 
 #[test]
-fn a_group_of_one_site_says_nothing_of_its_timing() {
+fn single_site_group_does_not_explain_timing() {
     let trio = Trio::<Counter>::new(2);
     trio.world.run(async {
         trio.start();
@@ -83,7 +83,7 @@ fn a_group_of_one_site_says_nothing_of_its_timing() {
 
 /// Machines that are busy starting up send most replies late, but a few on time.
 #[test]
-fn group_founded_on_busy_machines_has_the_timing_of_one_site() {
+fn busy_founders_get_single_site_timing() {
     for seed in 5..10 {
         let trio = Trio::<Counter>::new(seed);
         trio.world.run(async {
@@ -107,7 +107,7 @@ fn group_founded_on_busy_machines_has_the_timing_of_one_site() {
 /// Covers routes that get shorter, and busy founders that sent no fast reply at all.
 #[test]
 #[ignore = "long"]
-fn group_founded_far_apart_fails_over_fast_once_its_members_are_near() {
+fn failover_speeds_up_when_latency_drops() {
     for (seed, calm) in [(3, 0), (4, 60)] {
         let trio = Trio::<Counter>::new(seed);
         trio.world.run(async {

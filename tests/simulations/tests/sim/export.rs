@@ -71,7 +71,7 @@ async fn export(host: &Host, network: &Network, at: PeerId) -> Exporting {
 }
 
 #[test]
-fn a_state_is_exported_from_a_disk_that_is_full_or_broken() {
+fn export_works_with_full_or_broken_disk() {
     let world = World::new(1);
     world.run(async {
         let host = world.host("a");
@@ -101,7 +101,7 @@ async fn rest(exporting: &mut Exporting) -> Result<u64, ExportError> {
 
 #[test]
 #[ignore = "long"]
-fn a_reader_that_stops_is_cut_and_gives_its_place_back() {
+fn stalled_export_is_cut_and_frees_slot() {
     let world = World::new(2);
     world.run(async {
         let (host, outside) = (world.host("member"), world.host("operator"));

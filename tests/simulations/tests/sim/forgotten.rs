@@ -10,7 +10,7 @@ use mosaik::{
 };
 use mosaik_tests::{machines::Counter, within};
 
-use crate::charters::{Member, builder, founded, goes_on, installed};
+use crate::charters::{Member, assert_serving, builder, founded, installed};
 
 /// Shuts the nodes of these members down, all at once.
 async fn shut_down(members: &[Member]) {
@@ -45,7 +45,7 @@ async fn one_beside_the_other(world: &World, hosts: &[Host]) -> [Member; 2] {
 }
 
 #[test]
-fn reader_on_the_disk_of_a_member_is_online_and_leaves_the_log_there() {
+fn reader_on_member_disk_preserves_log() {
     let world = World::new(5);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -75,7 +75,7 @@ fn reader_on_the_disk_of_a_member_is_online_and_leaves_the_log_there() {
 }
 
 #[test]
-fn clients_and_readers_keep_to_a_group_that_is_restarted_as_a_whole() {
+fn clients_and_readers_stay_with_restarted_group() {
     let world = World::new(6);
     world.run(async {
         let hosts = world.make_hosts(9);
@@ -113,7 +113,7 @@ fn clients_and_readers_keep_to_a_group_that_is_restarted_as_a_whole() {
 }
 
 #[test]
-fn group_in_memory_goes_on_next_to_a_forgotten_disk() {
+fn volatile_group_serves_beside_forgotten_disk() {
     let world = World::new(7);
     world.run(async {
         let hosts = world.make_hosts(4);
@@ -134,14 +134,14 @@ fn group_in_memory_goes_on_next_to_a_forgotten_disk() {
         assert_eq!(serving[0].execute(1).await.unwrap(), 1);
         let old = Member::with(&hosts[0], on_disk(), GroupBuilder::join).await;
         old.explained(&world, "it has a quorum").await;
-        goes_on(&world, &serving, 15).await;
+        assert_serving(&world, &serving, 15).await;
         assert_eq!(serving[0].value().await, 16);
         assert_eq!(old.execute(1).await.unwrap(), 91);
     });
 }
 
 #[test]
-fn command_to_an_empty_charter_that_has_ended_goes_to_the_next_one() {
+fn command_to_ended_empty_charter_is_redirected() {
     let world = World::new(8);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -169,7 +169,7 @@ fn command_to_an_empty_charter_that_has_ended_goes_to_the_next_one() {
 }
 
 #[test]
-fn disk_that_yielded_is_founded_anew_only_on_an_order() {
+fn yielded_disk_recovers_only_on_request() {
     let world = World::new(9);
     world.run(async {
         let hosts = world.make_hosts(6);
@@ -194,7 +194,7 @@ fn disk_that_yielded_is_founded_anew_only_on_an_order() {
 }
 
 #[test]
-fn newcomer_passes_over_a_charter_with_other_options() {
+fn newcomer_skips_charter_with_other_options() {
     let world = World::new(10);
     world.run(async {
         let hosts = world.make_hosts(7);
@@ -226,7 +226,7 @@ fn newcomer_passes_over_a_charter_with_other_options() {
 }
 
 #[test]
-fn new_client_is_served_by_the_younger_of_two_installations() {
+fn new_client_picks_younger_installation() {
     let world = World::new(11);
     world.run(async {
         let hosts = world.make_hosts(3);

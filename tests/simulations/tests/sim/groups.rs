@@ -55,7 +55,7 @@ fn volatile_groups_survive_partitions_and_pauses() {
 
 #[test]
 #[ignore = "long"]
-fn volatile_groups_survive_the_crash_of_one() {
+fn volatile_groups_survive_one_crash() {
     survive("volatile, 3, a crash", 2000, 15);
 }
 
@@ -69,19 +69,19 @@ fn durable_groups_survive_bad_disks() {
 /// then sees no leader change, but must still abandon its stream to the stopped replica, which
 /// rejects every command.
 #[test]
-fn who_forwards_commands_finds_the_leader_that_opened_its_log_anew() {
+fn forwarding_resumes_after_leader_reopens_log() {
     survive("durable, 3, bad disks", 2_003_635, 1);
 }
 
 #[test]
 #[ignore = "long"]
-fn durable_groups_that_rest_survive_crashes() {
+fn quiescing_durable_groups_survive_crashes() {
     survive("lazy, 3", 7000, 15);
 }
 
 #[test]
 #[ignore = "long"]
-fn volatile_groups_that_rest_survive_partitions_and_pauses() {
+fn quiescing_groups_survive_partitions_and_pauses() {
     survive("lazy, volatile, 5", 8000, 12);
 }
 
@@ -111,30 +111,30 @@ fn one_founder_survives_crashes() {
 
 #[test]
 #[ignore = "long"]
-fn clients_survive_crashes_of_whoever_serves_them() {
+fn clients_survive_serving_member_crashes() {
     survive("durable, 3, and clients", 10_000, 10);
 }
 
 #[test]
 #[ignore = "long"]
-fn clients_of_groups_that_rest_survive_partitions_and_pauses() {
+fn clients_of_quiescing_groups_survive_faults() {
     survive("lazy, volatile, 5, and clients", 11_000, 4);
 }
 
 #[test]
 #[ignore = "long"]
-fn commands_that_go_together_survive_crashes() {
+fn batched_commands_survive_crashes() {
     survive("crowded, durable, 3, and a client", 12_000, 8);
 }
 
 #[test]
 #[ignore = "long"]
-fn commands_that_go_together_survive_partitions_and_pauses() {
+fn batched_commands_survive_partitions_and_pauses() {
     survive("crowded, volatile, 5", 13_000, 5);
 }
 
 #[test]
-fn followers_see_everything_and_find_another_to_follow() {
+fn followers_catch_up_and_fail_over() {
     let (before, after) = followers(20);
     println!("seen by 20 followers within {before:?}, within {after:?} after a crash");
     assert!(before < Duration::from_secs(1), "{before:?}");
@@ -142,7 +142,7 @@ fn followers_see_everything_and_find_another_to_follow() {
 }
 
 #[test]
-fn who_follows_hears_that_the_quorum_is_lost() {
+fn observer_detects_lost_quorum() {
     let world = World::new(11);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -168,12 +168,12 @@ fn who_follows_hears_that_the_quorum_is_lost() {
             let explanation = observer.explain().to_string();
             explanation.contains("1 of the 2 voters needed are connected")
         };
-        let told = async {
+        let reported = async {
             while !lacks() {
                 world.sleep(Duration::from_millis(100)).await;
             }
         };
-        within(told).await;
+        within(reported).await;
         world.sleep(Duration::from_secs(30)).await;
         assert!(!observer.is_online());
         world.heal(&hosts[0], &hosts[1]);

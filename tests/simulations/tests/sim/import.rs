@@ -106,7 +106,7 @@ async fn exported(world: &World) -> Export {
 
 /// Drives the import until `upto` bytes are replicated. Returns the version if the import completes
 /// first.
-async fn go_on(importing: &mut Importing, upto: u64) -> Result<Option<u64>, ImportError> {
+async fn drive_import(importing: &mut Importing, upto: u64) -> Result<Option<u64>, ImportError> {
     while let Some(step) = within(importing.next()).await? {
         match step {
             ImportStep::Replicated(bytes) if bytes >= upto => return Ok(None),
@@ -130,7 +130,7 @@ async fn founded(world: &World) -> Vec<Member> {
 
 #[test]
 #[ignore = "long"]
-fn an_import_goes_on_under_another_leader_and_survives_a_crash_of_all() {
+fn import_survives_failover_and_full_crash() {
     let world = World::new(5);
     world.run(async {
         let export = exported(&world).await;
@@ -140,11 +140,11 @@ fn an_import_goes_on_under_another_leader_and_survives_a_crash_of_all() {
         let importing = members[from].import(&export, &members[by]).await;
         let mut importing = importing.unwrap();
         let half = export.header.length / 2;
-        assert_eq!(go_on(&mut importing, half).await, Ok(None));
+        assert_eq!(drive_import(&mut importing, half).await, Ok(None));
         // A partial import is not visible.
         assert_eq!(members[by].answer().await, 0);
         members[leads].host.crash().await;
-        let version = go_on(&mut importing, u64::MAX).await.unwrap();
+        let version = drive_import(&mut importing, u64::MAX).await.unwrap();
         assert!(version.is_some());
         for member in [&members[by], &members[from]] {
             assert_eq!(member.answer().await, answer(7));
@@ -166,18 +166,18 @@ fn an_import_goes_on_under_another_leader_and_survives_a_crash_of_all() {
 
 #[test]
 #[ignore = "long"]
-fn an_operator_who_goes_away_leaves_nothing_behind() {
+fn abandoned_import_leaves_no_state() {
     let world = World::new(6);
     world.run(async {
         let export = exported(&world).await;
         let members = founded(&world).await;
         let half = export.header.length / 2;
         let mut first = members[0].import(&export, &members[1]).await.unwrap();
-        assert_eq!(go_on(&mut first, half).await, Ok(None));
+        assert_eq!(drive_import(&mut first, half).await, Ok(None));
         // A second import replaces the first.
         let mut second = members[1].import(&export, &members[1]).await.unwrap();
-        assert_eq!(go_on(&mut second, half).await, Ok(None));
-        let ended = go_on(&mut first, u64::MAX).await;
+        assert_eq!(drive_import(&mut second, half).await, Ok(None));
+        let ended = drive_import(&mut first, u64::MAX).await;
         assert_eq!(ended, Err(NoImport::Replaced.into()));
         drop((first, second));
         world.sleep(Duration::from_secs(40)).await;
@@ -189,16 +189,16 @@ fn an_operator_who_goes_away_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_command_that_comes_first_is_not_lost_to_an_import() {
+fn command_during_import_aborts_import() {
     let world = World::new(7);
     world.run(async {
         let export = exported(&world).await;
         let members = founded(&world).await;
         let mut importing = members[0].import(&export, &members[1]).await.unwrap();
         let half = export.header.length / 2;
-        assert_eq!(go_on(&mut importing, half).await, Ok(None));
+        assert_eq!(drive_import(&mut importing, half).await, Ok(None));
         members[2].make(1).await;
-        let ended = go_on(&mut importing, u64::MAX).await;
+        let ended = drive_import(&mut importing, u64::MAX).await;
         assert_eq!(ended, Err(NoImport::HasCommands.into()));
         for member in &members {
             assert_eq!(member.answer().await, answer(1));
@@ -207,20 +207,20 @@ fn a_command_that_comes_first_is_not_lost_to_an_import() {
 }
 
 #[test]
-fn who_has_no_majority_imports_nothing() {
+fn import_without_quorum_fails() {
     let world = World::new(8);
     world.run(async {
         let export = exported(&world).await;
         let members = founded(&world).await;
         let half = export.header.length / 2;
         let mut importing = members[0].import(&export, &members[1]).await.unwrap();
-        assert_eq!(go_on(&mut importing, half).await, Ok(None));
+        assert_eq!(drive_import(&mut importing, half).await, Ok(None));
         members[0].host.crash().await;
         members[2].host.crash().await;
         drop(importing);
         let mut importing = members[1].import(&export, &members[1]).await;
         let ended = match &mut importing {
-            Ok(importing) => go_on(importing, u64::MAX).await,
+            Ok(importing) => drive_import(importing, u64::MAX).await,
             Err(error) => Err(error.clone()),
         };
         assert_eq!(ended, Err(NoImport::NoLeader.into()));

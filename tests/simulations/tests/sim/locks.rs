@@ -23,7 +23,7 @@ const LEASE: Duration = Duration::from_secs(4);
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
 /// The time allowed for recovery after the last fault.
-const MEND: Duration = Duration::from_secs(120);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
 const HOSTS: usize = 3;
 
 /// A lock and the data that it guards.
@@ -49,7 +49,7 @@ struct Run {
 
 impl Run {
     /// The program of one simulated process.
-    async fn live(self, host: Host) {
+    async fn run_node(self, host: Host) {
         self.readers.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
         let guarded = Guarded::builder(&network)
@@ -61,11 +61,14 @@ impl Run {
             .lock()
             .unwrap()
             .insert(name.clone(), GuardedReader::clone(&guarded));
-        tokio::join!(self.say(&guarded, name), self.take_turns(&guarded));
+        tokio::join!(
+            self.announce_alive(&guarded, name),
+            self.take_turns(&guarded)
+        );
     }
 
     /// Periodically refreshes this host's `alive` entry. Failed writes are ignored.
-    async fn say(&self, guarded: &GuardedWriter, name: String) {
+    async fn announce_alive(&self, guarded: &GuardedWriter, name: String) {
         loop {
             drop(guarded.alive.insert_for(name.clone(), 1, LEASE).await);
             self.world.sleep(LEASE / 4).await;
@@ -98,7 +101,7 @@ impl Run {
         self.counts.0.fetch_add(1, Ordering::Relaxed);
         let working = async {
             for _ in 0..self.world.random(1..40) {
-                self.see(&guard);
+                self.check_holder(&guard);
                 let fenced = guarded.transaction(|guarded| {
                     guarded
                         .lock
@@ -124,7 +127,7 @@ impl Run {
     }
 
     /// Asserts that only the latest acquirer believes that it holds the lock.
-    fn see(&self, guard: &LockGuard) {
+    fn check_holder(&self, guard: &LockGuard) {
         if guard.is_held() {
             let mut latest = self.latest.lock().unwrap();
             assert!(
@@ -137,16 +140,16 @@ impl Run {
     }
 
     /// Waits until every node can refresh and sees the `alive` entries of all hosts.
-    async fn mended(&self) {
+    async fn recovered(&self) {
         loop {
             let readers = self.readers.lock().unwrap().clone();
             let readers: Vec<_> = readers.into_values().collect();
-            let mut is_mended = readers.len() == HOSTS;
+            let mut is_recovered = readers.len() == HOSTS;
             for reader in &readers {
-                is_mended &= reader.refresh().await.is_ok();
-                is_mended &= reader.alive.len() == HOSTS;
+                is_recovered &= reader.refresh().await.is_ok();
+                is_recovered &= reader.alive.len() == HOSTS;
             }
-            if is_mended {
+            if is_recovered {
                 return;
             }
             self.world.sleep(RESTART).await;
@@ -165,18 +168,18 @@ fn run(world: &World, schedule: &Schedule) -> (u64, u64, usize) {
     world.run(async {
         for host in world.hosts() {
             let run = run.clone();
-            host.start(move |host| run.clone().live(host));
+            host.start(move |host| run.clone().run_node(host));
         }
         schedule.carry_out(world).await;
         let held = run.counts.0.load(Ordering::Relaxed);
-        let mended = tokio::time::timeout(MEND, run.mended()).await;
-        assert!(mended.is_ok(), "the nodes did not recover");
+        let recovered = tokio::time::timeout(RECOVERY_LIMIT, run.recovered()).await;
+        assert!(recovered.is_ok(), "the nodes did not recover");
         let again = async {
             while run.counts.0.load(Ordering::Relaxed) < held + 3 {
                 world.sleep(RESTART).await;
             }
         };
-        let again = tokio::time::timeout(MEND, again).await;
+        let again = tokio::time::timeout(RECOVERY_LIMIT, again).await;
         assert!(again.is_ok(), "the lock can no longer be acquired");
         let readers = run.readers.lock().unwrap().clone();
         let mut most = 0;
@@ -225,18 +228,18 @@ fn survive(seeds: std::ops::Range<u64>) -> u64 {
 
 #[test]
 #[ignore = "long"]
-fn one_holds_a_lock_with_one_seed() {
+fn lock_is_exclusive_with_one_seed() {
     survive(4005..4006);
 }
 
 #[test]
 #[ignore = "long"]
-fn one_holds_a_lock_whatever_happens() {
+fn lock_is_exclusive_under_faults() {
     assert!(survive(4000..4006) > 0);
 }
 
 #[test]
-fn lock_that_was_waited_for_since_before_the_founding_has_most_of_its_lease() {
+fn lock_requested_before_founding_has_fresh_lease() {
     let world = World::new(4100);
     world.run(async {
         let hosts = world.make_hosts(3);

@@ -27,7 +27,7 @@ struct Life {
 }
 
 /// The time allowed for recovery after the last fault.
-const MEND: Duration = Duration::from_secs(60);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The recorded history of one host.
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct Log {
     /// The number of datums sent in each finished producer lifetime.
     lengths: BTreeMap<u64, u64>,
     /// The current process's position in each producer's stream.
-    seen: BTreeMap<PeerId, Seen>,
+    seen: BTreeMap<PeerId, StreamPosition>,
     /// Datums received (`taken`) and reported missing (`missed`), across all starts.
     taken: u64,
     missed: u64,
@@ -48,7 +48,7 @@ struct Log {
 
 /// A consumer's position in one producer's stream.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-struct Seen {
+struct StreamPosition {
     start: u64,
     life: u64,
     next: u64,
@@ -60,7 +60,7 @@ impl Log {
     /// Checks and records a datum. `lengths` describes the producer's finished lifetimes.
     fn take(&mut self, producer: PeerId, lengths: &BTreeMap<u64, u64>, datum: &Life) {
         self.taken += 1;
-        if let Some(Seen { start, life, next }) = self.seen.get(&producer) {
+        if let Some(StreamPosition { start, life, next }) = self.seen.get(&producer) {
             if *life > datum.life {
                 self.wrong.push(format!("life {} after {life}", datum.life));
             }
@@ -75,7 +75,7 @@ impl Log {
                 self.wrong.push(what);
             }
         }
-        let seen = Seen {
+        let seen = StreamPosition {
             start: datum.start,
             life: datum.life,
             next: datum.value + 1,
@@ -120,7 +120,7 @@ async fn produce(world: World, host: Host, logs: Logs) {
             log.lives
         });
         let producer = Life::producer(&network);
-        let sent = live(&world, &host, &producer, start, life).await;
+        let sent = run_lifetime(&world, &host, &producer, start, life).await;
         drop(producer);
         log(&logs, &host, |log| log.lengths.insert(life, sent));
         let pause = world.random_duration(Duration::from_secs(3));
@@ -129,7 +129,13 @@ async fn produce(world: World, host: Host, logs: Logs) {
 }
 
 /// Runs one producer lifetime and returns the number of datums sent.
-async fn live(world: &World, host: &Host, producer: &Producer<Life>, start: u64, life: u64) -> u64 {
+async fn run_lifetime(
+    world: &World,
+    host: &Host,
+    producer: &Producer<Life>,
+    start: u64,
+    life: u64,
+) -> u64 {
     let mut value = 0;
     for _ in 0..world.random(1..60) {
         for _ in 0..world.random(0..40) {
@@ -200,7 +206,7 @@ fn scenario(world: &World, schedule: &Schedule) -> (u64, u64) {
             }
         }
         schedule.carry_out(world).await;
-        let well = async {
+        let resumed = async {
             let before = progress(&logs);
             loop {
                 world.sleep(Duration::from_millis(100)).await;
@@ -213,8 +219,12 @@ fn scenario(world: &World, schedule: &Schedule) -> (u64, u64) {
                 }
             }
         };
-        let well = tokio::time::timeout(MEND, well).await;
-        assert!(well.is_ok(), "a subscription is stuck: {:?}", progress(&logs));
+        let resumed = tokio::time::timeout(RECOVERY_LIMIT, resumed).await;
+        assert!(
+            resumed.is_ok(),
+            "a subscription is stuck: {:?}",
+            progress(&logs)
+        );
     });
     let logs = logs.lock().unwrap();
     for (host, log) in &*logs {
@@ -233,9 +243,9 @@ fn campaign(seeds: Range<u64>, crash: u32) {
     let (taken, missed) = (Cell::new(0), Cell::new(0));
     let campaign = Campaign::new(4).seeds(seeds).nemesis(nemesis);
     let seeds = campaign.run(|world, schedule| {
-        let (more, holes) = scenario(world, schedule);
+        let (more, gaps) = scenario(world, schedule);
         taken.set(taken.get() + more);
-        missed.set(missed.get() + holes);
+        missed.set(missed.get() + gaps);
     });
     println!(
         "{} datums received, {} reported missing",
@@ -248,29 +258,30 @@ fn campaign(seeds: Range<u64>, crash: u32) {
 }
 
 /// The position of each consumer in each producer's stream.
-fn progress(logs: &Logs) -> BTreeMap<(String, PeerId), (u64, Seen)> {
+fn progress(logs: &Logs) -> BTreeMap<(String, PeerId), (u64, StreamPosition)> {
     let logs = logs.lock().unwrap();
     let consumers = logs.iter().flat_map(|(host, log)| {
-        let of = |(peer, seen): (&PeerId, &Seen)| ((host.clone(), *peer), (log.starts, *seen));
+        let of =
+            |(peer, seen): (&PeerId, &StreamPosition)| ((host.clone(), *peer), (log.starts, *seen));
         log.seen.iter().map(of).collect::<Vec<_>>()
     });
     consumers.collect()
 }
 
 #[test]
-fn every_hole_is_told_with_a_few_seeds() {
+fn gaps_are_reported_with_a_few_seeds() {
     campaign(1..5, 0);
     campaign(1001..1005, 8);
 }
 
 #[test]
 #[ignore = "long"]
-fn every_hole_is_told_under_partitions_pauses_and_bad_ways() {
+fn gaps_are_reported_under_link_faults_and_pauses() {
     campaign(0..100, 0);
 }
 
 #[test]
 #[ignore = "long"]
-fn every_hole_is_told_under_crashes() {
+fn gaps_are_reported_under_crashes() {
     campaign(1000..1100, 8);
 }

@@ -11,7 +11,7 @@ use crate::three_voters::Trio;
 /// Every entry that the leader sends counts as a heartbeat. The leader must stop sending, or no
 /// follower would ever campaign.
 #[test]
-fn a_leader_that_hears_nobody_is_replaced_as_soon_as_one_that_is_gone() {
+fn leader_that_cannot_receive_is_replaced() {
     let replaced_after = |seed| {
         let trio = Trio::<Counter>::new(seed);
         trio.world.run(async {

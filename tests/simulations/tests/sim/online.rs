@@ -39,7 +39,7 @@ async fn write(host: &Host, network: &Network, users: Range<u64>) {
 }
 
 #[test]
-fn node_that_is_online_has_what_was_committed_before_it_joined() {
+fn online_newcomer_has_earlier_commits() {
     let world = World::new(21);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -69,7 +69,7 @@ fn node_that_is_online_has_what_was_committed_before_it_joined() {
 }
 
 #[test]
-fn node_that_stood_still_is_online_once_it_has_what_it_missed() {
+fn paused_node_is_online_after_catching_up() {
     let world = World::new(23);
     world.run(async {
         let mut hosts = world.make_hosts(3);
@@ -98,7 +98,7 @@ fn node_that_stood_still_is_online_once_it_has_what_it_missed() {
 }
 
 #[test]
-fn newcomer_is_online_as_soon_as_a_lost_quorum_is_back() {
+fn newcomer_is_online_once_quorum_returns() {
     let world = World::new(22);
     world.run(async {
         let hosts = world.make_hosts(3);

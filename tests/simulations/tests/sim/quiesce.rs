@@ -11,17 +11,17 @@ use crate::three_voters::Trio;
 /// The number of idle single-site groups that may keep sending heartbeats on one node.
 const AWAKE: usize = 12;
 
-async fn rested(trio: &Trio<Counter>) {
+async fn until_quiesced(trio: &Trio<Counter>) {
     trio.until("quiesced", |trio| trio.all(rests)).await;
 }
 
 #[test]
 #[ignore = "long"]
-fn a_group_with_nothing_to_do_rests_until_there_is() {
+fn idle_group_quiesces_and_wakes_on_request() {
     let trio = Trio::<Counter>::new(1);
     trio.world.run(async {
         trio.start();
-        rested(&trio).await;
+        until_quiesced(&trio).await;
         let leader = trio.leader();
         trio.world.sleep(Duration::from_secs(60)).await;
         assert!(trio.all(|group| rests(group) && group.is_online()));
@@ -32,23 +32,23 @@ fn a_group_with_nothing_to_do_rests_until_there_is() {
             group.execute(1).await.unwrap();
             let took = trio.world.elapsed() - began;
             assert!(took < Duration::from_millis(50), "{took:?}");
-            rested(&trio).await;
+            until_quiesced(&trio).await;
             let began = trio.world.elapsed();
             group.query(()).await.unwrap();
             let took = trio.world.elapsed() - began;
             assert!(took < Duration::from_millis(50), "{took:?}");
-            rested(&trio).await;
+            until_quiesced(&trio).await;
         }
         assert_eq!(trio.leader(), leader);
     });
 }
 
 #[test]
-fn the_crash_of_a_resting_leader_is_noticed() {
+fn quiesced_leader_crash_is_detected() {
     let trio = Trio::<Counter>::new(2);
     trio.world.run(async {
         trio.start();
-        rested(&trio).await;
+        until_quiesced(&trio).await;
         let old = trio.leader();
         let gone = trio.hosts[old].peer();
         trio.hosts[old].crash().await;
@@ -63,11 +63,11 @@ fn the_crash_of_a_resting_leader_is_noticed() {
 }
 
 #[test]
-fn the_crash_of_a_resting_follower_is_noticed() {
+fn quiesced_follower_crash_is_detected() {
     let trio = Trio::<Counter>::new(3);
     trio.world.run(async {
         trio.start();
-        rested(&trio).await;
+        until_quiesced(&trio).await;
         let leader = trio.leader();
         trio.hosts[(leader + 1) % 3].crash().await;
         trio.until("awake", |trio| trio.all(|group| !rests(group)))
@@ -82,11 +82,11 @@ fn the_crash_of_a_resting_follower_is_noticed() {
 }
 
 #[test]
-fn a_leader_that_stood_still_while_it_rested_follows_the_next() {
+fn paused_quiesced_leader_follows_successor() {
     let trio = Trio::<Counter>::new(4);
     trio.world.run(async {
         trio.start();
-        rested(&trio).await;
+        until_quiesced(&trio).await;
         let old = trio.leader();
         let paused = &trio.hosts[old];
         paused.pause();
@@ -101,13 +101,13 @@ fn a_leader_that_stood_still_while_it_rested_follows_the_next() {
         paused.resume();
         let group = trio.group(paused).unwrap();
         assert_eq!(group.query(()).await.unwrap(), 2);
-        rested(&trio).await;
+        until_quiesced(&trio).await;
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn many_groups_rest_between_two_commands() {
+fn many_groups_quiesce_between_commands() {
     let world = World::new(5);
     world.run(async {
         let (mut networks, mut groups) = (Vec::new(), Vec::<Group<Counter>>::new());

@@ -73,7 +73,7 @@ fn cause(network: &Network) -> String {
 }
 
 #[test]
-fn topic_that_nearly_matches_is_named_once() {
+fn similar_topic_is_named_once() {
     logged(|world, log| async move {
         let hosts = world.make_hosts(2);
         let producing = simulated(&world, &hosts[0]).await;
@@ -101,7 +101,7 @@ fn topic_that_nearly_matches_is_named_once() {
 }
 
 #[test]
-fn refused_secret_is_logged_for_each_call_that_fails() {
+fn refused_secret_is_logged_per_failed_call() {
     logged(|world, log| async move {
         let hosts = world.make_hosts(2);
         let member = hosts[0].builder("secrets", &hosts).shared_secret("right");
@@ -162,7 +162,7 @@ fn wrong_network_is_named_by_error_and_log() {
 }
 
 #[test]
-fn lonely_consumer_logs_why_it_waits() {
+fn lone_consumer_logs_wait_reason() {
     logged(|world, log| async move {
         let network = simulated(&world, &world.host("a")).await;
         let mut consumer = network.streams().topic::<u64>("prices").consume();
@@ -173,7 +173,7 @@ fn lonely_consumer_logs_why_it_waits() {
 }
 
 #[test]
-fn lonely_node_and_similar_group_are_named() {
+fn lone_node_and_similar_group_are_named() {
     logged(|world, log| async move {
         let hosts = world.make_hosts(2);
         let first = simulated(&world, &hosts[0]).await;
@@ -215,7 +215,7 @@ fn lonely_node_and_similar_group_are_named() {
 }
 
 #[test]
-fn call_without_a_quorum_fails_at_once_if_it_is_to() {
+fn fail_fast_call_without_quorum_fails_at_once() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -252,7 +252,7 @@ fn call_without_a_quorum_fails_at_once_if_it_is_to() {
 }
 
 #[test]
-fn refused_stranger_is_no_cause_of_a_lost_quorum() {
+fn lost_quorum_is_not_blamed_on_refused_peer() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(4);
@@ -287,7 +287,7 @@ fn refused_stranger_is_no_cause_of_a_lost_quorum() {
 }
 
 #[test]
-fn full_disk_is_named_and_left_behind() {
+fn full_disk_is_named_and_group_recovers() {
     let world = World::new(1);
     world.run(async {
         let host = world.host("a");
@@ -322,7 +322,7 @@ fn full_disk_is_named_and_left_behind() {
 }
 
 #[test]
-fn disk_that_is_full_before_founding_is_named() {
+fn full_disk_before_founding_is_named() {
     let world = World::new(1);
     world.run(async {
         let host = world.host("a");
@@ -337,7 +337,7 @@ fn disk_that_is_full_before_founding_is_named() {
 }
 
 #[test]
-fn later_node_with_the_same_key_is_refused_and_told() {
+fn duplicate_key_is_refused_with_reason() {
     logged(|world, log| async move {
         let hosts = world.make_hosts(4);
         let [watching, original, copying, other] = &hosts[..] else {

@@ -132,7 +132,7 @@ async fn voting(world: &World, hosts: &[Host], founders: usize) -> Vec<Member> {
 }
 
 #[test]
-fn in_development_mode_the_one_left_re_forms_and_keeps_everything() {
+fn development_mode_survivor_recovers_state() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -162,7 +162,7 @@ fn in_development_mode_the_one_left_re_forms_and_keeps_everything() {
 
 #[test]
 #[ignore = "long"]
-fn a_new_boot_proves_that_the_quorum_of_two_is_gone() {
+fn new_incarnation_proves_quorum_of_two_lost() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -187,7 +187,7 @@ fn a_new_boot_proves_that_the_quorum_of_two_is_gone() {
 
 #[test]
 #[ignore = "long"]
-fn of_two_survivors_one_founds_and_the_other_joins() {
+fn two_survivors_form_one_descendant() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -228,7 +228,7 @@ fn of_two_survivors_one_founds_and_the_other_joins() {
 /// A member that shuts down announces its last known membership. Enough announcements prove that
 /// the group cannot have moved on to other voters.
 #[test]
-fn the_one_of_three_that_is_not_shut_down_goes_on() {
+fn survivor_of_graceful_shutdowns_continues() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -257,7 +257,7 @@ fn the_one_of_three_that_is_not_shut_down_goes_on() {
 /// start recovery.
 #[test]
 #[ignore = "long"]
-fn what_is_not_proven_waits_for_an_operator() {
+fn unproven_quorum_loss_waits_for_operator() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -294,7 +294,7 @@ fn what_is_not_proven_waits_for_an_operator() {
 /// A second descendant would compete with the existing descendant and its acknowledged commands.
 #[test]
 #[ignore = "long"]
-fn who_hears_of_a_descendant_founds_none() {
+fn known_descendant_prevents_second_founding() {
     for seed in seeds() {
         for founders in [1, 2] {
             let world = World::new(seed);
@@ -332,7 +332,7 @@ fn who_hears_of_a_descendant_founds_none() {
 
 #[test]
 #[ignore = "long"]
-fn of_two_halves_that_both_re_formed_one_lives_on_and_the_other_says_so() {
+fn split_brain_supersedes_one_half() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -390,7 +390,7 @@ fn of_two_halves_that_both_re_formed_one_lives_on_and_the_other_says_so() {
 }
 
 #[test]
-fn nothing_is_left_of_a_volatile_group_whose_members_all_crash() {
+fn volatile_group_loses_state_when_all_crash() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -409,7 +409,7 @@ fn nothing_is_left_of_a_volatile_group_whose_members_all_crash() {
 
 #[test]
 #[ignore = "long"]
-fn a_durable_group_waits_for_an_operator_and_outlives_the_crash_of_the_founder() {
+fn manual_recovery_survives_founder_crash() {
     for seed in seeds() {
         let world = World::new(seed);
         world.run(async {
@@ -453,7 +453,7 @@ fn a_durable_group_waits_for_an_operator_and_outlives_the_crash_of_the_founder()
 /// durable.
 #[test]
 #[ignore = "long"]
-fn where_a_time_is_declared_a_group_re_forms_after_it() {
+fn recover_after_triggers_recovery() {
     for seed in seeds() {
         for durable in [Durability::Volatile, Durability::Required] {
             let world = World::new(seed);

@@ -13,15 +13,15 @@ use mosaik_tests::{machines::Counter, within};
 /// Joins a durable group of three. The network lives as long as the host's process.
 async fn join(world: &World, host: &Host) -> Group<Counter> {
     let builder = host.builder("rollback", &world.hosts()).data_dir("data");
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (sender, received) = tokio::sync::oneshot::channel();
     host.spawn(async move {
         let network = builder.build().await.unwrap();
         let options = network.groups().builder("counter").founders(3);
         let group = options.durable(Durability::Required).join();
-        assert!(tell.send(group).is_ok());
+        assert!(sender.send(group).is_ok());
         std::future::pending::<()>().await;
     });
-    told.await.unwrap()
+    received.await.unwrap()
 }
 
 /// Founds the group on three hosts and waits until all members vote.
@@ -70,7 +70,7 @@ async fn explained(world: &World, group: &Group<Counter>, words: &str) {
 }
 
 /// Crashes and restarts a host. If `image` is given, the disk is restored from it first.
-async fn again(world: &World, host: &Host, image: Option<&DiskImage>) -> Group<Counter> {
+async fn restart(world: &World, host: &Host, image: Option<&DiskImage>) -> Group<Counter> {
     host.crash().await;
     if let Some(image) = image {
         host.disk().restore(image);
@@ -79,7 +79,7 @@ async fn again(world: &World, host: &Host, image: Option<&DiskImage>) -> Group<C
 }
 
 #[test]
-fn a_member_on_an_older_disk_becomes_another_and_catches_up() {
+fn rolled_back_member_rejoins_and_catches_up() {
     for seed in 0..3 {
         let world = World::new(seed);
         world.run(async {
@@ -91,15 +91,15 @@ fn a_member_on_an_older_disk_becomes_another_and_catches_up() {
             let image = hosts[back].disk().image();
             count(&hosts[leads], &groups[leads], 10).await;
             // With an intact disk, the node restarts as the same member.
-            groups[back] = again(&world, &hosts[back], None).await;
+            groups[back] = restart(&world, &hosts[back], None).await;
             within(groups[back].when().online()).await;
             count(&hosts[back], &groups[back], 1).await;
             // With an older disk, the node becomes a new member and starts as a learner.
-            groups[back] = again(&world, &hosts[back], Some(&image)).await;
+            groups[back] = restart(&world, &hosts[back], Some(&image)).await;
             let mut events = groups[back].events();
-            let told =
+            let received =
                 async { while !matches!(events.next().await, Some(Event::RolledBack(_))) {} };
-            within(told).await;
+            within(received).await;
             let learns = format!("({})", hosts[back].peer().short());
             explained(&world, &groups[leads], &learns).await;
             within(groups[back].when().voters(3)).await;
@@ -113,7 +113,7 @@ fn a_member_on_an_older_disk_becomes_another_and_catches_up() {
 
 /// Only the previous leader knows which entries the member acknowledged.
 #[test]
-fn a_leader_that_does_not_remember_takes_the_word_of_others() {
+fn new_leader_learns_of_rollback_from_peers() {
     for seed in 0..3 {
         let world = World::new(seed);
         world.run(async {
@@ -129,7 +129,7 @@ fn a_leader_that_does_not_remember_takes_the_word_of_others() {
             let handed = hosts[leads].run(async move { group.transfer_leadership(peer).await });
             within(handed).await.unwrap().unwrap();
             within(groups[next].when().leader_is(peer)).await;
-            groups[back] = again(&world, &hosts[back], Some(&image)).await;
+            groups[back] = restart(&world, &hosts[back], Some(&image)).await;
             let learns = format!("({})", hosts[back].peer().short());
             explained(&world, &groups[next], &learns).await;
             for group in &groups {
@@ -144,7 +144,7 @@ fn a_leader_that_does_not_remember_takes_the_word_of_others() {
 /// Otherwise the two followers could elect a leader and lose the commands acknowledged since their
 /// backups.
 #[test]
-fn two_of_three_on_older_disks_outvote_nobody() {
+fn rolled_back_majority_cannot_elect_leader() {
     for seed in 0..3 {
         let world = World::new(seed);
         world.run(async {
@@ -159,7 +159,7 @@ fn two_of_three_on_older_disks_outvote_nobody() {
                 hosts[n].crash().await;
             }
             for (n, image) in others.into_iter().zip(&images) {
-                groups[n] = again(&world, &hosts[n], Some(image)).await;
+                groups[n] = restart(&world, &hosts[n], Some(image)).await;
             }
             for n in others {
                 explained(&world, &groups[n], "it was restored from an older image").await;
@@ -182,7 +182,7 @@ fn two_of_three_on_older_disks_outvote_nobody() {
 /// A stored vote names a leader from before the restart, so the vote does not prove that a leader
 /// exists.
 #[test]
-fn after_the_power_is_back_nobody_is_online_before_somebody_leads() {
+fn full_restart_stays_offline_until_election() {
     for seed in 0..5 {
         let world = World::new(seed);
         world.run(async {

@@ -11,7 +11,7 @@ use crate::rollback::{founded, leader};
 /// after which a leader counts as isolated. Live followers must still count as reachable.
 #[test]
 #[ignore = "long"]
-fn a_leader_whose_followers_sync_slowly_stays_one_and_goes_on() {
+fn leader_with_slow_followers_keeps_leading() {
     for (seed, millis) in [(0, 200), (1, 400), (2, 900)] {
         let sync = Duration::from_millis(millis);
         let world = World::new(seed);

@@ -30,7 +30,7 @@ impl From<Hasty> for u64 {
 }
 
 #[test]
-fn a_consumer_that_takes_nothing_is_cut_and_told_how_much_it_missed() {
+fn stalled_consumer_is_cut_and_reports_gap() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -77,7 +77,7 @@ fn a_consumer_that_takes_nothing_is_cut_and_told_how_much_it_missed() {
 }
 
 #[test]
-fn a_consumer_that_reconnects_in_time_misses_nothing() {
+fn timely_reconnect_misses_nothing() {
     let world = World::new(2);
     world.run(async {
         let hosts = world.make_hosts(2);
@@ -127,7 +127,7 @@ async fn redial(from: &Network, to: &Network) {
 }
 
 #[test]
-fn a_consumer_that_is_away_for_long_is_told_exactly_what_it_missed() {
+fn long_disconnect_reports_exact_gap() {
     const COUNT: u64 = 30_000;
     let world = World::new(3);
     world.run(async {
@@ -164,7 +164,7 @@ fn a_consumer_that_is_away_for_long_is_told_exactly_what_it_missed() {
         redial(&away, &producing).await;
         within(misser.when().online()).await;
         producer.send(Hasty(COUNT)).await.unwrap();
-        let (mut next, mut told) = (10, 0);
+        let (mut next, mut accounted) = (10, 0);
         while next <= COUNT {
             match within(misser.next_event()).await.unwrap() {
                 Event::Datum(Hasty(value)) => {
@@ -172,19 +172,19 @@ fn a_consumer_that_is_away_for_long_is_told_exactly_what_it_missed() {
                     next += 1;
                 }
                 Event::Lagged { missed, .. } => {
-                    told += missed;
+                    accounted += missed;
                     next += missed;
                 }
                 _ => {}
             }
         }
-        assert!(told > 0, "no gap was reported");
+        assert!(accounted > 0, "no gap was reported");
     });
 }
 
 /// Reads events until `from..count` is accounted for. Returns the numbers of datums received and
 /// missed.
-async fn told<T>(consumer: &mut Consumer<T>, count: u64, from: u64) -> (u64, u64)
+async fn accounted<T>(consumer: &mut Consumer<T>, count: u64, from: u64) -> (u64, u64)
 where
     T: Into<u64> + serde::de::DeserializeOwned,
 {
@@ -208,7 +208,7 @@ where
 
 #[test]
 #[ignore = "long"]
-fn a_slow_consumer_that_goes_on_taking_is_never_cut() {
+fn slow_but_active_consumer_is_never_cut() {
     const COUNT: u64 = 1_000;
     /// A kilobyte with a number.
     #[mosaik::stream(name = "test.work", capacity = 64, online_when = 0)]
@@ -269,18 +269,18 @@ async fn ended_while_cut_off(world: &World) -> (Vec<Host>, [Network; 2], Consume
 }
 
 #[test]
-fn what_was_sent_before_the_producer_was_dropped_arrives_after_a_lost_connection() {
+fn resume_after_producer_drop_delivers_all() {
     let world = World::new(12);
     world.run(async {
         let (hosts, _networks, mut numbers) = ended_while_cut_off(&world).await;
         within(numbers.when().offline()).await;
         world.heal(&hosts[0], &hosts[1]);
-        assert_eq!(told(&mut numbers, 1_000, 1).await, (999, 0));
+        assert_eq!(accounted(&mut numbers, 1_000, 1).await, (999, 0));
     });
 }
 
 #[test]
-fn a_consumer_that_comes_back_too_late_to_an_ended_producer_is_told_what_it_missed() {
+fn late_resume_after_producer_end_reports_gap() {
     let world = World::new(13);
     world.run(async {
         let (hosts, [producing, consuming], mut numbers) = ended_while_cut_off(&world).await;
@@ -292,7 +292,7 @@ fn a_consumer_that_comes_back_too_late_to_an_ended_producer_is_told_what_it_miss
         let producer = Number::producer(&producing);
         world.heal(&hosts[0], &hosts[1]);
         redial(&consuming, &producing).await;
-        assert_eq!(told(&mut numbers, 1_000, 1).await, (0, 999));
+        assert_eq!(accounted(&mut numbers, 1_000, 1).await, (0, 999));
         within(producer.when().online()).await;
         producer.send(Number(7)).await.unwrap();
         assert_eq!(within(numbers.next()).await.unwrap().0, 7);
@@ -300,7 +300,7 @@ fn a_consumer_that_comes_back_too_late_to_an_ended_producer_is_told_what_it_miss
 }
 
 #[test]
-fn a_consumer_that_was_cut_is_told_what_it_missed_though_the_producer_has_ended() {
+fn cut_consumer_reports_gap_after_producer_end() {
     const COUNT: u64 = 2_000;
     let world = World::new(14);
     world.run(async {
@@ -317,18 +317,18 @@ fn a_consumer_that_was_cut_is_told_what_it_missed_though_the_producer_has_ended(
                 producer.send(Hasty(value)).await.unwrap();
             }
         });
-        assert_eq!(told(&mut busy, COUNT, 0).await, (COUNT, 0));
+        assert_eq!(accounted(&mut busy, COUNT, 0).await, (COUNT, 0));
         within(sending).await.unwrap();
         world.sleep(Duration::from_secs(60)).await;
         for consumer in [&mut idle, &mut local] {
-            let (came, missed) = told(consumer, COUNT, 0).await;
+            let (came, missed) = accounted(consumer, COUNT, 0).await;
             assert!(came > 0 && missed > 0, "{came} came, {missed} were missed");
         }
     });
 }
 
 #[test]
-fn a_consumer_that_is_dropped_while_it_subscribes_leaves_no_seat() {
+fn consumer_dropped_while_subscribing_frees_slot() {
     /// A datum of a topic with a long stall timeout.
     #[mosaik::stream(name = "test.ghost", stall = "1h")]
     struct Ghost(u64);

@@ -24,7 +24,7 @@ const CALLS: u64 = 120;
 /// How long a process that could not start stays down.
 const RESTART: Duration = Duration::from_millis(500);
 /// The time allowed for recovery after the last fault.
-const MEND: Duration = Duration::from_secs(90);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 
 /// State shared by the tasks of one run.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ struct Run {
 
 impl Run {
     /// The program of one simulated process.
-    async fn live(self, host: Host, n: usize) {
+    async fn run_node(self, host: Host, n: usize) {
         self.banks.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
         let durable = if self.durable {
@@ -59,7 +59,7 @@ impl Run {
                 .lock()
                 .unwrap()
                 .insert(name, BankReader::clone(&bank));
-            tokio::join!(self.use_it(&bank), self.watch(&bank));
+            tokio::join!(self.run_client(&bank), self.watch(&bank));
         } else {
             let bank = builder.reader();
             self.banks.lock().unwrap().insert(name, bank.clone());
@@ -94,7 +94,7 @@ impl Run {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn use_it(&self, bank: &BankWriter) {
+    async fn run_client(&self, bank: &BankWriter) {
         bank.when().online().await;
         for _ in 0..CALLS {
             self.call(bank).await;
@@ -133,16 +133,16 @@ impl Run {
     }
 
     /// Waits until all nodes have refreshed to the same version.
-    async fn mended(&self, hosts: &[Host]) {
+    async fn recovered(&self, hosts: &[Host]) {
         loop {
             let banks = self.banks.lock().unwrap().clone();
             let banks: Vec<_> = banks.into_values().collect();
-            let mut is_mended = banks.len() == hosts.len();
+            let mut is_recovered = banks.len() == hosts.len();
             for bank in &banks {
-                is_mended &= bank.refresh().await.is_ok();
+                is_recovered &= bank.refresh().await.is_ok();
             }
             let versions: Vec<_> = banks.iter().map(|bank| bank.view().version()).collect();
-            if is_mended && versions.windows(2).all(|pair| pair[0] == pair[1]) {
+            if is_recovered && versions.windows(2).all(|pair| pair[0] == pair[1]) {
                 return;
             }
             self.world.sleep(RESTART).await;
@@ -165,11 +165,11 @@ fn run(world: &World, schedule: &Schedule, writers: usize, durable: bool) -> (us
     world.run(async {
         for (n, host) in hosts.iter().enumerate() {
             let run = run.clone();
-            host.start(move |host| run.clone().live(host, n));
+            host.start(move |host| run.clone().run_node(host, n));
         }
         schedule.carry_out(world).await;
-        let mended = tokio::time::timeout(MEND, run.mended(&hosts)).await;
-        assert!(mended.is_ok(), "the nodes did not recover");
+        let recovered = tokio::time::timeout(RECOVERY_LIMIT, run.recovered(&hosts)).await;
+        assert!(recovered.is_ok(), "the nodes did not recover");
         let banks = run.banks.lock().unwrap().clone();
         let views: Vec<_> = banks.values().map(|bank| bank.view()).collect();
         let moved: Vec<_> = views[0].moved.iter().cloned().collect();
@@ -211,7 +211,7 @@ fn survive(
 }
 
 /// Frequent, short faults.
-fn hasty() -> Nemesis {
+fn frequent_faults() -> Nemesis {
     Nemesis {
         every: Duration::from_secs(2),
         longest: Duration::from_secs(6),
@@ -222,13 +222,13 @@ fn hasty() -> Nemesis {
 
 #[test]
 fn durable_transfers_survive_one_seed() {
-    survive("durable, 3 and a reader", 1..2, 3, true, hasty());
+    survive("durable, 3 and a reader", 1..2, 3, true, frequent_faults());
 }
 
 #[test]
 #[ignore = "long"]
 fn durable_transfers_survive_crashes_and_partitions() {
-    survive("durable, 3 and a reader", 0..12, 3, true, hasty());
+    survive("durable, 3 and a reader", 0..12, 3, true, frequent_faults());
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn durable_transfers_survive_crashes_and_partitions() {
 fn transfers_in_memory_survive_partitions_and_pauses() {
     let nemesis = Nemesis {
         crash: 0,
-        ..hasty()
+        ..frequent_faults()
     };
     survive("volatile, 5 and a reader", 1000..1006, 5, false, nemesis);
 }

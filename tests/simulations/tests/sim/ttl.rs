@@ -13,20 +13,20 @@ use mosaik::{
 /// An hour, in milliseconds.
 const HOUR: i64 = 3_600_000;
 /// The TTL of each key.
-const LIFE: Duration = Duration::from_secs(20);
+const TTL: Duration = Duration::from_secs(20);
 /// The tolerated expiry delay.
 const LATE: Duration = Duration::from_secs(4);
 
 type Maps = Arc<Mutex<Vec<(String, MapWriter<u64, u64>)>>>;
 
 /// Three members of a map.
-struct Mapped {
+struct MapCluster {
     world: World,
     hosts: Vec<Host>,
     maps: Maps,
 }
 
-impl Mapped {
+impl MapCluster {
     fn new(seed: u64) -> Self {
         let world = World::new(seed);
         world.set_limit(Duration::from_secs(600));
@@ -78,40 +78,40 @@ impl Mapped {
         while keys.iter().any(|key| map.contains_key(key)) {
             self.world.sleep(Duration::from_millis(10)).await;
             let took = self.world.elapsed() - began;
-            assert!(took < LIFE * 10, "{keys:?} did not expire");
+            assert!(took < TTL * 10, "{keys:?} did not expire");
         }
         self.world.elapsed() - began
     }
 }
 
 /// Checks the expiry of two keys: one inserted before all clocks step, and one after.
-fn live(seed: u64, ahead: i64) {
-    let mapped = Mapped::new(seed);
+fn check_expiry(seed: u64, ahead: i64) {
+    let mapped = MapCluster::new(seed);
     mapped.world.run(async {
         let map = mapped.map(0).await;
         mapped.map(1).await;
         mapped.map(2).await;
         mapped.world.sleep(Duration::from_secs(5)).await;
-        map.insert_for(1, 1, LIFE).await.unwrap();
+        map.insert_for(1, 1, TTL).await.unwrap();
         mapped.set_clocks(ahead);
-        mapped.world.sleep(LIFE / 2).await;
+        mapped.world.sleep(TTL / 2).await;
         assert!(map.contains_key(&1), "expired early");
-        map.insert_for(2, 2, LIFE).await.unwrap();
+        map.insert_for(2, 2, TTL).await.unwrap();
         assert!(map.contains_key(&1), "expired early");
         let took = mapped.until_gone(1, &[1]).await;
-        assert!(took < LIFE / 2 + LATE, "{took:?}");
+        assert!(took < TTL / 2 + LATE, "{took:?}");
         assert!(map.contains_key(&2), "expired early");
         let took = mapped.until_gone(2, &[2]).await;
-        assert!(took < LIFE / 2 + LATE, "{took:?}");
+        assert!(took < TTL / 2 + LATE, "{took:?}");
     });
 }
 
 #[test]
-fn keys_end_in_time_though_all_clocks_step_back() {
-    live(1, -HOUR);
+fn ttl_holds_when_clocks_step_back() {
+    check_expiry(1, -HOUR);
 }
 
 #[test]
-fn keys_end_in_time_though_all_clocks_step_forward() {
-    live(2, HOUR);
+fn ttl_holds_when_clocks_step_forward() {
+    check_expiry(2, HOUR);
 }

@@ -51,7 +51,7 @@ fn busy(seed: u64) -> String {
 }
 
 #[test]
-fn a_seed_gives_the_same_run_twice_and_another_another() {
+fn seed_determines_run() {
     let mut digests = Vec::new();
     for seed in 0..5 {
         let first = busy(seed);
@@ -64,7 +64,7 @@ fn a_seed_gives_the_same_run_twice_and_another_another() {
 }
 
 #[test]
-fn an_idle_minute_takes_a_moment() {
+fn idle_minute_simulates_quickly() {
     let world = World::new(1);
     let began = Instant::now();
     world.run(async {
@@ -84,7 +84,7 @@ fn an_idle_minute_takes_a_moment() {
 }
 
 #[test]
-fn bandwidth_holds_up_what_is_large() {
+fn bandwidth_limit_delays_large_datum() {
     let world = World::new(1);
     world.set_conditions(Conditions {
         bandwidth: Some(100_000),
@@ -106,7 +106,7 @@ fn bandwidth_holds_up_what_is_large() {
 }
 
 #[test]
-fn a_one_way_cut_parts_both_and_heals() {
+fn one_way_cut_disconnects_both_and_heals() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(2);
@@ -129,7 +129,7 @@ fn a_one_way_cut_parts_both_and_heals() {
 }
 
 #[test]
-fn a_host_that_stands_still_is_given_up_and_comes_back() {
+fn paused_host_is_delisted_and_returns() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -170,7 +170,7 @@ fn a_host_that_stands_still_is_given_up_and_comes_back() {
 }
 
 #[test]
-fn a_host_that_crashes_in_a_write_finds_its_key_or_none() {
+fn crash_during_key_write_is_atomic() {
     let same = Cell::new(0);
     for seed in 0..100 {
         let world = World::new(seed);
@@ -205,7 +205,7 @@ fn a_host_that_crashes_in_a_write_finds_its_key_or_none() {
 }
 
 #[test]
-fn the_power_may_be_cut_before_any_change_of_a_disk() {
+fn startup_survives_power_cut_at_any_write() {
     let world = World::new(3);
     world.run(async {
         let host = world.host("durable");
@@ -242,7 +242,7 @@ fn the_power_may_be_cut_before_any_change_of_a_disk() {
 }
 
 #[test]
-fn what_is_wrong_with_a_disk_is_named() {
+fn disk_faults_are_reported() {
     let world = World::new(1);
     world.run(async {
         let host = world.host("a");
@@ -275,7 +275,7 @@ fn what_is_wrong_with_a_disk_is_named() {
 }
 
 #[test]
-fn clocks_that_are_wrong_do_no_harm() {
+fn discovery_tolerates_wrong_clocks() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -309,7 +309,7 @@ fn clocks_that_are_wrong_do_no_harm() {
 }
 
 #[test]
-fn a_node_whose_clock_lost_its_date_is_seen_after_a_restart() {
+fn node_restarted_with_reset_clock_is_discovered() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(2);
@@ -339,7 +339,7 @@ fn panic_of(scenario: impl Future<Output = ()>, world: &World) -> String {
 }
 
 #[test]
-fn what_panics_on_a_host_fails_the_run() {
+fn host_panic_fails_run() {
     let world = World::new(1);
     let scenario = async {
         world.host("a").spawn(async { panic!("on a host") });
@@ -349,7 +349,7 @@ fn what_panics_on_a_host_fails_the_run() {
 }
 
 #[test]
-fn a_run_that_hangs_ends() {
+fn hanging_run_hits_time_limit() {
     let world = World::new(1);
     world.set_limit(Duration::from_secs(100));
     let text = panic_of(std::future::pending(), &world);
@@ -358,7 +358,7 @@ fn a_run_that_hangs_ends() {
 }
 
 #[test]
-fn a_node_of_no_host_is_refused_with_what_to_do() {
+fn node_outside_host_is_refused_with_hint() {
     let world = World::new(1);
     world.run(async {
         let refused = Network::builder("nowhere").build().await.unwrap_err();
@@ -367,7 +367,7 @@ fn a_node_of_no_host_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn what_a_crash_interrupts_says_so() {
+fn interrupted_task_returns_crashed() {
     let world = World::new(1);
     world.run(async {
         let host = world.host("a");
@@ -386,21 +386,21 @@ fn what_a_crash_interrupts_says_so() {
 }
 
 /// Increments the counter when dropped.
-struct Held(Arc<AtomicU64>);
+struct DropCounter(Arc<AtomicU64>);
 
-impl Drop for Held {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 #[test]
-fn nothing_is_left_of_a_world_that_ended() {
+fn dropped_world_frees_programs_and_tasks() {
     let dropped = Arc::new(AtomicU64::new(0));
     let world = World::new(1);
     let other = world.clone();
     world.run(async {
-        let (program, task) = (Held(dropped.clone()), Held(dropped.clone()));
+        let (program, task) = (DropCounter(dropped.clone()), DropCounter(dropped.clone()));
         let host = world.host("a");
         // A program that holds the world, and a task that never ends.
         let held = world.clone();

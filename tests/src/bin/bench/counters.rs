@@ -55,7 +55,7 @@ impl Counters {
     }
 
     /// Increments sequentially through `group` for `span`, and returns the median latency.
-    pub(crate) async fn in_turn(
+    pub(crate) async fn sequential(
         &mut self,
         group: &Group<Counter>,
         span: Duration,
@@ -68,7 +68,7 @@ impl Counters {
                 Ok(())
             }
         };
-        let mut times = measure::in_turn(span, execute).await?;
+        let mut times = measure::sequential(span, execute).await?;
         self.acknowledged += u64::try_from(times.len())?;
         Ok(measure::median_duration(&mut times))
     }

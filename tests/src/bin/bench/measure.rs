@@ -40,7 +40,7 @@ where
 }
 
 /// Makes sequential calls on one task for `span`, and returns their latencies.
-pub(crate) async fn in_turn<F>(
+pub(crate) async fn sequential<F>(
     span: Duration,
     mut call: impl FnMut() -> F + Send + 'static,
 ) -> anyhow::Result<Vec<Duration>>

@@ -46,7 +46,7 @@ impl Teller {
             .command_timeout(Duration::from_secs(6))
             .durable(durable)
             .writer();
-        let path = beside(Path::new(record));
+        let path = bank_path(Path::new(record));
         let file = OpenOptions::new().create(true).append(true).open(&path);
         let file = file.with_context(|| format!("cannot open {}", path.display()))?;
         let file = Mutex::new(file);
@@ -66,8 +66,8 @@ impl Teller {
         let invoked = now();
         // Record the outcome as unknown first, in case this process is killed during the call.
         self.note(id, invoked, u64::MAX, Fate::Unknown(id))?;
-        let looks = rand::rng().random_range(0..4) == 0;
-        let fate = if looks {
+        let is_read = rand::rng().random_range(0..4) == 0;
+        let fate = if is_read {
             self.bank.try_look(id).await
         } else {
             self.transfer(id).await
@@ -107,12 +107,12 @@ impl Teller {
             accounts: view.entries(),
             moved: view.moved.iter().cloned().collect(),
         };
-        fs::write(beside(Path::new(path)), serde_json::to_string(&held)?)?;
+        fs::write(bank_path(Path::new(path)), serde_json::to_string(&held)?)?;
         Ok(())
     }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn bank_path(path: &Path) -> PathBuf {
     path.with_extension(SUFFIX)
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn verdict<'a>(
     states: impl IntoIterator<Item = PathBuf>,
 ) -> anyhow::Result<String> {
     let mut calls: BTreeMap<u64, Call> = BTreeMap::new();
-    for record in records.into_iter().map(beside) {
+    for record in records.into_iter().map(bank_path) {
         if !record.exists() {
             // The client has no teller.
             continue;
@@ -137,7 +137,7 @@ pub(crate) fn verdict<'a>(
     }
     let mut first: Option<Held> = None;
     for state in states {
-        let held: Held = serde_json::from_str(&fs::read_to_string(beside(&state))?)?;
+        let held: Held = serde_json::from_str(&fs::read_to_string(bank_path(&state))?)?;
         match &first {
             Some(first) => ensure!(*first == held, "stores differ"),
             None => first = Some(held),

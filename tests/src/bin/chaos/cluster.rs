@@ -20,7 +20,7 @@ pub(crate) const HOSTS: usize = MEMBERS + 1;
 const DISK: &str = "96m";
 /// Timeout for each step, far above the time needed even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of acknowledged commands that count as progress for a host.
 const PROGRESS: u64 = 20;
 
@@ -61,8 +61,8 @@ impl Cluster {
     pub(crate) fn explain(&mut self) -> String {
         let mut text = String::new();
         for host in 0..HOSTS {
-            if let Ok(said) = self.ask(host, "explain") {
-                text += &format!("host {host}: {said}\n");
+            if let Ok(message) = self.ask(host, "explain") {
+                text += &format!("host {host}: {message}\n");
             }
         }
         text
@@ -139,19 +139,19 @@ impl Cluster {
             {
                 return Ok(leader);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         bail!("no leader within {LIMIT:?}\n{}", self.explain())
     }
 
     /// Waits until a member says that its log cannot be written.
-    pub(crate) fn trouble(&mut self, host: usize) -> anyhow::Result<()> {
+    pub(crate) fn wait_for_storage_error(&mut self, host: usize) -> anyhow::Result<()> {
         let began = Instant::now();
         while began.elapsed() < LIMIT {
             if self.ask(host, "explain")?.contains("storage") {
                 return Ok(());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         bail!("host {host} does not notice\n{}", self.explain())
     }
@@ -168,7 +168,7 @@ impl Cluster {
                 if began.elapsed() > LIMIT {
                     bail!("host {host} makes no progress\n{}", self.explain());
                 }
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
         Ok(())

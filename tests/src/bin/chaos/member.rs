@@ -95,7 +95,7 @@ struct Work {
     ids: AtomicU64,
     acknowledged: AtomicU64,
     /// Whether the workers should run.
-    goes: watch::Sender<bool>,
+    running: watch::Sender<bool>,
     /// Each worker holds a read guard while it has an operation in flight.
     busy: RwLock<()>,
 }
@@ -147,7 +147,7 @@ pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
         recorder: Recorder::new(record)?,
         ids: AtomicU64::new(boot << 32),
         acknowledged: AtomicU64::new(0),
-        goes: watch::Sender::new(false),
+        running: watch::Sender::new(false),
         busy: RwLock::new(()),
     });
     for worker in 0..WORKERS {
@@ -157,10 +157,10 @@ pub(crate) async fn run(args: &[&str]) -> anyhow::Result<()> {
     handle.when().online().await;
     if let Some(teller) = &work.teller {
         teller.online().await;
-        tokio::spawn(or_exit(work.clone().tell()));
+        tokio::spawn(or_exit(work.clone().run_teller()));
     }
     println!("online");
-    obey(&network, &work, hosts).await
+    handle_input(&network, &work, hosts).await
 }
 
 /// Exits the process if `working` fails.
@@ -172,17 +172,17 @@ async fn or_exit(working: impl Future<Output = anyhow::Result<()>>) {
 }
 
 /// Handles the lines from standard input.
-async fn obey(network: &Network, work: &Work, hosts: usize) -> anyhow::Result<()> {
+async fn handle_input(network: &Network, work: &Work, hosts: usize) -> anyhow::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let words: Vec<&str> = line.split(' ').collect();
         match words.as_slice() {
             ["go"] => {
-                work.goes.send_replace(true);
+                work.running.send_replace(true);
                 println!("go");
             }
             ["stop"] => {
-                work.goes.send_replace(false);
+                work.running.send_replace(false);
                 drop(work.busy.write().await);
                 println!("stop");
             }
@@ -245,28 +245,31 @@ impl Work {
     /// Updates and reads registers. If `reads` is set, the worker only reads, so it never waits
     /// long for one reply.
     async fn work(self: Arc<Self>, client: u64, reads: bool) -> anyhow::Result<()> {
-        self.again_and_again(|| self.once(client, reads)).await
+        self.run_loop(|| self.once(client, reads)).await
     }
 
     /// Transfers money while the workers are running.
-    async fn tell(self: Arc<Self>) -> anyhow::Result<()> {
+    async fn run_teller(self: Arc<Self>) -> anyhow::Result<()> {
         let Some(teller) = &self.teller else {
             return Ok(());
         };
-        self.again_and_again(|| teller.once(self.ids.fetch_add(1, Ordering::Relaxed)))
+        self.run_loop(|| teller.once(self.ids.fetch_add(1, Ordering::Relaxed)))
             .await
     }
 
-    async fn again_and_again<F: Future<Output = anyhow::Result<()>>>(
+    async fn run_loop<F: Future<Output = anyhow::Result<()>>>(
         &self,
         once: impl Fn() -> F,
     ) -> anyhow::Result<()> {
-        let mut goes = self.goes.subscribe();
+        let mut running = self.running.subscribe();
         loop {
-            goes.wait_for(|goes| *goes).await.context("the end")?;
+            running
+                .wait_for(|running| *running)
+                .await
+                .context("the end")?;
             let busy = self.busy.read().await;
             let asked = Instant::now();
-            if *self.goes.borrow() {
+            if *self.running.borrow() {
                 once().await?;
             }
             drop(busy);

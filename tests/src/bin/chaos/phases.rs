@@ -35,14 +35,14 @@ pub(crate) fn run(mode: &str, only: &[&str]) -> anyhow::Result<()> {
         windows: Vec::new(),
         only: only.iter().map(|name| (*name).to_owned()).collect(),
     };
-    let torn = run.tear(durable);
-    torn.with_context(|| format!("{mode}\n{}", run.cluster.explain()))?;
+    let result = run.inject(durable);
+    result.with_context(|| format!("{mode}\n{}", run.cluster.explain()))?;
     let states = run.cluster.finish()?;
     verdict::check(mode, &run.cluster, &run.windows, &states)
 }
 
 impl Run {
-    fn tear(&mut self, durable: bool) -> anyhow::Result<()> {
+    fn inject(&mut self, durable: bool) -> anyhow::Result<()> {
         let all: Vec<usize> = (0..HOSTS).collect();
         self.phase("nothing", |run, _| run.cluster.progress(&all))?;
         self.phase("leader killed", Self::kill_leader)?;
@@ -91,14 +91,14 @@ impl Run {
     fn phase(
         &mut self,
         name: &'static str,
-        tear: impl FnOnce(&mut Self, usize) -> anyhow::Result<()>,
+        inject: impl FnOnce(&mut Self, usize) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         if !self.only.is_empty() && !self.only.iter().any(|only| only == name) {
             return Ok(());
         }
         let leader = self.cluster.leader(MEMBERS, &[])?;
         self.windows.push(Window::new(name));
-        tear(self, leader).context(name)?;
+        inject(self, leader).context(name)?;
         let all: Vec<usize> = (0..HOSTS).collect();
         self.cluster.progress(&all).context(name)?;
         for host in all {
@@ -186,7 +186,7 @@ impl Run {
 
     fn fill_disk(&mut self, host: usize) -> anyhow::Result<()> {
         self.cluster.fill(host, true)?;
-        self.cluster.trouble(host)?;
+        self.cluster.wait_for_storage_error(host)?;
         self.cluster.progress(&Self::others(&[host]))?;
         sleep(FAULT);
         self.cluster.progress(&Self::others(&[host]))?;

@@ -50,9 +50,9 @@ impl Recorder {
     }
 
     /// Records that an operation failed without effect, with its error message.
-    pub(crate) fn failed(&self, id: u64, said: &impl Display) -> anyhow::Result<()> {
-        let said = said.to_string().replace('\n', " | ");
-        self.write(&format!("failed {id} {} {said}", now()))
+    pub(crate) fn failed(&self, id: u64, message: &impl Display) -> anyhow::Result<()> {
+        let message = message.to_string().replace('\n', " | ");
+        self.write(&format!("failed {id} {} {message}", now()))
     }
 
     /// Records that an operation's outcome is unknown.
@@ -68,28 +68,28 @@ impl Recorder {
 
 /// An operation from the history of one host.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RecordedOp {
     pub(crate) host: usize,
     pub(crate) operation: Operation<Op, u64>,
     /// Whether the outcome was recorded as unknown. A killed process records no outcome at all.
     pub(crate) unknown: bool,
     /// The error message, if the operation failed.
-    pub(crate) said: String,
+    pub(crate) message: String,
 }
 
-impl Asked {
+impl RecordedOp {
     /// Whether the operation returned with a failure or an unknown outcome.
-    pub(crate) fn is_trouble(&self) -> bool {
+    pub(crate) fn is_failure(&self) -> bool {
         let answered = self.operation.completed().is_some();
         self.unknown || (answered && self.operation.ret().is_none())
     }
 }
 
 /// Reads one history file of a host.
-pub(crate) fn read(host: usize, path: &Path) -> anyhow::Result<Vec<Asked>> {
+pub(crate) fn read(host: usize, path: &Path) -> anyhow::Result<Vec<RecordedOp>> {
     let text = std::fs::read_to_string(path);
     let text = text.with_context(|| format!("cannot read {}", path.display()))?;
-    let mut asked: BTreeMap<u64, Asked> = BTreeMap::new();
+    let mut asked: BTreeMap<u64, RecordedOp> = BTreeMap::new();
     // A killed process may have written a partial line.
     let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
     for line in whole.lines() {
@@ -112,11 +112,11 @@ pub(crate) fn read(host: usize, path: &Path) -> anyhow::Result<Vec<Asked>> {
                 _ => bail!("not understood: {line}"),
             };
             let operation = Operation::new(OperationId::from(id), number(2)?, op, at);
-            let begun = Asked {
+            let begun = RecordedOp {
                 host,
                 operation,
                 unknown: false,
-                said: String::new(),
+                message: String::new(),
             };
             asked.insert(id, begun);
             continue;
@@ -127,7 +127,7 @@ pub(crate) fn read(host: usize, path: &Path) -> anyhow::Result<Vec<Asked>> {
         begun.operation = match what {
             "ok" => begun.operation.ok(at, number(2)?),
             "failed" => {
-                begun.said = rest[2..].join(" ");
+                begun.message = rest[2..].join(" ");
                 begun.operation.failed(at)
             }
             "unknown" => begun.operation,

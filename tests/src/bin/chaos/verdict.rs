@@ -9,7 +9,7 @@ use mosaik_tests::groups::{Op, Sequential};
 use super::{
     bank,
     cluster::Cluster,
-    record::{self, Asked, now},
+    record::{self, RecordedOp, now},
 };
 
 /// Maximum time without an acknowledgement, in milliseconds. The limit tolerates a busy machine but
@@ -54,7 +54,7 @@ impl Window {
     }
 
     /// Checks that no operation both started and succeeded on a host while it was isolated.
-    fn check_cut_off(&self, asked: &[Asked]) -> anyhow::Result<()> {
+    fn check_cut_off(&self, asked: &[RecordedOp]) -> anyhow::Result<()> {
         let Some((hosts, since, until)) = &self.cut_off else {
             return Ok(());
         };
@@ -62,7 +62,7 @@ impl Window {
         let there = asked.iter().filter(|asked| {
             hosts.contains(&asked.host) && within.contains(&&asked.operation.invoked())
         });
-        let there: Vec<&Asked> = there.collect();
+        let there: Vec<&RecordedOp> = there.collect();
         ensure!(!there.is_empty(), "{}: nothing was asked", self.name);
         let wrong = there.iter().find(|asked| {
             let completed = asked.operation.completed().is_some_and(|at| at < *until);
@@ -77,11 +77,11 @@ impl Window {
     }
 
     /// If `flawless` is set, checks that no operation started in this window failed.
-    fn check_flawless(&self, asked: &[Asked]) -> anyhow::Result<()> {
+    fn check_flawless(&self, asked: &[RecordedOp]) -> anyhow::Result<()> {
         let within = self.begin..self.end;
         let wrong = asked
             .iter()
-            .find(|asked| within.contains(&asked.operation.invoked()) && asked.is_trouble());
+            .find(|asked| within.contains(&asked.operation.invoked()) && asked.is_failure());
         ensure!(
             !self.flawless || wrong.is_none(),
             "{}: failed: {wrong:?}",
@@ -103,7 +103,7 @@ pub(crate) fn check(
         asked.extend(record::read(*host, record)?);
     }
     let unknown = asked.iter().filter(|asked| asked.unknown);
-    let unknown: Vec<&Asked> = unknown.collect();
+    let unknown: Vec<&RecordedOp> = unknown.collect();
     ensure!(
         unknown.is_empty(),
         "nobody knows what became of {unknown:?}"
@@ -146,8 +146,8 @@ pub(crate) fn check(
         operations.len() - changes.len(),
     )?;
     let records = cluster.records().iter().map(|(_, path)| path.as_path());
-    let told = bank::verdict(records, cluster.states())?;
-    writeln!(text, "  {told}")?;
+    let summary = bank::verdict(records, cluster.states())?;
+    writeln!(text, "  {summary}")?;
     print!("{text}");
     Ok(())
 }

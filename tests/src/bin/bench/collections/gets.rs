@@ -76,14 +76,14 @@ impl<K: Kind> Bench<'_, K> {
         let (mut reference, mut ours) = (vec![], vec![]);
         for _ in 0..self.plan.rounds() {
             let std = self.std.clone();
-            let iterate = move |_: &mut Chance| {
+            let iterate = move |_: &mut Xorshift| {
                 let mut sum = Sum::default();
                 K::std_each(&std.read(), |key, value| sum.add(key, value));
                 sum.check()
             };
             reference.push(repeat(1, self.plan.span(), iterate).await?);
             let writer = self.stores.follower()?;
-            let iterate = move |_: &mut Chance| {
+            let iterate = move |_: &mut Xorshift| {
                 let mut sum = Sum::default();
                 K::each(&writer, |key, value| sum.add(key, value));
                 sum.check()
@@ -190,16 +190,16 @@ async fn every_tick<F: Future<Output = anyhow::Result<()>>>(
 async fn repeat(
     threads: usize,
     span: Duration,
-    step: impl Fn(&mut Chance) -> anyhow::Result<u64> + Clone + Send + 'static,
+    step: impl Fn(&mut Xorshift) -> anyhow::Result<u64> + Clone + Send + 'static,
 ) -> anyhow::Result<f64> {
     let started = Instant::now();
     let repeating = (0..threads).map(|thread| {
         let step = step.clone();
         tokio::task::spawn_blocking(move || {
-            let mut chance = Chance::new(thread);
+            let mut rng = Xorshift::new(thread);
             let mut done = 0;
             while started.elapsed() < span {
-                done += step(&mut chance)?;
+                done += step(&mut rng)?;
             }
             anyhow::Ok(done as f64 / started.elapsed().as_secs_f64())
         })
@@ -211,10 +211,10 @@ async fn repeat(
 /// Returns a step that gets `STRIDE` random keys.
 fn strides(
     get: impl Fn(u64) -> Option<Bytes> + Clone,
-) -> impl Fn(&mut Chance) -> anyhow::Result<u64> + Clone {
-    move |chance| {
+) -> impl Fn(&mut Xorshift) -> anyhow::Result<u64> + Clone {
+    move |rng| {
         for _ in 0..STRIDE {
-            let key = chance.below(ENTRIES);
+            let key = rng.below(ENTRIES);
             let value = black_box(&get)(key);
             ensure!(
                 value.is_some_and(|value| belongs(&value, key)),
@@ -252,9 +252,9 @@ impl Sum {
 }
 
 /// A deterministic random number generator. See G. Marsaglia, *Xorshift RNGs* (2003).
-struct Chance(u64);
+struct Xorshift(u64);
 
-impl Chance {
+impl Xorshift {
     fn new(seed: usize) -> Self {
         Self(0x9e37_79b9_7f4a_7c15 ^ seed as u64)
     }

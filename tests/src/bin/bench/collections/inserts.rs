@@ -29,7 +29,7 @@ const RAW_THERE: f64 = 416e3;
 /// Datum size for `RAW_THERE`, in bytes.
 const RAW_SIZE: usize = 1024;
 /// Maximum number of entries per round, to limit memory usage.
-const MOST: u64 = 500_000;
+const MAX_ENTRIES: u64 = 500_000;
 /// Entries that the raw transport sends.
 const SENT: u64 = 100_000;
 
@@ -117,7 +117,7 @@ impl Bench<'_> {
                 let took = raw::run(RAW_SIZE, 1, SENT).await?;
                 raw.push(SENT as f64 / took.as_secs_f64());
             }
-            let load = self.stores.insert(&writer, in_flight, span, MOST);
+            let load = self.stores.insert(&writer, in_flight, span, MAX_ENTRIES);
             ours.push(load.await?.rate());
             self.check().await?;
         }
@@ -137,7 +137,7 @@ impl Bench<'_> {
             let took = raw::run(KEY + SIZE, MEMBERS - 1, SENT).await?;
             reference.push(SENT as f64 / took.as_secs_f64());
             let writer = self.stores.leader()?;
-            ours.push(self.stores.extend(&writer, span, MOST).await?.rate());
+            ours.push(self.stores.extend(&writer, span, MAX_ENTRIES).await?.rate());
             self.check().await?;
         }
         let case = "extend by 1,000, 16 in flight, leader";

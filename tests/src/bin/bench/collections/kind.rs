@@ -48,11 +48,11 @@ pub(super) trait Kind: 'static {
     fn len(reader: &Self::Reader) -> usize;
     fn get(reader: &Self::Reader, key: u64) -> Option<Bytes>;
     /// Visits all entries.
-    fn each(reader: &Self::Reader, look: impl FnMut(u64, &Bytes));
+    fn each(reader: &Self::Reader, visit_entry: impl FnMut(u64, &Bytes));
 
     fn std_get(map: &Self::Std, key: u64) -> Option<Bytes>;
     /// Visits all entries of the std map.
-    fn std_each(map: &Self::Std, look: impl FnMut(u64, &Bytes));
+    fn std_each(map: &Self::Std, visit_entry: impl FnMut(u64, &Bytes));
 }
 
 /// `Map`, compared with `HashMap`.
@@ -109,9 +109,9 @@ macro_rules! kind {
                 reader.get(&key)
             }
 
-            fn each(reader: &Self::Reader, mut look: impl FnMut(u64, &Bytes)) {
+            fn each(reader: &Self::Reader, mut visit_entry: impl FnMut(u64, &Bytes)) {
                 for (key, value) in reader.view().iter() {
-                    look(*key, value);
+                    visit_entry(*key, value);
                 }
             }
 
@@ -119,9 +119,9 @@ macro_rules! kind {
                 map.get(&key).cloned()
             }
 
-            fn std_each(map: &Self::Std, mut look: impl FnMut(u64, &Bytes)) {
+            fn std_each(map: &Self::Std, mut visit_entry: impl FnMut(u64, &Bytes)) {
                 for (key, value) in map {
-                    look(*key, value);
+                    visit_entry(*key, value);
                 }
             }
         }

@@ -25,8 +25,8 @@ use crate::{
 };
 
 /// How often a reader checks whether it has caught up.
-const LOOK: Duration = Duration::from_millis(2);
-const SAY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Target for peak memory, as a multiple of settled memory.
 const OF_SETTLED: f64 = 2.5;
 
@@ -66,10 +66,10 @@ async fn measure(plan: &Plan, case: &Case, nodes: &Nodes) -> anyhow::Result<()> 
     let (mut peak, mut settled) = (vec![], vec![]);
     for _ in 0..plan.few_rounds() {
         reference.push(raw::run(SIZE, 1, case.entries).await?);
-        let seen = tokio::task::block_in_place(|| read(nodes, case.entries))?;
-        took.push(seen.took);
-        peak.push(seen.peak);
-        settled.push(seen.settled);
+        let report = tokio::task::block_in_place(|| read(nodes, case.entries))?;
+        took.push(report.took);
+        peak.push(report.peak);
+        settled.push(report.settled);
     }
     let (peak, settled) = (median(&mut peak), median(&mut settled));
     let std = tokio::task::block_in_place(|| std_bytes::<Hashed>(case.entries))?;
@@ -98,28 +98,28 @@ async fn measure(plan: &Plan, case: &Case, nodes: &Nodes) -> anyhow::Result<()> 
 }
 
 /// The figures that the reader process reports.
-struct Seen {
+struct ReaderReport {
     took: Duration,
     peak: f64,
     settled: f64,
 }
 
 /// Starts a child that catches up with the map, and returns its report.
-fn read(nodes: &Nodes, entries: u64) -> anyhow::Result<Seen> {
+fn read(nodes: &Nodes, entries: u64) -> anyhow::Result<ReaderReport> {
     let first = nodes.networks().first().context("a node")?;
     let (entries, ticket) = (entries.to_string(), first.local().ticket().to_string());
     let reading = child::start(SUBJECT, &[READER, nodes.name(), &entries, &ticket]);
     let line = reading.expect("caught up ");
     let mut numbers = line.trim_start_matches("caught up ").split(' ');
     let mut number = || anyhow::Ok(numbers.next().context("too few numbers")?.parse::<f64>()?);
-    let seen = Seen {
+    let report = ReaderReport {
         took: Duration::from_secs_f64(number()?),
         peak: number()?,
         settled: number()?,
     };
     // Let the child shut down gracefully.
     while reading.line().is_some() {}
-    Ok(seen)
+    Ok(report)
 }
 
 /// Runs in the child: follows the map until it holds `entries` entries.
@@ -127,17 +127,17 @@ pub(super) async fn follow(network: &Network, entries: u64) -> anyhow::Result<()
     let before = process::memory()?;
     let started = Instant::now();
     let reader = Hashed::reader(network, MEMBERS);
-    let mut said = started;
+    let mut last_report = started;
     while (Hashed::len(&reader) as u64) < entries {
-        if said.elapsed() >= SAY {
-            said = Instant::now();
+        if last_report.elapsed() >= REPORT_INTERVAL {
+            last_report = Instant::now();
             println!(
                 "{} of {entries}: {}",
                 Hashed::len(&reader),
                 reader.explain()
             );
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let took = started.elapsed().as_secs_f64();
     tokio::time::sleep(SETTLE).await;

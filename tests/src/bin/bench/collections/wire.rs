@@ -17,7 +17,7 @@ use crate::{
 
 const IN_FLIGHT: usize = 64;
 /// Maximum number of entries per round, to limit memory usage.
-const MOST: u64 = 500_000;
+const MAX_ENTRIES: u64 = 500_000;
 
 pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let nodes = Nodes::start(None).await?;
@@ -26,7 +26,9 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     for _ in 0..plan.rounds() {
         let writer = stores.leader()?;
         let before = process::loopback()?;
-        let load = stores.insert(&writer, IN_FLIGHT, plan.span(), MOST).await?;
+        let load = stores
+            .insert(&writer, IN_FLIGHT, plan.span(), MAX_ENTRIES)
+            .await?;
         let bytes = process::loopback()?.saturating_sub(before);
         least = least.min(bytes as f64 / load.done as f64);
         stores.check().await?;

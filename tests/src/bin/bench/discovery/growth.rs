@@ -25,29 +25,31 @@ pub(super) async fn run(plan: &Plan, size: usize) -> anyhow::Result<()> {
     let first = NodeProcess::start(&name, None)?;
     let victim = NodeProcess::start(&name, Some(&first.addr))?;
     let nodes = start(size - 2, || loopback(&name).bootstrap([first.addr.clone()])).await?;
-    let mut crowd = Crowd {
+    let mut local_nodes = LocalNodes {
         nodes,
         size,
         baseline,
     };
-    crowd
+    local_nodes
         .complete(&format!("{size} nodes: all catalogs complete"), began)
         .await?;
-    crowd.rest(plan).await?;
-    crowd.kill("  a killed node is gone", victim).await?;
-    crowd.kill("  the killed first node is gone", first).await?;
+    local_nodes.measure_idle(plan).await?;
+    local_nodes.kill("  a killed node is gone", victim).await?;
+    local_nodes
+        .kill("  the killed first node is gone", first)
+        .await?;
 
-    let (survivor, began) = (crowd.nodes[0].local().addr(), Instant::now());
+    let (survivor, began) = (local_nodes.nodes[0].local().addr(), Instant::now());
     let victim = NodeProcess::start(&name, Some(&survivor))?;
-    crowd
+    local_nodes
         .nodes
         .push(loopback(&name).bootstrap([survivor]).build().await?);
-    crowd
+    local_nodes
         .complete("without the first: two newcomers known", began)
         .await?;
-    crowd.rest(plan).await?;
-    crowd.kill("  a killed node is gone", victim).await?;
-    join_all(crowd.nodes.iter().map(Network::shutdown)).await;
+    local_nodes.measure_idle(plan).await?;
+    local_nodes.kill("  a killed node is gone", victim).await?;
+    join_all(local_nodes.nodes.iter().map(Network::shutdown)).await;
 
     let (dir, began) = (tempfile::tempdir()?, Instant::now());
     let builder = || {
@@ -55,11 +57,11 @@ pub(super) async fn run(plan: &Plan, size: usize) -> anyhow::Result<()> {
             .local_rendezvous(true)
             .rendezvous_dir(dir.path())
     };
-    crowd.nodes = start(size, builder).await?;
-    crowd
+    local_nodes.nodes = start(size, builder).await?;
+    local_nodes
         .complete("by the directory: all catalogs complete", began)
         .await?;
-    join_all(crowd.nodes.iter().map(Network::shutdown)).await;
+    join_all(local_nodes.nodes.iter().map(Network::shutdown)).await;
     Ok(())
 }
 
@@ -72,7 +74,7 @@ async fn start(count: usize, builder: impl Fn() -> Builder) -> anyhow::Result<Ve
 }
 
 /// The nodes of this process.
-struct Crowd {
+struct LocalNodes {
     nodes: Vec<Network>,
     /// The number of nodes in all processes.
     size: usize,
@@ -80,7 +82,7 @@ struct Crowd {
     baseline: u64,
 }
 
-impl Crowd {
+impl LocalNodes {
     async fn complete(&self, case: &str, began: Instant) -> anyhow::Result<()> {
         until(&self.nodes, |catalog| catalog.len() == self.size - 1).await?;
         let limit = Duration::from_secs_f64((self.size as f64 * 0.08).max(1.0));
@@ -88,7 +90,7 @@ impl Crowd {
         Ok(())
     }
 
-    async fn rest(&self, plan: &Plan) -> anyhow::Result<()> {
+    async fn measure_idle(&self, plan: &Plan) -> anyhow::Result<()> {
         // The span covers the refresh interval of entries. The warm-up lets startup connections
         // close.
         let span = (self.size as u64 * 3 / 2).clamp(30, 75);

@@ -31,13 +31,13 @@ pub(crate) async fn child(args: &[String]) -> anyhow::Result<()> {
         [role, name, count, founders, bootstrap @ ..] if role == IDLE => {
             let network = build(name, bootstrap).await?;
             println!("ticket {}", network.local().ticket());
-            idle::take_part(&network, count.parse()?, founders.parse()?).await?;
+            idle::run_member(&network, count.parse()?, founders.parse()?).await?;
             network.shutdown().await;
         }
         [role, name, dir, bootstrap @ ..] if role == RESTART => {
             let builder = loopback(name).bootstrap(bootstrap).data_dir(dir);
             let network = builder.build().await?;
-            restart::take_part(&network).await?;
+            restart::run_member(&network).await?;
             network.shutdown().await;
         }
         [role, commands] if role == MEMORY => memory::count(commands.parse()?).await?,

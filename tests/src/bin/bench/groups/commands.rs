@@ -35,7 +35,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
             acknowledged: 0,
         },
     };
-    bench.in_turn().await?;
+    bench.sequential().await?;
     bench
         .in_flight(64, ["64 in flight, leader", "64 in flight, follower"])
         .await?;
@@ -54,17 +54,17 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    async fn in_turn(&mut self) -> anyhow::Result<()> {
+    async fn sequential(&mut self) -> anyhow::Result<()> {
         let (mut rtt, mut reference) = (vec![], vec![]);
         let (mut leading, mut following) = (vec![], vec![]);
         let span = self.plan.span();
         for _ in 0..self.plan.rounds() {
             rtt.push(raw::ping(self.plan.samples() / 5).await?);
-            reference.push(self.reference.in_turn(span).await?);
+            reference.push(self.reference.sequential(span).await?);
             let group = self.counters.leader()?;
-            leading.push(self.counters.in_turn(&group, span).await?);
+            leading.push(self.counters.sequential(&group, span).await?);
             let group = self.counters.follower()?;
-            following.push(self.counters.in_turn(&group, span).await?);
+            following.push(self.counters.sequential(&group, span).await?);
         }
         let (rtt, reference) = (median_duration(&mut rtt), median_duration(&mut reference));
         let own = reference.mul_f64(OWN_COST);
@@ -156,7 +156,7 @@ struct Reference {
 }
 
 impl Reference {
-    async fn in_turn(&mut self, span: Duration) -> anyhow::Result<Duration> {
+    async fn sequential(&mut self, span: Duration) -> anyhow::Result<Duration> {
         let client = self.cluster.client();
         let execute = move || {
             let client = client.clone();
@@ -165,7 +165,7 @@ impl Reference {
                 Ok(())
             }
         };
-        let mut times = measure::in_turn(span, execute).await?;
+        let mut times = measure::sequential(span, execute).await?;
         self.acknowledged += u64::try_from(times.len())?;
         Ok(median_duration(&mut times))
     }

@@ -27,9 +27,9 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     for _ in 0..plan.rounds() {
         syncs.push(disk::sync(dir.path(), SYNCS).await?);
         let group = volatile.leader()?;
-        without.push(volatile.in_turn(&group, plan.span()).await?);
+        without.push(volatile.sequential(&group, plan.span()).await?);
         let group = durable.leader()?;
-        with.push(durable.in_turn(&group, plan.span()).await?);
+        with.push(durable.sequential(&group, plan.span()).await?);
         rates.push(durable.load(&group, 1024, plan.span()).await?);
     }
     let (sync, without) = (median_duration(&mut syncs), median_duration(&mut without));

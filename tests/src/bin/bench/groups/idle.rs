@@ -23,8 +23,8 @@ const SIZE: f64 = 256.0 * 1024.0;
 const SPAN: Duration = Duration::from_secs(10);
 const QUICK_SPAN: Duration = Duration::from_secs(2);
 /// How long the groups may take to quiesce.
-const REST: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(100);
+const QUIESCE_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of groups between two progress lines of a child.
 const PROGRESS: usize = 10;
 /// The input line that makes a child measure its processor time.
@@ -107,16 +107,16 @@ fn measure(plan: &Plan, case: &Case) -> anyhow::Result<Cost> {
 }
 
 /// Waits until all groups are quiesced.
-async fn rested(groups: &[Group<Counter>]) {
+async fn quiesced(groups: &[Group<Counter>]) {
     for group in groups {
         while !rests(group) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Joins `count` groups and measures on request, until standard input closes.
-pub(super) async fn take_part(
+pub(super) async fn run_member(
     network: &Network,
     count: u32,
     founders: usize,
@@ -141,7 +141,7 @@ pub(super) async fn take_part(
     while let Some(line) = line().await? {
         let millis = line.strip_prefix(MEASURE).context("not told to measure")?;
         // Groups quiesce after they have been idle for a while.
-        tokio::time::timeout(REST, rested(&groups)).await?;
+        tokio::time::timeout(QUIESCE_TIMEOUT, quiesced(&groups)).await?;
         let (started, before) = (Instant::now(), process::cpu()?);
         tokio::time::sleep(Duration::from_millis(millis.parse()?)).await;
         let used = process::cpu()?.saturating_sub(before);

@@ -25,9 +25,9 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let (mut gaps, mut failed) = (vec![], 0);
     let rtt = raw::ping(plan.samples() / 5).await?;
     for _ in 0..plan.rounds() {
-        let seen = leave().await?;
-        gaps.push(seen.gap);
-        failed += seen.failed;
+        let stats = leave().await?;
+        gaps.push(stats.gap);
+        failed += stats.failed;
     }
     Row {
         case: "graceful leave of the leader, longest gap",
@@ -47,7 +47,7 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct ClientStats {
     acknowledged: u64,
     failed: u64,
     /// Longest time between two acknowledgements.
@@ -55,59 +55,63 @@ struct Seen {
 }
 
 /// Shuts the leader down while a client increments the counter through a follower.
-async fn leave() -> anyhow::Result<Seen> {
+async fn leave() -> anyhow::Result<ClientStats> {
     let nodes = Nodes::start(None).await?;
     let counters = Counters::start(&nodes, Durability::Volatile).await?;
     let leader = counters.groups().iter().position(Group::is_leader);
     let leader = leader.context("nobody leads")?;
     let follower = counters.follower()?;
-    let (tell, seen) = watch::channel(Seen::default());
+    let (stats_tx, stats) = watch::channel(ClientStats::default());
     let (stop, stopped) = watch::channel(false);
-    let client = tokio::spawn(count(follower.clone(), tell, stopped));
+    let client = tokio::spawn(count(follower.clone(), stats_tx, stopped));
     let reached = async |count| {
-        seen.clone()
-            .wait_for(|seen| seen.acknowledged >= count)
+        stats
+            .clone()
+            .wait_for(|stats| stats.acknowledged >= count)
             .await
-            .map(|seen| *seen)
+            .map(|stats| *stats)
     };
     reached(AROUND).await?;
     nodes.networks()[leader].shutdown().await;
-    let left = seen.borrow().acknowledged;
+    let left = stats.borrow().acknowledged;
     reached(left + AROUND).await?;
     stop.send_replace(true);
-    let seen = client.await??;
+    let stats = client.await??;
     for (n, group) in counters.groups().iter().enumerate() {
         if n != leader {
             let counted = group.query(()).await?;
-            let possible = seen.acknowledged..=seen.acknowledged + seen.failed;
-            ensure!(possible.contains(&counted), "counted {counted} of {seen:?}");
+            let possible = stats.acknowledged..=stats.acknowledged + stats.failed;
+            ensure!(
+                possible.contains(&counted),
+                "counted {counted} of {stats:?}"
+            );
         }
     }
     nodes.stop().await;
-    Ok(seen)
+    Ok(stats)
 }
 
 /// Increments sequentially until `stopped` is set.
 async fn count(
     group: Group<Counter>,
-    tell: watch::Sender<Seen>,
+    stats_tx: watch::Sender<ClientStats>,
     stopped: watch::Receiver<bool>,
-) -> anyhow::Result<Seen> {
-    let mut seen = Seen::default();
+) -> anyhow::Result<ClientStats> {
+    let mut stats = ClientStats::default();
     let mut last = Instant::now();
     while !*stopped.borrow() {
         match group.execute(1).await {
             Ok(_) => {
-                seen.acknowledged += 1;
-                seen.gap = seen.gap.max(last.elapsed());
+                stats.acknowledged += 1;
+                stats.gap = stats.gap.max(last.elapsed());
                 last = Instant::now();
             }
             Err(error) => {
-                seen.failed += 1;
+                stats.failed += 1;
                 println!("graceful leave: {error}");
             }
         }
-        tell.send_replace(seen);
+        stats_tx.send_replace(stats);
     }
-    Ok(seen)
+    Ok(stats)
 }

@@ -35,22 +35,22 @@ pub(super) async fn run(plan: &Plan) -> anyhow::Result<()> {
     let mut counters = Counters::start(&nodes, Durability::Volatile).await?;
     let group = counters.leader()?;
     counters.load(&group, READERS, plan.span()).await?;
-    in_turn(plan, &counters).await?;
-    at_once(plan, &counters).await?;
+    sequential(plan, &counters).await?;
+    concurrent(plan, &counters).await?;
     local(plan, &counters).await?;
     counters.check().await?;
     nodes.stop().await;
     Ok(())
 }
 
-async fn in_turn(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
+async fn sequential(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     let expected = counters.acknowledged();
     for _ in 0..plan.rounds() {
         reference.push(raw::ping(plan.samples() / 5).await?);
         let group = counters.follower()?;
         let read = move || read(group.clone(), expected);
-        ours.extend(measure::in_turn(plan.span(), read).await?);
+        ours.extend(measure::sequential(plan.span(), read).await?);
     }
     let rtt = median_duration(&mut reference);
     Row {
@@ -73,7 +73,7 @@ async fn read(group: Group<Counter>, expected: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn at_once(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
+async fn concurrent(plan: &Plan, counters: &Counters) -> anyhow::Result<()> {
     let (mut reference, mut ours) = (vec![], vec![]);
     let expected = counters.acknowledged();
     let cluster = Cluster::start(Timing::Calm).await?;

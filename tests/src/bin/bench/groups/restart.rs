@@ -142,7 +142,7 @@ impl Member {
 }
 
 /// Runs in the child: serves as a member until standard input closes.
-pub(super) async fn take_part(network: &Network) -> anyhow::Result<()> {
+pub(super) async fn run_member(network: &Network) -> anyhow::Result<()> {
     println!("ticket {}", network.local().ticket());
     let builder = network.groups().builder::<Weigher>(GROUP).founders(MEMBERS);
     let group = builder.durable(Durability::Required).join();

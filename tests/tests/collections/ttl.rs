@@ -17,7 +17,7 @@ const SHORT: Duration = Duration::from_secs(4);
 const LONG: Duration = Duration::from_secs(3600);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_lived_for_its_time_is_gone_on_every_node_though_nobody_writes() {
+async fn ttl_expires_without_writes() {
     let networks = three(&unique("lives")).await;
     let [one, two, three] = networks.each_ref().map(|network| {
         Map::<String, u64>::builder(network, "sessions")
@@ -62,7 +62,7 @@ async fn what_has_lived_for_its_time_is_gone_on_every_node_though_nobody_writes(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn times_to_live_go_on_over_a_restart() {
+async fn ttl_survives_restart() {
     let name = unique("lives on disk");
     let dir = tempfile::tempdir().unwrap();
     let start = async || loopback(&name).data_dir(dir.path()).build().await.unwrap();
@@ -87,7 +87,7 @@ async fn times_to_live_go_on_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_may_put_what_ends() {
+async fn transaction_inserts_with_ttl() {
     let network = node(&unique("lives in transactions"), &[]).await;
     let map = Map::<u64, u64>::writer(&network, "map");
     within(map.when().online()).await;
