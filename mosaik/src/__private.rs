@@ -1,4 +1,6 @@
 //! Support code for macro expansions. Not part of the public API.
+//!
+//! Expansions contain no logic: they register a declaration and call the generic functions here.
 
 use std::{
     any::{TypeId, type_name},

@@ -1,4 +1,8 @@
 //! `#[group]`, on the state and on its `impl` block.
+//!
+//! The two expansions cannot see each other. The state's expansion defines the handle types,
+//! because only the state shows their visibility. The runtime's types therefore must not require
+//! that a state already has commands.
 
 mod application;
 mod handles;

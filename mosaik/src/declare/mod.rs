@@ -3,6 +3,8 @@
 //! A declaration holds a name, a source location, options and a schema source. The attribute macros
 //! submit each declaration to a link-time registry, which [`declarations`] lists. Building a
 //! network checks that declarations of the same kind and name have the same schema.
+//!
+//! This layer is above discovery, because options hold ticket validators that read catalog entries.
 
 mod once;
 mod registry;

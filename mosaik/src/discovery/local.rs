@@ -6,6 +6,8 @@
 //!
 //! The directory must be private to the user. Networks are distinguished by a digest of their id,
 //! because the id is a capability and is never written to disk.
+//!
+//! This source needs no multicast, not even on loopback, so it works where the DHT and mDNS do not.
 
 mod directory;
 mod files;

@@ -26,7 +26,7 @@
 //!     producer.send(Price { cents: 1 }).await.unwrap();
 //!     assert_eq!(prices.next().await.unwrap().cents, 1);
 //!
-//!     // Nothing passes for an hour. It takes no time.
+//!     // Nothing passes for 30 minutes. It takes no time.
 //!     world.cut(&a, &b);
 //!     world.sleep(std::time::Duration::from_secs(3600 / 2)).await;
 //!     world.heal(&a, &b);

@@ -11,6 +11,9 @@
 //!
 //! During secret rotation, the acceptor accepts both secrets and replies using the dialer's secret.
 //!
+//! Admission runs above the carrier, not as a hook in iroh's handshake. The same code therefore
+//! covers every protocol on both carriers, and runs in simulations.
+//!
 //! [exported keying material]: https://www.rfc-editor.org/rfc/rfc8446#section-7.5
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
 //! The lock guard and its task, which renews the lease, detects expiry and releases the lock.
+//!
+//! The guard detects expiry with the node's monotonic clock alone. The group counts the lease in
+//! uptime, which ignores clock steps and never runs faster than real time. The guard starts
+//! counting before the group does, so the guard sees the expiry first.
 
 use std::{
     fmt,

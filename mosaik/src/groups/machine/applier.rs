@@ -205,6 +205,7 @@ impl Applier {
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
             Item::Open { peer } => {
+                // One entry may open several sessions, so the id includes the item's position.
                 let opened = id.index * MAX_ITEMS as u64 + u64::from(place);
                 let opened = state.sessions.open(opened, peer);
                 opened.map_or(ItemReply::TooManySessions, ItemReply::Opened)

@@ -218,6 +218,9 @@ impl Interface {
     ///
     /// The digest includes whether the build checks for overflow, as far as that is detectable.
     /// Members that differ in this would compute different results.
+    ///
+    /// Stable Rust does not expose `overflow_checks`, so `debug_assertions` stands in for it. If a
+    /// release build enables overflow checks, only the reply digests detect a divergence.
     pub(crate) fn fingerprint(&self) -> Result<[u8; 32], InterfaceError> {
         if let Some(fault) = &self.fault {
             return Err(fault.clone());

@@ -3,6 +3,9 @@
 //! The follower sends its last applied log id. If the next entries were purged, the source first
 //! sends a snapshot. The source then streams entries as it applies them. Following does not affect
 //! the membership. If the source goes away, the follower picks another source.
+//!
+//! The follower stores the entries in its own log. To become a member, the follower starts Raft on
+//! that log, so no entry is sent twice.
 
 use std::{io, sync::Arc, time::Duration};
 

@@ -329,7 +329,7 @@ impl LocalMember {
     /// Whether this group needs a connection to the peer.
     pub(crate) fn wants(&self, entry: &Entry) -> bool {
         entry.group(self.group()).is_some_and(|info| {
-            // Observers only need peers that hold the state.
+            // Observers only dial peers that hold the state, which avoids a full mesh.
             info.charter.is_some() || (self.writer && info.writer)
         })
     }

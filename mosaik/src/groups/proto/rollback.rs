@@ -26,6 +26,9 @@ use crate::id::MemberId;
 const MAX_MEMBERS: usize = 1024;
 
 /// The state that a member's process found on disk at startup.
+///
+/// Only this state is checked for a rollback. A running member's report may be older than its
+/// latest acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskState {
     /// A random id of the process.

@@ -12,7 +12,7 @@
 //! log entries. Expiry does not depend on wall clocks, and no session expires while the group is
 //! down.
 //!
-//! After K. Ongaro, *Consensus: Bridging Theory and Practice* (2014), section 6.3.
+//! After D. Ongaro, *Consensus: Bridging Theory and Practice* (2014), section 6.3.
 
 use std::collections::BTreeMap;
 

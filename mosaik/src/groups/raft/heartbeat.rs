@@ -3,6 +3,9 @@
 //! openraft's own heartbeats are disabled. Each heartbeat is a read index round instead, which also
 //! shows whether a majority still follows. A quiesced group sends no heartbeats.
 //!
+//! With openraft's heartbeats, a leader goes silent based on the time since its last confirmation.
+//! A leader that wakes from quiescence would then be silent half of the time.
+//!
 //! A leader may be able to send but not to receive. If no majority answers, the leader therefore
 //! goes silent periodically, so that other members can campaign. A silent leader refuses requests
 //! and stops replicating, because every entry acts as a heartbeat. Answers to earlier requests

@@ -19,6 +19,8 @@
 //! The method comes from [serde-reflection]. That crate's tracer recurses forever on enums whose
 //! first variant is recursive, and confuses instances of a generic type.
 //!
+//! That crate's `Format` also holds an `Rc`, so threads could not share a schema.
+//!
 //! [serde-reflection]: https://docs.rs/serde-reflection
 
 mod aliases;

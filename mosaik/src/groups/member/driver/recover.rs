@@ -17,6 +17,9 @@
 //! A member that knows of a descendant does not found a second: see [`Successor`]. A member that
 //! has yielded to another charter with a quorum does not found without an operator. This holds even
 //! after that charter is gone, and across restarts.
+//!
+//! A descendant starts from a snapshot of the founder's whole log, with a new membership and an
+//! empty log. No entry of the ancestor can therefore be mistaken for an entry of the descendant.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -229,6 +229,8 @@ pub(crate) struct Presence {
 
 /// The last membership known to a member whose log is lost. The member has stopped, so it cannot
 /// learn a later membership.
+///
+/// The value needs no signature: it arrives on an authenticated connection and is never relayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastMembership {
     pub(crate) charter_id: CharterId,

@@ -398,6 +398,8 @@ fn shrink(view: &View, removable: &RemovableVoters, draft: &mut Draft, reasons: 
 /// Normally this is one voter. Keeping the count odd may require two, which is allowed once both
 /// have been silent for twice `evict_after`. A voter that shut down with its data is expected back,
 /// so it is only ever replaced.
+///
+/// Without the removal of two at once, five voters could never shrink to three.
 fn evictable(view: &View, removable: &RemovableVoters, draft: &Draft) -> Vec<MemberId> {
     if !draft.evicted.is_empty() {
         return Vec::new();

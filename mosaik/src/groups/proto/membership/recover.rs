@@ -9,7 +9,7 @@
 //!   Before they died, they may have promoted other voters, which may still acknowledge commands
 //!   behind a partition. So enough voters must *attest* that this membership is the last in their
 //!   logs that the remaining voters are no majority. Survivors attest, and are bound to the
-//!   recovery from then on. Departed members attest if their signed departure names their last
+//!   recovery from then on. Departed members attest if their departure message names their last
 //!   membership.
 //! - **A timeout**, if `recover_after` is declared or the group is in development mode.
 //! - **An admin request.** Neither this nor a timeout can fence an unreachable old majority. The
