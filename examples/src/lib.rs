@@ -52,6 +52,14 @@ mod book {
     mod command_line {}
     #[doc = include_str!("../../book/src/metrics.md")]
     mod metrics {}
-    #[doc = include_str!("../../book/src/benchmarks.md")]
-    mod benchmarks {}
+    #[doc = include_str!("../../book/src/performance.md")]
+    mod performance {}
+    #[doc = include_str!("../../book/src/installation.md")]
+    mod installation {}
+    #[doc = include_str!("../../book/src/two-machines.md")]
+    mod two_machines {}
+    #[doc = include_str!("../../book/src/troubleshooting.md")]
+    mod troubleshooting {}
+    #[doc = include_str!("../../book/src/coming-from-0.4.md")]
+    mod coming_from_0_4 {}
 }

@@ -6,11 +6,11 @@ use anyhow::{Context as _, bail};
 use data_encoding::HEXLOWER;
 
 use super::{
-    args::Resume,
+    args::{End, Resume},
     node,
     output::note,
     peers::settled,
-    signal::{End, Interrupt},
+    signal::{End as Ended, Interrupt},
 };
 use crate::{groups::GroupReport, network::Network};
 

@@ -36,9 +36,9 @@ mod snapshot;
 mod storage;
 
 pub use admin::{
-    CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, Exporting, GroupReport,
-    ImportError, ImportStep, Importing, MemberReport, MemberRole, NoExport, NoImport, Part, Place,
-    RecoverAtError, ReportError, Unanswered,
+    CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, ExportRefused,
+    Exporting, GroupReport, ImportError, ImportRefused, ImportStep, Importing, MemberReport,
+    MemberRole, Part, Place, RecoverAtError, ReportError, Unanswered,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};
@@ -57,6 +57,10 @@ pub use api::status::GroupExplanation;
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
 pub use machine::{AskError, Here, Interface, Reply, Unencodable, Unknown, number};
+
+// The released names.
+#[doc(hidden)]
+pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::handle::Config;

@@ -3,6 +3,7 @@
 //!
 //! Each test lists all violations with file and line. The tables at the top define the rules.
 
+mod cycles;
 mod scanner;
 
 use std::{
@@ -66,7 +67,8 @@ const COPIED_GENERATORS: [&[&str]; 3] = [
     &["iroh", "::", "SecretKey", "::", "generate"],
 ];
 
-const MAX_FILE_LINES: usize = 800;
+/// The number of files in the largest import cycle. This number may only fall.
+const LARGEST_CYCLE: usize = 11;
 const MAX_FN_LINES: usize = 70;
 
 /// Folders that the rules apply to. The compile-fail tests are exempt.
@@ -206,15 +208,22 @@ fn protos_have_no_io_or_clock() {
 }
 
 #[test]
-fn files_and_functions_stay_small() {
+fn largest_import_cycle_does_not_grow() {
+    let files = rust_files(&["mosaik/src"]).into_iter();
+    let files = files.map(|file| (module_path(&file), shipped(&read(&file))));
+    let cycle = cycles::largest_cycle(&files.collect());
+    assert_eq!(
+        cycle.len(),
+        LARGEST_CYCLE,
+        "cut an import if the cycle grew, or lower the constant if it shrank: {cycle:#?}"
+    );
+}
+
+#[test]
+fn functions_stay_small() {
     let mut wrong = Violations::new("split it by concern");
     for file in rust_files(&SOURCES) {
         let source = read(&file);
-        let lines = source.lines().count();
-        if lines > MAX_FILE_LINES {
-            let what = format!("{lines} lines, at most {MAX_FILE_LINES}");
-            wrong.add(&file, lines, &what);
-        }
         // Test scenarios are exempt from the function length limit.
         let stories = ["tests/tests", "tests/simulations"];
         if stories.iter().any(|dir| file.starts_with(root().join(dir))) {

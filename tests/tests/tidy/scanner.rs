@@ -131,7 +131,7 @@ pub(crate) fn use_tree(
 }
 
 /// Resolves `path` relative to `module`.
-fn resolve(path: &[String], module: &[String]) -> Target {
+pub(crate) fn resolve(path: &[String], module: &[String]) -> Target {
     let mut base = match path.first().map(String::as_str) {
         Some("crate") => Vec::new(),
         Some("self" | "super") => module.to_vec(),

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Why a member has no state to export.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum NoExport {
+pub enum ExportRefused {
     /// The member has no state yet. Wait, or ask another member.
     #[error("it holds no state yet")]
     NoState,
@@ -67,7 +67,7 @@ pub enum ExportError {
     Busy,
     /// The member cannot provide a state.
     #[error(transparent)]
-    NoExport(#[from] NoExport),
+    NoExport(#[from] ExportRefused),
     /// No node of the group is known or answers, or no majority of the answering nodes agrees on
     /// which nodes hold the state. Check the name, or find an answering member with
     /// [`Groups::report`] and name it explicitly.
@@ -128,7 +128,7 @@ impl Groups {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let replica = local_member.serving().borrow().clone();
-            let replica = replica.ok_or(NoExport::NoState)?;
+            let replica = replica.ok_or(ExportRefused::NoState)?;
             let (header, chunks) = Chunks::take(&local_member, &replica).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
@@ -302,7 +302,7 @@ pub(super) async fn send(
             let taken = Chunks::take(local_member, &replica).await;
             taken.map(|taken| (replica, taken))
         }
-        None => Err(NoExport::NoState),
+        None => Err(ExportRefused::NoState),
     };
     let (replica, (header, mut chunks)) = match taken {
         Ok(taken) => taken,
@@ -344,12 +344,12 @@ impl Chunks {
     async fn take(
         local_member: &LocalMember,
         replica: &Replica,
-    ) -> Result<(ExportHeader, Self), NoExport> {
-        let node = replica.node().ok_or(NoExport::Follower)?;
-        let failed = |error: &dyn fmt::Display| NoExport::Image(error.to_string());
+    ) -> Result<(ExportHeader, Self), ExportRefused> {
+        let node = replica.node().ok_or(ExportRefused::Follower)?;
+        let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
         let taken = async {
             let image = node.image().await.map_err(|error| failed(&error))?;
-            let image = image.ok_or(NoExport::NoState)?;
+            let image = image.ok_or(ExportRefused::NoState)?;
             let version = image.last().index;
             let parts = image.read().await.map_err(|error| failed(&error))?;
             Ok((version, parts))

@@ -21,7 +21,7 @@ use crate::{
         api::{error::Refusal, options},
         client::{group_inner::CloseReason, remote::End, route::LeaderRoute},
         leader::result::SubmitError,
-        machine::{ImportId, ImportReply, Item, ItemReply, Step},
+        machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
         snapshot::format::CHUNK,
     },
@@ -45,7 +45,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Why a group did not accept an imported state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum NoImport {
+pub enum ImportRefused {
     /// The member has no state yet. Wait, or name another member.
     #[error("the member holds no state yet, as the group is not founded there")]
     NotFounded,
@@ -118,7 +118,7 @@ pub enum ImportError {
     Busy,
     /// The group did not accept the state.
     #[error(transparent)]
-    NoImport(#[from] NoImport),
+    NoImport(#[from] ImportRefused),
     /// No member that a majority confirms is online. Start as many members as the group has
     /// founders, so that they found it empty. Or name the member to ask.
     #[error(
@@ -407,7 +407,7 @@ pub(super) async fn receive(
 async fn take(
     local_member: &Arc<LocalMember>,
     operator: &mut Operator<ImportFrame>,
-) -> Result<Result<u64, NoImport>, LinkError> {
+) -> Result<Result<u64, ImportRefused>, LinkError> {
     let malformed = || LinkError::Stream(CloseCode::Malformed);
     let ImportFrame::Announced(announced) = operator.next_frame(STALL_TIMEOUT).await? else {
         return Err(malformed());
@@ -423,7 +423,7 @@ async fn take(
             ImportFrame::Chunk(chunk) => {
                 state.extend_from_slice(&chunk);
                 if state.len() as u64 > announced.header.length {
-                    return Ok(Err(NoImport::Damaged));
+                    return Ok(Err(ImportRefused::Damaged));
                 }
             }
             ImportFrame::End => break,
@@ -461,19 +461,19 @@ impl ImportReplicator {
     async fn begin(
         local_member: &Arc<LocalMember>,
         announced: &ImportOffer,
-    ) -> Result<Self, NoImport> {
+    ) -> Result<Self, ImportRefused> {
         let header = &announced.header;
         if header.group != local_member.shared().name() {
             let found = header.group.clone();
-            return Err(NoImport::Group { found });
+            return Err(ImportRefused::Group { found });
         }
         if header.layout != local_member.fingerprint().0 {
-            return Err(NoImport::Layout);
+            return Err(ImportRefused::Layout);
         }
         let replica = local_member.serving().borrow().clone();
         let mut steps = Self {
             local_member: local_member.clone(),
-            replica: replica.ok_or(NoImport::NotFounded)?,
+            replica: replica.ok_or(ImportRefused::NotFounded)?,
             id: rt::random_bytes(),
             announced: announced.clone(),
             left: VecDeque::new(),
@@ -492,14 +492,14 @@ impl ImportReplicator {
 
     /// Checks that the state matches the announced digest and that this state machine can decode
     /// it.
-    async fn check(&mut self, state: Bytes) -> Result<(), NoImport> {
+    async fn check(&mut self, state: Bytes) -> Result<(), ImportRefused> {
         let (replica, digest) = (self.replica.clone(), self.announced.digest);
         let state = rt::blocking(move || {
             if *blake3::hash(&state).as_bytes() != digest {
-                return Err(NoImport::Damaged);
+                return Err(ImportRefused::Damaged);
             }
             let read = replica.check_state(&state);
-            read.map_err(|error| NoImport::Unreadable(error.to_string()))?;
+            read.map_err(|error| ImportRefused::Unreadable(error.to_string()))?;
             Ok(state)
         });
         let mut state = state.await?;
@@ -510,7 +510,7 @@ impl ImportReplicator {
         Ok(())
     }
 
-    async fn next(&mut self) -> Result<ImportStep, NoImport> {
+    async fn next(&mut self) -> Result<ImportStep, ImportRefused> {
         let id = self.id;
         let Some(bytes) = self.left.pop_front() else {
             let (index, _) = self.step(Step::Finish { id }).await?;
@@ -527,27 +527,27 @@ impl ImportReplicator {
                 self.replicated = upto;
                 Ok(ImportStep::Replicated(upto))
             }
-            _ => Err(NoImport::Replaced),
+            _ => Err(ImportRefused::Replaced),
         }
     }
 
     /// Submits a step, and retries until it is answered or times out.
-    async fn step(&mut self, step: Step) -> Result<(u64, ImportReply), NoImport> {
+    async fn step(&mut self, step: Step) -> Result<(u64, ImportReply), ImportRefused> {
         let taken = rt::timeout(LEADER_TIMEOUT, submit(&self.local_member, &step)).await;
         let late = match step {
-            Step::Finish { .. } => NoImport::Outcome,
-            _ => NoImport::NoLeader,
+            Step::Finish { .. } => ImportRefused::Outcome,
+            _ => ImportRefused::NoLeader,
         };
         let (index, taken) = taken.unwrap_or(Err(late))?;
         let length = self.announced.header.length;
         let refused = match taken {
             ImportReply::Upto(_) | ImportReply::Imported => return Ok((index, taken)),
-            ImportReply::Unknown => NoImport::Replaced,
-            ImportReply::HasCommands => NoImport::HasCommands,
-            ImportReply::TooLarge => NoImport::TooLarge { length },
-            ImportReply::Damaged => NoImport::Damaged,
-            ImportReply::Unreadable => NoImport::Unreadable("the replicas cannot".into()),
-            ImportReply::Superseded => NoImport::Superseded,
+            ImportReply::Unknown => ImportRefused::Replaced,
+            ImportReply::HasCommands => ImportRefused::HasCommands,
+            ImportReply::TooLarge => ImportRefused::TooLarge { length },
+            ImportReply::Damaged => ImportRefused::Damaged,
+            ImportReply::Unreadable => ImportRefused::Unreadable("the replicas cannot".into()),
+            ImportReply::Superseded => ImportRefused::Superseded,
         };
         self.ended = true;
         Err(refused)
@@ -568,14 +568,17 @@ impl Drop for ImportReplicator {
 }
 
 /// Submits a step to the current leader.
-async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, ImportReply), NoImport> {
+async fn submit(
+    local_member: &LocalMember,
+    step: &Step,
+) -> Result<(u64, ImportReply), ImportRefused> {
     let mut routes = local_member.shared().routes();
     loop {
         let route = import_route(&mut routes).await?;
         match route.submit(Item::Import(Box::new(step.clone()))).await {
             Ok((at, ItemReply::Import(taken))) => return Ok((at.index, taken)),
             Ok(_) | Err(SubmitError::Malformed | SubmitError::Unsupported { .. }) => {
-                return Err(NoImport::Unsupported);
+                return Err(ImportRefused::Unsupported);
             }
             // Steps are idempotent, so a retry is safe.
             Err(failed) => tracing::debug!(?failed, "retrying an import step"),
@@ -586,11 +589,11 @@ async fn submit(local_member: &LocalMember, step: &Step) -> Result<(u64, ImportR
 
 async fn import_route(
     routes: &mut watch::Receiver<Result<Option<LeaderRoute>, CloseReason>>,
-) -> Result<LeaderRoute, NoImport> {
+) -> Result<LeaderRoute, ImportRefused> {
     let known = routes.wait_for(|route| !matches!(route, Ok(None))).await;
     match known.as_deref() {
         Ok(Ok(Some(route))) => Ok(route.clone()),
-        Ok(Err(CloseReason::Superseded)) => Err(NoImport::Superseded),
-        Ok(Ok(None) | Err(_)) | Err(_) => Err(NoImport::Closed),
+        Ok(Err(CloseReason::Superseded)) => Err(ImportRefused::Superseded),
+        Ok(Ok(None) | Err(_)) | Err(_) => Err(ImportRefused::Closed),
     }
 }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ask::Unanswered,
-    export::NoExport,
+    export::ExportRefused,
     file::ExportHeader,
-    import::{ImportOffer, NoImport},
+    import::{ImportOffer, ImportRefused},
     report::MemberReport,
 };
 use crate::{
@@ -106,7 +106,7 @@ pub(super) enum AdminResponse {
     },
     Chunk(Bytes),
     /// There is no state to send.
-    NoExport(NoExport),
+    NoExport(ExportRefused),
     /// The operator may now send the state.
     Importing {
         /// Proves that the member knows the group's key, in this session.
@@ -117,7 +117,7 @@ pub(super) enum AdminResponse {
     /// The group has the imported state from this version on.
     Imported(u64),
     /// The group rejected the state.
-    NoImport(NoImport),
+    NoImport(ImportRefused),
     /// The result of a request to end or resume a charter.
     Charter(Result<(), CharterError>),
 }

@@ -21,9 +21,9 @@ mod serve;
 
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
-pub use export::{ExportError, Exporting, NoExport};
+pub use export::{ExportError, ExportRefused, Exporting};
 pub use file::{Export, ExportFileError, ExportHeader};
-pub use import::{ImportError, ImportStep, Importing, NoImport};
+pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
 pub(super) use serve::{obey, report};

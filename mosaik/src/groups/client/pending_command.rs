@@ -332,7 +332,7 @@ mod tests {
     use super::*;
     use crate::{
         groups::{
-            client::group_inner::CloseReason, leader::proposer::ResultReceiver,
+            client::group_inner::CloseReason, leader::result::ResultReceiver,
             proto::session::SessionId,
         },
         rt::Tasks,

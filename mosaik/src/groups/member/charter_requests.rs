@@ -1,6 +1,6 @@
 //! Queues admin requests to end or resume the charter that this member runs.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::{collections::VecDeque, sync::Mutex, time::Duration};
 
 use tokio::sync::{Notify, oneshot};
 

@@ -32,13 +32,10 @@ mod tests;
 mod volatile;
 mod writer;
 
-pub(crate) use error::{Failure, ReadError, WriteError, is_full};
+#[cfg(test)]
+pub(crate) use error::Refusal;
+pub(crate) use error::{Failure, OpenError, ReadError, WriteError, is_full};
 pub(crate) use group::GroupLog;
 pub(crate) use handle::Storage;
 pub(crate) use record::{Kind, LogId, MAX_PAYLOAD, Record, Vote};
-pub(crate) use state::Op;
-#[cfg(test)]
-pub(crate) use {
-    error::{OpenError, Refusal},
-    state::GroupState,
-};
+pub(crate) use state::{GroupState, Op};

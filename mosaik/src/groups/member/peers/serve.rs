@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{Control, Header, PeerTable, table::PeerConnection};
+use super::{Control, Header, PeerConnection, PeerTable};
 use crate::{
     groups::admin,
     rt,
