@@ -2,12 +2,12 @@
 
 use std::{fmt, marker::PhantomData};
 
+use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     caller::{Caller, append_arguments, decode_all, too_many},
-    encode_buffer::encode_pooled,
     group::Group,
     group_client::GroupClient,
 };
@@ -71,7 +71,7 @@ impl Caller {
     where
         F: FnOnce(&[u8]) -> Result<T, GroupError> + Send + 'static,
     {
-        let command = encode_pooled(|bytes| append_call(self.rules(), bytes, number, arguments));
+        let command = append_call(self.rules(), Vec::new(), number, arguments).map(Bytes::from);
         let command = command.and_then(|command| {
             may(command.len() - size_of_val(&number))?;
             Ok(command)
@@ -179,7 +179,7 @@ impl<M: Send + Sync> GroupClient<M> {
         arguments: &A,
     ) -> impl Future<Output = Result<T, GroupError>> + Send + use<M, A, T> {
         let caller = self.caller();
-        let query = encode_pooled(|bytes| append_call(caller.rules(), bytes, number, arguments));
+        let query = append_call(caller.rules(), Vec::new(), number, arguments).map(Bytes::from);
         async move { caller.query(query?).await }
     }
 }

@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use super::{
-    encode_buffer::encode_pooled,
     error::{GroupError, Refusal, Unavailable},
     pending::Pending,
 };
@@ -56,7 +55,7 @@ impl Caller {
         self,
         command: M::Command,
     ) -> Result<M::Output, GroupError> {
-        let command = encode_pooled(|bytes| append(self.rules(), bytes, &command))?;
+        let command = append(self.rules(), Vec::new(), &command).map(Bytes::from)?;
         self.run(1, command, decode_all).await
     }
 

@@ -2,10 +2,11 @@
 
 use std::{fmt, marker::PhantomData};
 
+use bytes::Bytes;
+
 use super::{
     caller::{Caller, append},
     condition::When,
-    encode_buffer::encode_pooled,
     error::GroupError,
     event::Events,
     group::{Member, Version, members},
@@ -78,7 +79,7 @@ impl<M: StateMachine> GroupClient<M> {
     /// # Errors
     /// See [`GroupError`].
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, GroupError> {
-        let query = encode_pooled(|bytes| append(self.caller.rules(), bytes, &query))?;
+        let query = append(self.caller.rules(), Vec::new(), &query).map(Bytes::from)?;
         self.caller.query(query).await
     }
 }

@@ -6,7 +6,6 @@ pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod condition;
 pub(crate) mod declared;
-pub(crate) mod encode_buffer;
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod group;
