@@ -13,7 +13,6 @@
 //! - [`compact`] triggers snapshots.
 
 mod compact;
-mod delayed_acks;
 mod dyn_raft;
 mod early_commit;
 mod favourite;

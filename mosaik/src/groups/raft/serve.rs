@@ -22,7 +22,6 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{
-    delayed_acks::DelayedAcks,
     dyn_raft::DynRaft,
     favourite::Candidate,
     heartbeat::Heartbeat,
@@ -47,13 +46,11 @@ use crate::{
     id::{GroupId, MemberId},
     rt,
     transport::{CloseCode, Link, LinkError, LinkReceiver, RecvHalf, SendHalf},
-    wire::{END, MAX_FRAME, encode_frame},
+    wire::{END, MAX_FRAME, encode_frame, encode_frame_onto},
 };
 
 /// How many times per lease a follower sends `Answer::Working` while it waits for its disk.
 const WORKING: u32 = 4;
-/// Maximum delay of an acknowledgement that carries no new information.
-const ACK_DELAY: Duration = Duration::from_millis(5);
 /// Timeout for serving a call, and for finishing a stream.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
@@ -227,7 +224,6 @@ struct Entries<'s> {
     /// The requests that await their answers, and the sum of their sizes.
     waiting: VecDeque<PendingAppend>,
     bytes: usize,
-    delayed_acks: DelayedAcks,
 }
 
 /// A request that awaits its answer.
@@ -248,8 +244,7 @@ impl PendingAppend {
 /// The origin of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Requester {
-    /// If `always_urgent` is set, the answer is never delayed.
-    Leader { always_urgent: bool },
+    Leader,
     /// This member.
     Me,
 }
@@ -269,7 +264,6 @@ impl<'s> Entries<'s> {
             answers: server.core.append(requests.boxed()).fuse(),
             waiting: VecDeque::new(),
             bytes: 0,
-            delayed_acks: DelayedAcks::default(),
         }
     }
 
@@ -282,18 +276,16 @@ impl<'s> Entries<'s> {
         let mut open = true;
         let pause = self.server.lease / WORKING;
         let mut working = pin!(rt::sleep(pause));
-        let mut holding = pin!(rt::sleep(ACK_DELAY));
+        let mut frames = Vec::new();
         while open || !self.waiting.is_empty() {
             let room = self.waiting.len() < MAX_IN_FLIGHT && self.bytes < MAX_IN_FLIGHT_BYTES;
             tokio::select! {
                 biased;
                 answer = self.answers.next(), if !self.waiting.is_empty() => {
-                    let first = self.delayed_acks.count() == 0;
-                    let more = self.note(answer)?;
-                    if self.delayed_acks.is_urgent() {
-                        tx.write_all(&self.delayed_acks.take()).await?;
-                    } else if first {
-                        holding.set(rt::sleep(ACK_DELAY));
+                    let more = self.encode_answers(answer, &mut frames)?;
+                    if !frames.is_empty() {
+                        tx.write_all(&frames).await?;
+                        frames.clear();
                     }
                     if !more {
                         return Ok(());
@@ -311,16 +303,13 @@ impl<'s> Entries<'s> {
                     }
                     None => open = false,
                 },
-                () = &mut holding, if self.delayed_acks.count() > 0 => {
-                    tx.write_all(&self.delayed_acks.take()).await?;
-                }
                 () = &mut working, if self.follows && !self.waiting.is_empty() => {
                     tx.write_all(&still_working()?).await?;
                     working.set(rt::sleep(pause));
                 }
             }
         }
-        Ok(tx.write_all(&self.delayed_acks.take()).await?)
+        Ok(())
     }
 
     fn hand_over(&mut self, frame: &Bytes) -> Result<(), ServeError> {
@@ -331,10 +320,7 @@ impl<'s> Entries<'s> {
         self.server.heartbeat.led();
         let waiting = PendingAppend {
             size: frame.len(),
-            // The leader waits for the answer to a heartbeat.
-            reply_to: Requester::Leader {
-                always_urgent: self.purpose == Purpose::Heartbeat || !append.entries.is_empty(),
-            },
+            reply_to: Requester::Leader,
             commits: append.commits().map(|last| committed(append.vote, last)),
         };
         self.feed(request(append)?, waiting)
@@ -352,11 +338,12 @@ impl<'s> Entries<'s> {
         feed.try_send(request).map_err(|_| ServeError::Stopped)
     }
 
-    /// Queues `answer` and all other ready answers, and submits any early commit that they allow.
+    /// Encodes `answer` and all other ready answers, and submits any early commit that they allow.
     /// Returns whether more answers can follow.
-    fn note(
+    fn encode_answers(
         &mut self,
         answer: Option<Result<StreamAppendResult<Types>, Fatal<Types>>>,
+        frames: &mut Vec<u8>,
     ) -> Result<bool, ServeError> {
         let (mut next, mut commits) = (Some(answer), None);
         while let Some(answer) = next {
@@ -364,8 +351,8 @@ impl<'s> Entries<'s> {
             let waiting = self.waiting.pop_front().ok_or(ServeError::Stopped)?;
             self.bytes -= waiting.size;
             let added = match (&answer, waiting.reply_to) {
-                (Ok(matched), Requester::Leader { always_urgent }) => {
-                    self.delayed_acks.done(always_urgent, *matched)
+                (Ok(_), Requester::Leader) => {
+                    encode_frame_onto(&Answer::Done, ANSWER_FRAME, frames)
                 }
                 (Ok(_), Requester::Me) => Ok(()),
                 // openraft answers no requests after an error. The error therefore serves as the
@@ -373,7 +360,7 @@ impl<'s> Entries<'s> {
                 (Err(_), Requester::Me) if self.waiting.iter().all(PendingAppend::is_mine) => {
                     Ok(())
                 }
-                (Err(error), _) => self.delayed_acks.other(error_answer(error)),
+                (Err(error), _) => encode_frame_onto(&error_answer(error), ANSWER_FRAME, frames),
             };
             added.map_err(LinkError::from)?;
             if answer.is_err() {
