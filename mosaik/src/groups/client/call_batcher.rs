@@ -7,6 +7,9 @@
 //!
 //! If a call in the batch panics, returns a large output or is refused, all later calls are retried
 //! one by one. A call that is cancelled before the batch is sent is removed from it.
+//!
+//! Gain in `bench groups`, row "1,024 in flight, follower": 717 k/s with this batching, 201 k/s
+//! without.
 
 use std::{
     future::Future,

@@ -12,6 +12,8 @@
 //!
 //! Delaying a group commit is the idea of P. Helland et al., *Group Commit Timers and High Volume
 //! Transaction Systems* (1987). The rating is our own.
+//!
+//! Gain in `bench groups`, row "64 in flight, leader": 226 k/s with the delay, 158 k/s without.
 
 use std::time::Duration;
 

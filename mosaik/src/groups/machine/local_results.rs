@@ -3,6 +3,9 @@
 //! Every replica computes the same reply to an item. A caller must wait for the entry to be applied
 //! locally anyway, so it need not also wait for the leader's response. The leader's response is
 //! still used if the replica installs a snapshot instead of applying the entry.
+//!
+//! Gain in `bench groups`, row "one after another, follower, p50": 183 µs with local results, 240
+//! µs without.
 
 use std::{
     collections::BTreeMap,

@@ -8,6 +8,11 @@
 //!
 //! The leader may then be the last to learn of a commit. A read index therefore covers the leader's
 //! whole log at the time of the request, and waits until these entries are committed.
+//!
+//! Only logs in memory commit early: a durable leader would have to sync before it sends.
+//!
+//! Gain in `bench groups`, row "one after another, follower, p50": 183 µs with early commit, 239 µs
+//! without.
 
 use std::sync::OnceLock;
 

@@ -1,5 +1,7 @@
 //! The logs of all groups of a node: one engine, one writer, one sync for many writes.
 //!
+//! Storage knows nothing of consensus: it keeps entries, votes and metadata.
+//!
 //! Each node opens one [`Storage`]. [`open_group`](Storage::open_group) returns the [`GroupLog`] of
 //! a group and fences all earlier handles to that log. Appended entries are readable immediately,
 //! and are acknowledged once they are on disk. The writer collects the writes of all groups in
