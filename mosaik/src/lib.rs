@@ -62,6 +62,7 @@
 //! - `cli`: the `mosaik` command.
 //! - `dht`, on by default: nodes that share nothing but a network id find each other on the internet.
 //! - `lan`, on by default: nodes that share nothing but a network id find each other on a local network.
+//! - `portmap`, on by default: asks the router to forward a port, through UPnP, PCP or NAT-PMP.
 //! - `sim`: whole networks in one test, in virtual time, with faults: see `mosaik::sim`.
 //!
 //! # What it is not
