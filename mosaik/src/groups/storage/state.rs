@@ -36,10 +36,13 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    pub(super) fn changes_entries(&self) -> bool {
+    /// The lowest index of an entry that this may add or remove.
+    pub(super) fn first_changed_index(&self) -> Option<u64> {
         match self {
-            Self::Append(_) | Self::Truncate(_) | Self::Purge(_) | Self::Erase { .. } => true,
-            Self::Vote(_) | Self::Committed(_) | Self::SetMetadata(..) => false,
+            Self::Append(records) => records.first().map(|record| record.id.index),
+            Self::Truncate(after) => Some(after.map_or(0, |after| after.index + 1)),
+            Self::Purge(_) | Self::Erase { .. } => Some(0),
+            Self::Vote(_) | Self::Committed(_) | Self::SetMetadata(..) => None,
         }
     }
 

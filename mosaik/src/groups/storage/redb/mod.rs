@@ -51,7 +51,12 @@ pub(super) struct Redb {
     database: Mutex<Result<Arc<Database>, Failure>>,
     /// Locked for the duration of a commit or a checkpoint.
     commits: Mutex<Commits>,
+    first_stale: FirstStale,
 }
+
+/// For each log, the first index at which the database may differ from the committed entries. It
+/// has its own lock, so that a read of older entries waits for no sync.
+type FirstStale = Arc<Mutex<BTreeMap<GroupId, u64>>>;
 
 /// The writing side of the engine.
 #[derive(Debug)]
@@ -62,6 +67,7 @@ struct Commits {
     states: BTreeMap<GroupId, GroupState>,
     /// The accepted changes since the last checkpoint.
     pending: Vec<Change>,
+    first_stale: FirstStale,
     wal: Wal,
     mark: CommitMark,
 }
@@ -74,6 +80,7 @@ impl Redb {
             sequence: opened.contents.sequence + opened.recovered.len() as u64,
             states: opened.contents.states,
             pending: Vec::new(),
+            first_stale: FirstStale::default(),
             wal: opened.wal,
             mark: opened.mark,
         };
@@ -88,6 +95,7 @@ impl Redb {
             path: opened.path,
             gate: opened.gate,
             database: Mutex::new(Ok(Arc::new(opened.database))),
+            first_stale: commits.first_stale.clone(),
             commits: Mutex::new(commits),
         };
         let recovered =
@@ -109,17 +117,14 @@ impl Redb {
         self.with(|database| work(&mut commits, database))
     }
 
-    /// Brings the entries of `group` in the database up to date, before a read. Reads are rare,
-    /// because `GroupLog` caches the tail of the log.
-    fn flush_entries(&self, group: GroupId) -> Result<(), Failure> {
-        self.write(|commits, database| {
-            let changes = commits.pending.iter();
-            let changes = changes.filter(|change| change.group() == group);
-            if changes.flat_map(Change::ops).any(Op::changes_entries) {
-                commits.checkpoint(database, Format::NeedsWal)?;
-            }
-            Ok(())
-        })
+    /// Makes a checkpoint if the WAL changes an entry of `group` before the index `end`. This is
+    /// rare, because `GroupLog` caches the tail of the log.
+    fn prepare_read(&self, group: GroupId, end: u64) -> Result<(), Failure> {
+        let first_stale = lock(&self.first_stale).get(&group).copied();
+        if first_stale.is_some_and(|index| index < end) {
+            self.write(|commits, database| commits.checkpoint(database, Format::NeedsWal))?;
+        }
+        Ok(())
     }
 
     /// Runs `work` on the database. Any error disables the database permanently.
@@ -208,6 +213,11 @@ impl Commits {
         self.states.extend(state.map(|state| (group, state)));
         if result.is_accepted() {
             self.pending.push(change.clone());
+            for index in change.ops().iter().filter_map(Op::first_changed_index) {
+                let mut first_stale = lock(&self.first_stale);
+                let first = first_stale.entry(group).or_insert(index);
+                *first = index.min(*first);
+            }
         }
         result
     }
@@ -236,6 +246,7 @@ impl Commits {
         }
         txn.commit()?;
         self.pending.clear();
+        lock(&self.first_stale).clear();
         self.wal.reset();
         Ok(())
     }
@@ -279,7 +290,7 @@ impl LogEngine for Redb {
         range: Range<u64>,
         max_bytes: usize,
     ) -> Result<Vec<Record>, Failure> {
-        self.flush_entries(group)?;
+        self.prepare_read(group, range.end)?;
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
@@ -303,7 +314,7 @@ impl LogEngine for Redb {
     }
 
     fn sizes(&self, group: GroupId, first: u64) -> Result<LogSizeIndex, Failure> {
-        self.flush_entries(group)?;
+        self.prepare_read(group, u64::MAX)?;
         self.with(|database| {
             let txn = database.begin_read()?;
             let table = txn.open_table(tables::RECORDS)?;
@@ -322,7 +333,7 @@ impl LogEngine for Redb {
         // The lock is held to the end: no commit may reach the WAL after this checkpoint.
         let mut commits = lock(&self.commits);
         if let Err(failure) = self.with(|database| commits.checkpoint(database, Format::Complete)) {
-            tracing::debug!(%failure, "closed without a checkpoint; the next start replays the WAL");
+            tracing::warn!(%failure, "closed without a checkpoint; the next start replays the WAL");
         }
         let held = std::mem::replace(&mut *lock(&self.database), Err(Failure::Closed));
         // If reads are still in flight, the database is left as after a crash. No data is lost.

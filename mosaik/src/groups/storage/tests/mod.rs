@@ -1,5 +1,6 @@
 //! Storage under faults: acknowledged writes survive, or opening fails with a specific error.
 
+mod checkpoint;
 mod crash;
 mod damage;
 mod length;
