@@ -37,7 +37,7 @@ impl<D: DeclaredCollections<Collections: StoredList> + 'static> Replicated for D
 
 /// A type with `#[mosaik::replicated]`.
 pub trait DeclaredStore: Replicated {
-    /// Its declaration.
+    /// The declaration that the attribute registered for the store.
     fn declaration() -> GroupDecl;
 
     /// Returns the declared options.

@@ -113,8 +113,10 @@ mod tests {
     fn encoding_of_iroh_gossip_is_unchanged() {
         let traced = Schema::trace::<Message<PeerId>>().unwrap().to_string();
         assert_eq!(
-            traced.trim(),
-            include_str!("message_schema.txt").trim(),
+            traced,
+            include_str!("message_schema.txt")
+                .trim()
+                .replace('\n', "; "),
             "the wire format changed: check `MessageSummary::of`, and released nodes"
         );
     }

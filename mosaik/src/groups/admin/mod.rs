@@ -26,4 +26,4 @@ pub use file::{Export, ExportFileError, ExportHeader};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
-pub(super) use serve::{obey, report};
+pub(super) use serve::{report, serve_request};

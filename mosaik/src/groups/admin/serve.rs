@@ -84,9 +84,9 @@ pub(in crate::groups) async fn report(
 }
 
 /// Executes an admin request if the operator proves that it knows the group's key.
-pub(in crate::groups) async fn obey(
+pub(in crate::groups) async fn serve_request(
     local_member: &Arc<LocalMember>,
-    line: &PeerConnection,
+    conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
     let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
@@ -94,11 +94,11 @@ pub(in crate::groups) async fn obey(
     let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
     let order = order.ok_or(LinkError::Truncated)?;
     let halves = link.into_halves();
-    let proof = line.proof_as(local_member.key(), order.what.end(), local_member.group());
+    let proof = conn.proof_as(local_member.key(), order.what.end(), local_member.group());
     let answer = if order.proof != proof {
-        warn!(peer = %line.connection.peer().short(), "admin request has an invalid key proof");
+        warn!(peer = %conn.connection.peer().short(), "admin request has an invalid key proof");
         AdminResponse::Refused(Refusal::Key)
-    } else if let Err(why) = line
+    } else if let Err(why) = conn
         .admissions
         .admit_soon(local_member.group(), local_member.tickets())
         .await
@@ -110,7 +110,7 @@ pub(in crate::groups) async fn obey(
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         match order.what {
             AdminAction::Recover => {
-                warn!(peer = %line.connection.peer().short(), "an operator asks to recover");
+                warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
                 AdminResponse::Recovered(local_member.shared().recover().await)
             }
             AdminAction::EndCharter(charter) => {
@@ -120,10 +120,10 @@ pub(in crate::groups) async fn obey(
                 AdminResponse::Charter(decide(local_member, CharterRequest::Resume, charter).await)
             }
             AdminAction::Export => {
-                return export::send(local_member, line, Operator::resume(halves)).await;
+                return export::send(local_member, conn, Operator::resume(halves)).await;
             }
             AdminAction::Import => {
-                return import::receive(local_member, line, Operator::resume(halves)).await;
+                return import::receive(local_member, conn, Operator::resume(halves)).await;
             }
         }
     } else {
@@ -140,8 +140,8 @@ pub(super) async fn decide(
     order: CharterRequest,
     charter: [u8; 16],
 ) -> Result<(), CharterError> {
-    let orders = local_member.shared().charter_orders();
-    orders.give(order, CharterId::from_bytes(charter)).await
+    let requests = local_member.shared().charter_requests();
+    requests.give(order, CharterId::from_bytes(charter)).await
 }
 
 /// Builds this node's report.
@@ -251,7 +251,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
     );
     notes.extend(status.clock.clone());
     notes.extend(status.full.clone());
-    notes.extend(status.roster.iter().cloned());
+    notes.extend(status.membership_notes.iter().cloned());
     notes.extend(status.conflicts.iter().map(ToString::to_string));
     if status.rebuilds > 0 {
         notes.push(format!("rebuilt from its log {} times", status.rebuilds));
@@ -286,7 +286,7 @@ mod tests {
         };
         let lines = notes(&status);
         assert_eq!(lines.len(), MAX_NOTES);
-        assert!(lines.iter().all(|line| line.len() <= MAX_NOTE));
+        assert!(lines.iter().all(|conn| conn.len() <= MAX_NOTE));
         assert_eq!(lines[MAX_NOTES - 1], "and 469 more");
         assert!(wire::encode(&lines).unwrap().len() < MAX_REPORT / 2);
         status.refusals.truncate(MAX_NOTES);

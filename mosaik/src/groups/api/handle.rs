@@ -246,16 +246,16 @@ impl Groups {
             };
         }
         let has_dir = self.inner.config.dir.is_some();
-        let (program, settled) = match self.resolve::<M>(options.clone(), has_dir) {
+        let (program, resolved) = match self.resolve::<M>(options.clone(), has_dir) {
             Ok(_) if cfg!(panic = "abort") => {
                 return self.refused(&name, options, Refusal::PanicAbort);
             }
-            Ok(settled) => settled,
+            Ok(resolved) => resolved,
             Err(why) => return self.refused(&name, options, why),
         };
         let hosted = ErasedMachine::<M>::with(program.rules().clone());
         let local = hosted.local();
-        let shared = self.host(&name, program, &settled);
+        let shared = self.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
         let joined = JoinedGroup {
             shared: shared.clone(),
@@ -269,7 +269,7 @@ impl Groups {
         let driving = DriverHandle {
             groups: self.clone(),
             shared,
-            settled,
+            resolved,
             writer,
             hosted: Arc::new(move || Box::new(hosted.clone()) as Box<dyn Machine>),
             stop,
@@ -279,8 +279,8 @@ impl Groups {
     }
 
     /// Creates the state that the handles of a newly joined group share.
-    fn host(&self, name: &str, program: Program, settled: &ResolvedOptions) -> Arc<GroupInner> {
-        let awaited = if settled.founders == 1 {
+    fn host(&self, name: &str, program: Program, resolved: &ResolvedOptions) -> Arc<GroupInner> {
+        let awaited = if resolved.founders == 1 {
             warn!(
                 group = name,
                 "founded by one node alone: development mode; say `founders = 3` for production"
@@ -291,7 +291,10 @@ impl Groups {
         };
         let (peer, tasks) = (self.inner.peer, &self.inner.tasks);
         let shared = GroupInner::hosting(name, peer, program, awaited, tasks);
-        shared.explained_by(self.inner.peer_table.discovery(), settled.options.fail_fast);
+        shared.explained_by(
+            self.inner.peer_table.discovery(),
+            resolved.options.fail_fast,
+        );
         shared
     }
 
@@ -303,8 +306,8 @@ impl Groups {
     ) -> Result<(Program, ResolvedOptions), Refusal> {
         let (program, fingerprint) =
             Program::of::<M>().map_err(|why| Refusal::BadOptions(why.to_string()))?;
-        let settled = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
-        Ok((program, settled))
+        let resolved = options.resolve(self.inner.config.founders, has_dir, fingerprint)?;
+        Ok((program, resolved))
     }
 
     /// Connects a client to a group.
@@ -315,11 +318,11 @@ impl Groups {
             durable: Durability::IfPossible,
             ..options.clone()
         };
-        let (program, settled) = match self.resolve::<M>(options, false) {
-            Ok(settled) => settled,
+        let (program, resolved) = match self.resolve::<M>(options, false) {
+            Ok(resolved) => resolved,
             Err(why) => return self.refused_client(name, timeout, why),
         };
-        self.serve(name, program, settled, timeout)
+        self.serve(name, program, resolved, timeout)
     }
 
     /// Connects a client after validation. This part is not generic over the application.
@@ -327,13 +330,16 @@ impl Groups {
         &self,
         name: &str,
         program: Program,
-        settled: ResolvedOptions,
+        resolved: ResolvedOptions,
         timeout: Duration,
     ) -> Caller {
         let tasks = self.inner.tasks.child();
-        let version = Version::of(&program, settled.terms.fingerprint);
+        let version = Version::of(&program, resolved.terms.fingerprint);
         let shared = GroupInner::hosting(name, self.inner.peer, program, Vec::new(), &tasks);
-        shared.explained_by(self.inner.peer_table.discovery(), settled.options.fail_fast);
+        shared.explained_by(
+            self.inner.peer_table.discovery(),
+            resolved.options.fail_fast,
+        );
         let stopping = {
             let mut state = lock(&self.inner.state);
             state.clients.retain(|client| client.strong_count() > 0);
@@ -346,8 +352,8 @@ impl Groups {
         let connector = Connector {
             shared: shared.clone(),
             peer_table: self.inner.peer_table.clone(),
-            key: settled.key,
-            tickets: settled.options.tickets,
+            key: resolved.key,
+            tickets: resolved.options.tickets,
             version,
             tasks: tasks.clone(),
         };
@@ -498,7 +504,7 @@ impl Groups {
 struct DriverHandle {
     groups: Groups,
     shared: Arc<GroupInner>,
-    settled: ResolvedOptions,
+    resolved: ResolvedOptions,
     writer: bool,
     hosted: crate::groups::member::driver::MakeMachine,
     stop: watch::Sender<Stop>,
@@ -517,9 +523,9 @@ impl DriverHandle {
         let mut stop = self.stop.subscribe();
         loop {
             let storage = async {
-                let tickets = &self.settled.options.tickets;
+                let tickets = &self.resolved.options.tickets;
                 self.groups.admitted(tickets, &self.shared).await;
-                let durable = self.settled.durable;
+                let durable = self.resolved.durable;
                 self.groups.storage(durable, &self.shared).await
             };
             let storage = tokio::select! {
@@ -584,13 +590,13 @@ impl DriverHandle {
         let dir = inner.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
         let parts = DriverParts {
             shared: self.shared.clone(),
-            settled: self.settled.clone(),
+            resolved: self.resolved.clone(),
             writer: self.writer,
             machine: self.hosted.clone(),
             peer_table: inner.peer_table.clone(),
             storage,
             volatile: inner.volatile.clone(),
-            dir: dir.filter(|_| self.settled.durable),
+            dir: dir.filter(|_| self.resolved.durable),
             slots: inner.slots.clone(),
             tasks: inner.tasks.clone(),
             stop: self.stop.subscribe(),

@@ -158,7 +158,7 @@ pub(crate) struct ResolvedOptions {
     /// The declared timing. `None` means that the timing is measured.
     pub(crate) timing: Option<Timing>,
     pub(crate) terms: Terms,
-    pub(crate) roster: membership::Options,
+    pub(crate) voter_options: membership::Options,
     pub(crate) key: [u8; 32],
     pub(crate) options: Options,
 }
@@ -179,7 +179,7 @@ impl Options {
             Durability::Required => true,
             Durability::Volatile => false,
         };
-        let roster = membership::Options {
+        let voter_options = membership::Options {
             voters: self.voters,
             founders,
             durable,
@@ -187,7 +187,9 @@ impl Options {
             ..membership::Options::default()
         };
         let bad = |reason: String| Refusal::BadOptions(reason);
-        roster.check().map_err(|error| bad(error.to_string()))?;
+        voter_options
+            .check()
+            .map_err(|error| bad(error.to_string()))?;
         if self
             .recover_after
             .is_some_and(|after| after < self.evict_after)
@@ -214,7 +216,7 @@ impl Options {
             durable,
             timing,
             terms,
-            roster,
+            voter_options,
             key,
             options: self,
         })
@@ -474,8 +476,11 @@ mod tests {
             election_timeout: Some((ms(1500), ms(2500))),
             ..Options::default()
         };
-        let settled = resolve(fine).unwrap();
-        assert_eq!(settled.timing.map(|timing| timing.heartbeat), Some(ms(500)));
+        let resolved = resolve(fine).unwrap();
+        assert_eq!(
+            resolved.timing.map(|timing| timing.heartbeat),
+            Some(ms(500))
+        );
         assert_eq!(resolve(Options::default()).unwrap().timing, None);
     }
 

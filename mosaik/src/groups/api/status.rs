@@ -27,7 +27,7 @@ pub(crate) struct GroupStatus {
     /// Whether this member has yet to apply entries that were committed when it joined.
     pub(crate) joining: bool,
     /// The reasons for the current membership. Only the leader knows them.
-    pub(crate) roster: Vec<String>,
+    pub(crate) membership_notes: Vec<String>,
     /// The peers that this member refuses, or that refuse this member.
     pub(crate) refusals: Vec<(PeerId, Refusal)>,
     /// Other established charters of the group that are connected.
@@ -193,7 +193,7 @@ impl fmt::Display for GroupExplanation {
         if let Some(timing) = status.timing.filter(|timing| *timing != Timing::default()) {
             writeln!(f, "  timing: {timing}")?;
         }
-        for reason in &status.roster {
+        for reason in &status.membership_notes {
             writeln!(f, "  {reason}")?;
         }
         for (peer, why) in &status.refusals {

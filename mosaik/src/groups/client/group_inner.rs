@@ -41,7 +41,7 @@ pub(crate) struct GroupInner {
     fail_fast: OnceLock<bool>,
     /// The time of the last warning about a wait, and whether that warning included a cause.
     reported: Mutex<Option<(Instant, bool)>>,
-    charter_orders: CharterRequests,
+    charter_requests: CharterRequests,
 }
 
 /// Recovery requests from operators to the driver.
@@ -148,7 +148,7 @@ impl GroupInner {
             discovery: OnceLock::new(),
             fail_fast: OnceLock::new(),
             reported: Mutex::default(),
-            charter_orders: CharterRequests::default(),
+            charter_requests: CharterRequests::default(),
         })
     }
 
@@ -332,8 +332,8 @@ impl GroupInner {
     }
 
     /// Admin requests to end or resume the local charter.
-    pub(crate) fn charter_orders(&self) -> &CharterRequests {
-        &self.charter_orders
+    pub(crate) fn charter_requests(&self) -> &CharterRequests {
+        &self.charter_requests
     }
 
     pub(crate) fn asked(&self) -> &watch::Sender<RecoveryRequests> {

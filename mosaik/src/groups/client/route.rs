@@ -216,7 +216,7 @@ impl LocalMember {
     /// Opens a stream of the group to a member that has a peer session with this node.
     pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
         let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
-        let connection = &peer_session.line.connection;
+        let connection = &peer_session.conn.connection;
         let mut link = Link::<Header, ()>::open(connection, MAX_HEADER).await?;
         link.tx.send(&Header::Group(header)).await?;
         Ok(link.into_halves())
@@ -226,7 +226,7 @@ impl LocalMember {
 impl fmt::Debug for LeaderRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LeaderRoute")
-            .field("epoch", &self.charter_id())
+            .field("charter_id", &self.charter_id())
             .field("leader", &self.leader())
             .finish_non_exhaustive()
     }

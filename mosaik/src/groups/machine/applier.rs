@@ -315,18 +315,11 @@ impl Applier {
         let numbers = &mut |number| used.add(number);
         let machine = &mut self.machine;
         let ends = Vec::new();
-        let mut independent = independent.then_some(IndependentCalls { most, ends });
-        match machine.apply(
-            &ctx,
-            count,
-            commands,
-            outputs,
-            numbers,
-            independent.as_mut(),
-        ) {
+        let mut calls = independent.then_some(IndependentCalls { most, ends });
+        match machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut()) {
             Ok(()) => {
                 let bytes = taken(outputs);
-                let Some(IndependentCalls { ends, .. }) = independent else {
+                let Some(IndependentCalls { ends, .. }) = calls else {
                     self.state.commands |= count > 0;
                     return Ok(ItemReply::Applied(bytes));
                 };

@@ -151,7 +151,7 @@ impl Gateway {
             return Err(later());
         }
         let version = shared.progress().get().unwrap_or(0);
-        let answer = rt::timeout(QUERY_TIMEOUT, self.settled(query)).await;
+        let answer = rt::timeout(QUERY_TIMEOUT, self.resolved(query)).await;
         let answer = answer.map_err(|_| later())?;
         Ok(answer.map(|bytes| Answer {
             version,
@@ -160,7 +160,7 @@ impl Gateway {
     }
 
     /// Answers a query once the state is not being restored.
-    async fn settled(&self, query: &[u8]) -> Result<Vec<u8>, Unanswered> {
+    async fn resolved(&self, query: &[u8]) -> Result<Vec<u8>, Unanswered> {
         loop {
             return match self.replica.query(query) {
                 Ok(answer) => Ok(answer),
@@ -200,7 +200,7 @@ impl LocalMember {
     /// Serves a stream that a client opened on the given connection.
     pub(crate) async fn serve_client(
         self: Arc<Self>,
-        line: PeerConnection,
+        conn: PeerConnection,
         halves: Halves,
     ) -> Result<(), LinkError> {
         let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
@@ -208,8 +208,8 @@ impl LocalMember {
         let hello = hello.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
         let hello = hello.ok_or(LinkError::Truncated)?;
         let place = self.clients().place();
-        let gateway = Gateway::open(&self, line.connection.peer());
-        let refusal = self.refuse(&line, &hello).await;
+        let gateway = Gateway::open(&self, conn.connection.peer());
+        let refusal = self.refuse(&conn, &hello).await;
         let (Some(_place), Some(gateway), None) = (place, gateway, &refusal) else {
             let answer = refusal.unwrap_or(Welcome::NotNow);
             link.tx.send(&answer).await?;
@@ -220,7 +220,7 @@ impl LocalMember {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),
             standing: Box::new(standings.last().clone()),
-            proof: line.proof_as(self.key(), End::Member, self.group()),
+            proof: conn.proof_as(self.key(), End::Member, self.group()),
         };
         link.tx.send(&welcome).await?;
         let halves = link.into_halves();
@@ -229,8 +229,8 @@ impl LocalMember {
     }
 
     /// Returns the response that refuses the client, or `None` if the client is accepted.
-    async fn refuse(&self, line: &PeerConnection, hello: &Hello) -> Option<Welcome> {
-        if hello.proof != line.proof_as(self.key(), End::Client, self.group()) {
+    async fn refuse(&self, conn: &PeerConnection, hello: &Hello) -> Option<Welcome> {
+        if hello.proof != conn.proof_as(self.key(), End::Client, self.group()) {
             return Some(Welcome::Refused(Refusal::Key));
         }
         let (program, fingerprint) = (self.shared().program(), self.fingerprint());
@@ -238,7 +238,7 @@ impl LocalMember {
             return Some(Welcome::Refused(why));
         }
         // Check tickets last, so that they are monitored only for valid clients of the group.
-        let admitted = line.admissions.admit_soon(self.group(), self.tickets());
+        let admitted = conn.admissions.admit_soon(self.group(), self.tickets());
         match admitted.await {
             Ok(()) => None,
             Err(NotAdmitted::Denied(denial)) => Some(Welcome::Refused(denial.into())),

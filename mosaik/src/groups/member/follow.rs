@@ -432,8 +432,8 @@ impl LocalMember {
         let announcing = |peer_session: &super::local_member::PeerSession| {
             peer_session.announces() == Some(charter_id)
         };
-        let peer_table = self.peer_table();
-        let members = peer_table
+        let peer_sessions = self.peer_sessions();
+        let members = peer_sessions
             .into_iter()
             .filter(announcing)
             .map(|peer_session| peer_session.member);

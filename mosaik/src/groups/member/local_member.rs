@@ -74,7 +74,7 @@ const MAX_REMEMBERED: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     shared: Arc<GroupInner>,
-    settled: ResolvedOptions,
+    resolved: ResolvedOptions,
     writer: bool,
     core: Mutex<MemberState>,
     news: Notify,
@@ -91,7 +91,7 @@ struct MemberState {
     founding: Option<Founding>,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
-    peer_table: BTreeMap<PeerId, PeerSession>,
+    peer_sessions: BTreeMap<PeerId, PeerSession>,
     /// When each disconnected member lost its peer session.
     lost: BTreeMap<MemberId, Instant>,
     deaths: BTreeMap<MemberId, Death>,
@@ -111,7 +111,7 @@ struct MemberState {
     /// The data that other members have acknowledged and must still have on disk.
     promises: DurabilityRecord,
     /// Peers whose disks were rolled back, with their connections.
-    went_back: BTreeMap<PeerId, (MemberId, PeerConnection)>,
+    rolled_back_peers: BTreeMap<PeerId, (MemberId, PeerConnection)>,
     /// Peers that have sent a founding message.
     spoken: BTreeSet<PeerId>,
     /// The claim with which this member announces its established charter.
@@ -136,7 +136,7 @@ pub(crate) struct PeerSession {
     pub(crate) claim: Option<Arc<Claimed>>,
     /// The member's last report of a lost quorum, and its arrival time.
     pub(crate) report: Option<(Instant, Report)>,
-    pub(crate) line: PeerConnection,
+    pub(crate) conn: PeerConnection,
 }
 
 impl PeerSession {
@@ -147,8 +147,8 @@ impl PeerSession {
     }
 
     /// Whether this session has the given connection and incarnation.
-    fn is(&self, line: &PeerConnection, presence: &Presence) -> bool {
-        self.line.is_on(&line.connection) && self.member.boot == presence.boot
+    fn is(&self, conn: &PeerConnection, presence: &Presence) -> bool {
+        self.conn.is_on(&conn.connection) && self.member.boot == presence.boot
     }
 }
 
@@ -189,7 +189,7 @@ impl LocalMember {
     /// Creates the member from its persisted founding record and the state of its disk, if any.
     pub(crate) fn new(
         shared: Arc<GroupInner>,
-        settled: ResolvedOptions,
+        resolved: ResolvedOptions,
         writer: bool,
         me: MemberId,
         record: Option<Record>,
@@ -200,7 +200,7 @@ impl LocalMember {
             founding: None,
             outputs: VecDeque::new(),
             notices: VecDeque::new(),
-            peer_table: BTreeMap::new(),
+            peer_sessions: BTreeMap::new(),
             lost: BTreeMap::new(),
             deaths: BTreeMap::new(),
             last_memberships: BTreeMap::new(),
@@ -211,14 +211,14 @@ impl LocalMember {
             found,
             rolled_back: false,
             promises: DurabilityRecord::default(),
-            went_back: BTreeMap::new(),
+            rolled_back_peers: BTreeMap::new(),
             spoken: BTreeSet::new(),
             claim: None,
             announcements: 0,
         };
         let local_member = Self {
             shared,
-            settled,
+            resolved,
             writer,
             core: Mutex::new(core),
             news: Notify::new(),
@@ -243,8 +243,8 @@ impl LocalMember {
         let config = Config {
             group: self.group(),
             me,
-            founders: self.settled.founders,
-            terms: self.settled.terms,
+            founders: self.resolved.founders,
+            terms: self.resolved.terms,
             settle: SETTLE,
             founding_timeout: FOUNDING_TIMEOUT,
             resend: RESEND,
@@ -260,14 +260,14 @@ impl LocalMember {
             core.outputs.extend(out);
         }
         let connected: Vec<MemberId> = core
-            .peer_table
+            .peer_sessions
             .values()
             .map(|peer_session| peer_session.member)
             .collect();
         for member in connected {
-            core.connected(member, self.writer, self.settled.durable);
+            core.connected(member, self.writer, self.resolved.durable);
         }
-        core.replay_announcement(&self.settled, kept);
+        core.replay_announcement(&self.resolved, kept);
         drop(core);
         self.news.notify_one();
     }
@@ -290,16 +290,16 @@ impl LocalMember {
     }
 
     pub(crate) fn key(&self) -> &[u8; 32] {
-        &self.settled.key
+        &self.resolved.key
     }
 
     pub(crate) fn tickets(&self) -> &RequiredTickets {
-        &self.settled.options.tickets
+        &self.resolved.options.tickets
     }
 
     /// The fingerprint of the local program's types.
     pub(crate) fn fingerprint(&self) -> Digest {
-        self.settled.terms.fingerprint
+        self.resolved.terms.fingerprint
     }
 
     pub(crate) fn clients(&self) -> &Clients {
@@ -317,8 +317,8 @@ impl LocalMember {
             group: self.group(),
             boot: core.me.boot,
             writer: self.writer,
-            preference: self.settled.preference(),
-            terms: self.settled.terms,
+            preference: self.resolved.preference(),
+            terms: self.resolved.terms,
             announced: self.shared.program().announced().clone(),
             found: core.found,
             rolled_back: core.rolled_back,
@@ -337,10 +337,12 @@ impl LocalMember {
     /// Returns the timing for a new charter: the declared timing, or one derived from the round
     /// trips to connected writers.
     pub(crate) fn timing(&self) -> Timing {
-        self.settled.timing.unwrap_or_else(|| {
-            let peer_table = self.peer_table();
-            let writers = peer_table.iter().filter(|peer_session| peer_session.writer);
-            Timing::measured(writers.filter_map(|peer_session| peer_session.line.round_trip()))
+        self.resolved.timing.unwrap_or_else(|| {
+            let peer_sessions = self.peer_sessions();
+            let writers = peer_sessions
+                .iter()
+                .filter(|peer_session| peer_session.writer);
+            Timing::measured(writers.filter_map(|peer_session| peer_session.conn.round_trip()))
         })
     }
 
@@ -412,20 +414,20 @@ impl LocalMember {
         if before.is_some() == core.claim.is_some() {
             // Peers resolve conflicts by whether a charter has commands and a quorum, so announce
             // such changes.
-            for peer_session in core.peer_table.values().filter(|_| news) {
+            for peer_session in core.peer_sessions.values().filter(|_| news) {
                 core.announce(peer_session);
             }
             return;
         }
-        let peer_table: Vec<PeerSession> = core.peer_table.values().cloned().collect();
+        let peer_sessions: Vec<PeerSession> = core.peer_sessions.values().cloned().collect();
         let withdrawn = Control::Withdrawn {
             group: self.group(),
             from: core.me.boot,
         };
-        for peer_session in peer_table {
+        for peer_session in peer_sessions {
             match core.claim {
-                Some(_) => core.connected(peer_session.member, self.writer, self.settled.durable),
-                None => peer_session.line.send(withdrawn.clone()),
+                Some(_) => core.connected(peer_session.member, self.writer, self.resolved.durable),
+                None => peer_session.conn.send(withdrawn.clone()),
             }
         }
         drop(core);
@@ -440,7 +442,7 @@ impl LocalMember {
     pub(crate) fn announce(&self, to: &MemberId) {
         let core = self.core();
         if let Some(peer_session) = core
-            .peer_table
+            .peer_sessions
             .get(&to.peer)
             .filter(|peer_session| peer_session.member == *to)
         {
@@ -453,14 +455,14 @@ impl LocalMember {
         &self.serving
     }
 
-    pub(crate) fn peer_table(&self) -> Vec<PeerSession> {
-        self.core().peer_table.values().cloned().collect()
+    pub(crate) fn peer_sessions(&self) -> Vec<PeerSession> {
+        self.core().peer_sessions.values().cloned().collect()
     }
 
     /// Returns the session with exactly this incarnation of the peer.
     pub(crate) fn peer_session(&self, member: &MemberId) -> Option<PeerSession> {
         let core = self.core();
-        let peer_session = core.peer_table.get(&member.peer);
+        let peer_session = core.peer_sessions.get(&member.peer);
         peer_session
             .filter(|peer_session| peer_session.member == *member)
             .cloned()
@@ -468,7 +470,7 @@ impl LocalMember {
 
     pub(crate) fn has_session(&self, member: &MemberId, connection: &Connection) -> bool {
         let peer_session = self.peer_session(member);
-        peer_session.is_some_and(|peer_session| peer_session.line.is_on(connection))
+        peer_session.is_some_and(|peer_session| peer_session.conn.is_on(connection))
     }
 
     /// Returns when a member disconnected, any proof that it is dead, and whether it left
@@ -526,8 +528,8 @@ impl LocalMember {
     }
 
     /// Returns the members whose disks were rolled back, with their connections.
-    pub(crate) fn went_back(&self) -> Vec<(MemberId, PeerConnection)> {
-        self.core().went_back.values().cloned().collect()
+    pub(crate) fn rolled_back_peers(&self) -> Vec<(MemberId, PeerConnection)> {
+        self.core().rolled_back_peers.values().cloned().collect()
     }
 
     /// A counter that grows whenever a peer announces its methods.
@@ -545,7 +547,7 @@ impl LocalMember {
     /// Whether a connected member announces this charter.
     pub(crate) fn is_announced(&self, charter_id: CharterId) -> bool {
         let core = self.core();
-        core.peer_table
+        core.peer_sessions
             .values()
             .any(|peer_session| peer_session.announces() == Some(charter_id))
     }
@@ -668,9 +670,9 @@ impl LocalMember {
 impl MemberState {
     /// Returns the sender of a message, if incarnation `from` has a session on this connection and
     /// `to` is the local incarnation.
-    fn sender(&self, line: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
-        let peer_session = self.peer_table.get(&line.connection.peer())?;
-        let same = peer_session.line.is_on(&line.connection);
+    fn sender(&self, conn: &PeerConnection, from: u64, to: u64) -> Option<MemberId> {
+        let peer_session = self.peer_sessions.get(&conn.connection.peer())?;
+        let same = peer_session.conn.is_on(&conn.connection);
         (same && peer_session.member.boot == from && self.me.boot == to)
             .then_some(peer_session.member)
     }
@@ -686,7 +688,7 @@ impl MemberState {
     /// Adds a connected member to the founding protocol if both members are writers with the same
     /// durability. Any other member only receives the announcement of the established charter.
     fn connected(&mut self, member: MemberId, writer: bool, durable: bool) {
-        let Some(peer_session) = self.peer_table.get(&member.peer) else {
+        let Some(peer_session) = self.peer_sessions.get(&member.peer) else {
             return;
         };
         if peer_session.writer && writer && peer_session.durable == durable {
@@ -698,7 +700,7 @@ impl MemberState {
 
     fn announce(&self, peer_session: &PeerSession) {
         if let Some(claim) = &self.claim {
-            peer_session.line.send(Control::Founding {
+            peer_session.conn.send(Control::Founding {
                 group: claim.charter.group,
                 from: self.me.boot,
                 to: peer_session.member.boot,
@@ -736,11 +738,11 @@ impl MemberState {
     }
 
     /// Excludes a member whose disk was rolled back.
-    fn exclude_rolled_back(&mut self, member: MemberId, line: PeerConnection) {
-        if self.peer_table.remove(&member.peer).is_some() {
+    fn exclude_rolled_back(&mut self, member: MemberId, conn: PeerConnection) {
+        if self.peer_sessions.remove(&member.peer).is_some() {
             self.lose(member);
         }
-        self.went_back.insert(member.peer, (member, line));
+        self.rolled_back_peers.insert(member.peer, (member, conn));
         self.notices.push_back(Notice::PeersChanged);
     }
 

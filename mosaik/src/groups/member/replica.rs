@@ -252,7 +252,7 @@ impl RequestHandler for Replica {
 impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica")
-            .field("epoch", &self.charter_id)
+            .field("charter_id", &self.charter_id)
             .field("me", &self.me)
             .field("raft", &self.raft.is_some())
             .finish_non_exhaustive()

@@ -113,7 +113,7 @@ impl Heartbeat {
     }
 
     /// Quiesces the member. A leader must be confirmed again afterwards.
-    pub(super) fn rest(&self) {
+    pub(super) fn quiesce(&self) {
         self.lease_intact.store(false, Ordering::Release);
         self.set_awake(false);
     }

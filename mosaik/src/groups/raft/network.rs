@@ -76,7 +76,7 @@ pub(crate) trait MemberConnections: fmt::Debug + Send + Sync + 'static {
     fn rtt(&self, to: MemberId) -> Option<Duration>;
 
     /// When a message last arrived from the member's node, if there is a connection.
-    fn heard(&self, from: MemberId) -> Option<Instant>;
+    fn last_contact(&self, from: MemberId) -> Option<Instant>;
 }
 
 /// Why a stream to a member could not be opened.

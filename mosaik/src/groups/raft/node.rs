@@ -25,7 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{
     compact,
     dyn_raft::{self, DynRaft, Members, SnapshotSource},
-    heartbeat::{self, Heartbeat},
+    heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
     last_contact::SentAt,
     latest_stream::LatestWins,
     log::RaftLog,
@@ -183,16 +183,11 @@ impl Node {
         let (published, status) = watch::channel(Status::default());
         let tasks = tasks.child();
         tasks.spawn(status::publish(server.clone(), published));
-        let run_heartbeats =
-            heartbeat::run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
-        tasks.spawn(run_heartbeats);
-        let run_election_backoff = heartbeat::run_election_backoff(
-            server.clone(),
-            timing,
-            status.clone(),
-            heartbeat.clone(),
-        );
-        tasks.spawn(run_election_backoff);
+        let sending = run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
+        tasks.spawn(sending);
+        let backoff =
+            run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
+        tasks.spawn(backoff);
         let compaction = Compaction::new(limits);
         tasks.spawn(compact::compact(server.clone(), compaction, status.clone()));
         let inner = Inner {
@@ -432,9 +427,9 @@ impl Node {
     ///
     /// A leader wakes automatically on a request. Any member wakes when it receives a pre-vote
     /// request.
-    pub(crate) fn rest(&self) {
+    pub(crate) fn quiesce(&self) {
         self.core().tick(false);
-        self.inner.heartbeat.rest();
+        self.inner.heartbeat.quiesce();
     }
 
     /// Wakes the member, so that a leader resumes heartbeats. Timers stay paused until

@@ -128,8 +128,8 @@ impl Server {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader?;
-        let heard = self.connections.heard(leader);
-        let shows = heard.is_some_and(|at| rt::now().duration_since(at) < self.lease);
+        let last_contact = self.connections.last_contact(leader);
+        let shows = last_contact.is_some_and(|at| rt::now().duration_since(at) < self.lease);
         (leader == self.me || shows).then(|| CallAnswer::Vote {
             vote: types::vote(&metrics.vote),
             granted: false,

@@ -42,7 +42,7 @@ pub(crate) struct Status {
     /// On a leader: the match index of each member.
     pub(crate) replication: BTreeMap<MemberId, Option<u64>>,
     /// On a leader: the send time of the last request that each member acknowledged.
-    pub(crate) heard: BTreeMap<MemberId, Instant>,
+    pub(crate) last_contact: BTreeMap<MemberId, Instant>,
     /// On a leader with other voters: the send time of the last request that a majority
     /// acknowledged.
     pub(crate) confirmed: Option<Instant>,
@@ -150,7 +150,7 @@ fn build_status(
     let id = |id: &types::RaftLogId| types::log_id(id);
     let effective = &role_metrics.membership_config;
     let committed = role_metrics.committed_membership_config.log_id();
-    let heard = positions.heartbeat.iter().flatten();
+    let last_contact = positions.heartbeat.iter().flatten();
     let replication = positions.replication.iter().flatten();
     Status {
         term: role_metrics.vote.leader_id.term,
@@ -179,7 +179,7 @@ fn build_status(
         replication: replication
             .map(|(member, matched)| (*member, matched.map(|matched| matched.index)))
             .collect(),
-        heard: heard
+        last_contact: last_contact
             .filter_map(|(member, at)| Some((*member, clock.moment(**at.as_ref()?))))
             .collect(),
         // For a single voter, openraft does not update this time after the election.

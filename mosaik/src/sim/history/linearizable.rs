@@ -57,7 +57,7 @@ pub const DEFAULT_LIMIT: u64 = 1_000_000;
 ///
 /// let history = History::new();
 /// let write = history.invoke(1, Op::Write(5));
-/// history.invoke(2, Op::Read).ok(5); // The write is under way: both 0 and 5 would be right.
+/// history.invoke(2, Op::Read).ok(5); // The write is in flight: both 0 and 5 would be right.
 /// write.ok(5);
 /// assert!(check_linearizable(&Register, &history.operations()).is_ok());
 ///

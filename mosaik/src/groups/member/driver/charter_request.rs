@@ -32,7 +32,7 @@ enum RequestAction {
 impl Driver {
     pub(crate) async fn handle_charter_requests(&mut self) -> Result<(), DriverExit> {
         while !self.conflicts.is_committing()
-            && let Some(ordered) = self.parts.shared.charter_orders().next()
+            && let Some(ordered) = self.parts.shared.charter_requests().next()
         {
             let outcome = self.judge(&ordered);
             let QueuedRequest {

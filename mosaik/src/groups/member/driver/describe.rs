@@ -41,12 +41,9 @@ impl Driver {
         let mut refusals = self.local_member.refusals();
         let refused = self.membership_changes.refused.clone();
         refusals.extend(refused.map(|why| (me.peer, why)));
-        let roster = self
-            .membership_changes
-            .reasons
-            .iter()
-            .map(ToString::to_string);
-        let roster = roster.chain(self.version_trouble()).collect();
+        let reasons = self.membership_changes.reasons.iter();
+        let reasons = reasons.map(ToString::to_string);
+        let membership_notes = reasons.chain(self.version_trouble()).collect();
         let status = GroupStatus {
             me: Some(me),
             phase: self.phase(membership.as_ref()),
@@ -61,11 +58,11 @@ impl Driver {
             },
             joining: self.running.is_some() && !is_caught_up && !superseded,
             membership,
-            roster,
+            membership_notes,
             refusals,
             conflicts: self.conflicts.others(),
-            development: self.parts.settled.founders == 1,
-            durable: self.parts.settled.durable,
+            development: self.parts.resolved.founders == 1,
+            durable: self.parts.resolved.durable,
             recovery: self
                 .recovery
                 .waits()

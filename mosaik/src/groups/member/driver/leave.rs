@@ -66,7 +66,7 @@ impl Driver {
     /// Notifies the peers that this member is gone. Raft must already be stopped.
     pub(crate) async fn announce_departure(&mut self, known: Option<(LastMembership, LogId)>) {
         let last_membership = match known {
-            Some((known, last)) if !self.parts.settled.durable => {
+            Some((known, last)) if !self.parts.resolved.durable => {
                 self.last_membership(known, last).await
             }
             _ => None,

@@ -52,7 +52,7 @@ impl MembershipChanges {
     }
 
     /// Waits until the change in flight completes. Stays pending if there is none.
-    pub(crate) async fn settled(&mut self) {
+    pub(crate) async fn resolved(&mut self) {
         let Some(change) = &mut self.change else {
             return pending().await;
         };
@@ -98,7 +98,7 @@ impl MembershipChanges {
             self.members = members.clone();
             self.update_detector(membership::Input::Members(members));
         }
-        for (member, at) in &status.heard {
+        for (member, at) in &status.last_contact {
             let at = self.millis(*at);
             self.update_detector(membership::Input::Acked {
                 member: *member,
@@ -148,7 +148,7 @@ impl Driver {
         let Some(membership) = status.membership.clone() else {
             return;
         };
-        if let (Some(commit), true) = (status.committed, self.parts.settled.durable) {
+        if let (Some(commit), true) = (status.committed, self.parts.resolved.durable) {
             let leads = (running.charter_id(), status.term);
             self.local_member
                 .acknowledged(leads, commit, &status.replication);
@@ -205,26 +205,23 @@ impl Driver {
             .as_ref()
             .map(|running| running.charter().charter_id);
         // A peer that announces another charter is not a candidate for this charter.
-        let apart = |peer_session: &PeerSession| {
-            peer_session.announces().is_some() && peer_session.announces() != charter_id
+        let apart = |session: &PeerSession| {
+            session.announces().is_some() && session.announces() != charter_id
         };
-        let peer_table = self.local_member.peer_table().into_iter();
-        let peer_table = peer_table
-            .filter(|peer_session| members.contains(&peer_session.member) || !apart(peer_session));
-        let connected: BTreeMap<MemberId, _> = peer_table
-            .map(|peer_session| (peer_session.member, peer_session))
-            .collect();
+        let sessions = self.local_member.peer_sessions().into_iter();
+        let sessions =
+            sessions.filter(|session| members.contains(&session.member) || !apart(session));
+        let connected: BTreeMap<MemberId, _> =
+            sessions.map(|session| (session.member, session)).collect();
         for member in members.iter().chain(connected.keys()) {
-            let peer_session = connected.get(member);
+            let session = connected.get(member);
             let (lost, death, left) = self.local_member.departure(member);
             let silent_for = match silence {
                 Some(silence) if members.contains(member) => silence.silent_for(member),
                 _ => lost.map_or(Duration::ZERO, |at| rt::now().duration_since(at)),
             };
-            let writer = peer_session.is_none_or(|peer_session| peer_session.writer);
-            let durable = peer_session.map_or(self.parts.settled.durable, |peer_session| {
-                peer_session.durable
-            });
+            let writer = session.is_none_or(|session| session.writer);
+            let durable = session.map_or(self.parts.resolved.durable, |session| session.durable);
             let known = Facts {
                 role: if writer { Role::Writer } else { Role::Observer },
                 durable,
@@ -233,8 +230,7 @@ impl Driver {
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
                 leaving: left,
-                preference: peer_session
-                    .map_or(Preference::Neutral, |peer_session| peer_session.preference),
+                preference: session.map_or(Preference::Neutral, |session| session.preference),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
             };
             facts.insert(*member, known);
@@ -244,13 +240,13 @@ impl Driver {
             me,
             Facts {
                 role: Role::Writer,
-                durable: self.parts.settled.durable,
+                durable: self.parts.resolved.durable,
                 matched: status.last.map(|last| last.index),
                 silent_for: Duration::ZERO,
                 superseded: false,
                 departed: stop != super::run::Stop::No,
                 leaving: stop == super::run::Stop::Leave,
-                preference: self.parts.settled.preference(),
+                preference: self.parts.resolved.preference(),
                 program: Program::Current,
             },
         );
@@ -263,7 +259,7 @@ impl Driver {
             facts,
             last_eviction: self.membership_changes.last_eviction,
             last_hand_over: self.membership_changes.last_hand_over,
-            options: self.parts.settled.roster.clone(),
+            options: self.parts.resolved.voter_options.clone(),
         }
     }
 
@@ -290,15 +286,13 @@ impl Driver {
         // A rolled-back disk still holds some data, so discard it only if the other members form a
         // quorum.
         if quorum(&view.membership, &self.live()).reached() {
-            for (member, line) in self.local_member.went_back() {
-                line.send(removed(member));
+            for (member, conn) in self.local_member.rolled_back_peers() {
+                conn.send(removed(member));
             }
         }
-        for peer_session in self.local_member.peer_table() {
-            if peer_session.announces() == Some(charter_id)
-                && !members.contains(&peer_session.member)
-            {
-                peer_session.line.send(removed(peer_session.member));
+        for session in self.local_member.peer_sessions() {
+            if session.announces() == Some(charter_id) && !members.contains(&session.member) {
+                session.conn.send(removed(session.member));
             }
         }
     }

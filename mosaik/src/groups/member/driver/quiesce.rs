@@ -91,7 +91,7 @@ impl QuiesceState {
 
 impl Driver {
     /// Checks whether the group may quiesce or must wake.
-    pub(crate) fn rest(&mut self) {
+    pub(crate) fn poll_quiesce(&mut self) {
         let stops = *self.parts.stop.borrow() != Stop::No;
         let node = self.running.as_ref().and_then(|r| r.replica().node());
         if self.is_quiesced() && (stops || node.is_some_and(Node::is_awake)) {
@@ -104,7 +104,7 @@ impl Driver {
     /// Whether the group is quiesced, as far as this member knows.
     pub(crate) fn is_quiesced(&self) -> bool {
         let running = self.running.as_ref();
-        running.is_some_and(|running| running.rest().is_quiesced())
+        running.is_some_and(|running| running.quiescence().is_quiesced())
     }
 
     pub(crate) fn wake(&mut self) {
@@ -139,10 +139,10 @@ impl Driver {
         let Some(running) = &mut self.running else {
             return;
         };
-        let rest = running.quiesce_mut();
-        let now = rest.now();
-        let outputs = rest.quiesce.handle(now, &facts, event);
-        rest.count(&self.parts.peer_table);
+        let quiescence = running.quiesce_mut();
+        let now = quiescence.now();
+        let outputs = quiescence.quiesce.handle(now, &facts, event);
+        quiescence.count(&self.parts.peer_table);
         for output in outputs {
             match output {
                 Output::Send(member, message) => {
@@ -150,7 +150,7 @@ impl Driver {
                 }
                 Output::Pause => {
                     debug!("quiescing");
-                    node.rest();
+                    node.quiesce();
                 }
                 Output::Wake => {
                     debug!(?event, "waking");
@@ -201,7 +201,7 @@ impl Driver {
 
     fn send_quiesce_message(&self, replica: &Arc<Replica>, to: MemberId, message: Message) {
         if let Some(peer_session) = self.local_member.peer_session(&to) {
-            peer_session.line.send(Control::Quiesce {
+            peer_session.conn.send(Control::Quiesce {
                 group: self.local_member.group(),
                 charter_id: replica.charter_id(),
                 from: replica.me().boot,
@@ -217,9 +217,9 @@ impl Driver {
             return;
         };
         let timing = self.measured.timing(running.charter());
-        let rest = running.quiesce_mut();
-        let watch = rest.quiesce.watch();
-        if watch == rest.watch {
+        let quiescence = running.quiesce_mut();
+        let watch = quiescence.quiesce.watch();
+        if watch == quiescence.watch {
             return;
         }
         let (min, max) = (timing.election_min, timing.election_max);
@@ -234,7 +234,7 @@ impl Driver {
                 .then(|| max + min + rt::jitter(max - min)),
             since: rt::now(),
         });
-        rest.watch = watch;
+        quiescence.watch = watch;
         self.parts
             .peer_table
             .watch(self.local_member.group(), watched);

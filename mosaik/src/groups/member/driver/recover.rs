@@ -304,8 +304,8 @@ impl Driver {
             .map(|running| running.charter().charter_id);
         let bound = self.recovery.bound.as_ref();
         let charter_id = running.or(bound.map(|bound| bound.lost.charter.charter_id));
-        let peer_table = self.local_member.peer_table();
-        let live = peer_table
+        let sessions = self.local_member.peer_sessions();
+        let live = sessions
             .iter()
             .filter(|peer_session| {
                 peer_session.announces().is_none() || peer_session.announces() == charter_id
@@ -334,7 +334,7 @@ impl Driver {
         }
         // A member whose log is less durable than the charter requires must not become the only
         // copy.
-        let durable = self.parts.settled.durable;
+        let durable = self.parts.resolved.durable;
         let member = membership.members().contains(&self.local_member.me());
         if !member || self.leaving.is_some() || charter.terms.durable != durable {
             return Err(RecoverError::NotMember);
@@ -358,8 +358,8 @@ impl Driver {
     /// Returns the valid reports of the charter's other connected members.
     fn reports(&self, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
         let (now, members) = (rt::now(), lost.membership.members());
-        let peer_table = self.local_member.peer_table();
-        let reports = peer_table.iter().filter_map(|peer_session| {
+        let sessions = self.local_member.peer_sessions();
+        let reports = sessions.iter().filter_map(|peer_session| {
             let (at, report) = peer_session.report?;
             let counts = report.charter_id == lost.charter.charter_id
                 && members.contains(&peer_session.member)
@@ -402,11 +402,11 @@ impl Driver {
             evidence: dead,
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),
-            recover_after: self.parts.settled.options.recover_after,
+            recover_after: self.parts.resolved.options.recover_after,
             operator: self.is_asked() || reports.values().any(|report| report.operator),
             options: Options {
                 durable,
-                ..self.parts.settled.roster.clone()
+                ..self.parts.resolved.voter_options.clone()
             },
         }
     }
@@ -489,9 +489,9 @@ impl Driver {
         }
         self.recovery.reported = Some((now, report));
         let members = lost.membership.members();
-        for peer_session in self.local_member.peer_table() {
+        for peer_session in self.local_member.peer_sessions() {
             if members.contains(&peer_session.member) {
-                peer_session.line.send(Control::Survivor {
+                peer_session.conn.send(Control::Survivor {
                     group,
                     from: me.boot,
                     to: peer_session.member.boot,
@@ -559,7 +559,7 @@ impl Driver {
             return Successor::Joins(Box::new(descendant));
         }
         if !loss.operator && !self.is_unattended() {
-            let durable = self.parts.settled.durable;
+            let durable = self.parts.resolved.durable;
             let other = self.conflicts.prevails(of.charter_id, durable);
             let other = other.map(|other| other.charter.charter_id);
             if let Some(other) = other.or(self.recovery.yielded_to(of.charter_id)) {

@@ -56,7 +56,7 @@ pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
 /// The dependencies of a driver.
 pub(crate) struct DriverParts {
     pub(crate) shared: Arc<GroupInner>,
-    pub(crate) settled: ResolvedOptions,
+    pub(crate) resolved: ResolvedOptions,
     pub(crate) writer: bool,
     pub(crate) machine: MakeMachine,
     pub(crate) peer_table: PeerTable,
@@ -89,9 +89,9 @@ impl DriverParts {
     fn leave_disk(&mut self) {
         self.storage = self.volatile.clone();
         self.dir = None;
-        self.settled.durable = false;
-        self.settled.terms.durable = false;
-        self.settled.roster.durable = false;
+        self.resolved.durable = false;
+        self.resolved.terms.durable = false;
+        self.resolved.voter_options.durable = false;
     }
 }
 
@@ -209,9 +209,9 @@ impl Driver {
             peer: parts.shared.peer(),
             boot: state.boot,
         };
-        let (shared, settled) = (parts.shared.clone(), parts.settled.clone());
-        let found = settled.durable.then(|| found(&state));
-        let local_member = LocalMember::new(shared, settled, parts.writer, me, record, found);
+        let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
+        let found = resolved.durable.then(|| found(&state));
+        let local_member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
         parts.peer_table.add(&local_member);
         Ok(Self {
             awaited: parts.shared.awaited(),
@@ -283,7 +283,7 @@ impl Driver {
         self.judge_clock();
         self.arbitrate();
         self.plan();
-        self.rest();
+        self.poll_quiesce();
         self.describe();
         if *self.parts.stop.borrow() != Stop::No && self.leave() {
             return Err(DriverExit::Asked);
@@ -295,7 +295,7 @@ impl Driver {
     async fn wait(&mut self) -> Result<(), DriverExit> {
         let timer = self.timers.first_key_value().map(|(at, _)| at.0);
         let hurry = self.leaving.is_some() || !self.awaited.is_empty();
-        let rest = self.running.as_ref().map(Running::rest);
+        let rest = self.running.as_ref().map(Running::quiescence);
         let tick = match rest {
             _ if hurry => FAST_TICK,
             Some(rest) if rest.is_quiesced() && !self.recovery.is_lost() => QUIET_TICK,
@@ -324,11 +324,11 @@ impl Driver {
                 }
             }
             // Poll these before the replica events, which would starve them in a busy group.
-            () = membership_changes.settled() => rt::sleep(PACE).await,
-            () = conflicts.settled() => rt::sleep(PACE).await,
+            () = membership_changes.resolved() => rt::sleep(PACE).await,
+            () = conflicts.resolved() => rt::sleep(PACE).await,
             () = catch_up.changed() => {}
             () = local_member.news() => {}
-            () = parts.shared.charter_orders().news() => {}
+            () = parts.shared.charter_requests().news() => {}
             // The sender lives as long as the group's handles.
             Ok(()) = asked.changed() => {}
             () = Running::news(running.as_mut()) => rt::sleep(PACE).await,
@@ -344,7 +344,7 @@ impl Driver {
             && entry.key().0 <= now
         {
             let timer = entry.remove();
-            let charter_id = new_charter_id(self.parts.settled.durable);
+            let charter_id = new_charter_id(self.parts.resolved.durable);
             let timing = self.local_member.timing();
             self.local_member.send(Input::TimerFired {
                 timer,
@@ -368,7 +368,7 @@ impl Driver {
             }
             Output::Send { to, message } => {
                 if let Some(peer_session) = self.local_member.peer_session(&to) {
-                    peer_session.line.send(Control::Founding {
+                    peer_session.conn.send(Control::Founding {
                         group: self.local_member.group(),
                         from: self.local_member.me().boot,
                         to: to.boot,
@@ -442,14 +442,16 @@ impl Driver {
                 info!("removed from the membership, rejoining");
                 self.replace_boot(self.held()).await?;
             }
-            Notice::RolledBack { from, rollback, .. } => self.went_back(from, rollback).await,
+            Notice::RolledBack { from, rollback, .. } => {
+                self.on_disk_rollback(from, rollback).await
+            }
         }
         Ok(())
     }
 
     /// Stops the replica after a peer detected that this member's disk was rolled back. Notifies
     /// all peers, because the leader may not know.
-    async fn went_back(&mut self, from: PeerId, rollback: Rollback) {
+    async fn on_disk_rollback(&mut self, from: PeerId, rollback: Rollback) {
         let why = format!("{} says that {rollback}", from.short());
         if self.rolled_back.is_none() {
             warn!(why, "disk rolled back, waiting to be readmitted");
@@ -471,7 +473,7 @@ impl Driver {
         if fresh_boot || self.rolled_back.is_some() {
             return self.replace_boot(self.kept).await;
         }
-        if let Err(why) = self.parts.settled.joins(&charter.terms) {
+        if let Err(why) = self.parts.resolved.joins(&charter.terms) {
             warn!(charter_id = %charter.charter_id, %why, "cannot join the charter");
             self.membership_changes.refused = Some(why);
             return Ok(());
@@ -522,7 +524,7 @@ impl Driver {
         self.local_member.erased();
         self.local_member.forgive();
         let mut ops = vec![Op::Erase { boot }];
-        if self.parts.settled.durable {
+        if self.parts.resolved.durable {
             ops.push(founding_note(&self.local_member.record())?);
         }
         self.write(ops).await

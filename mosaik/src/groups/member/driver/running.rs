@@ -60,7 +60,7 @@ pub(in crate::groups) struct Running {
     served: QuorumContact,
     /// When a connected member last announced the charter.
     announced: Instant,
-    rest: QuiesceState,
+    quiescence: QuiesceState,
     /// The last result of comparing the local clock with the voters' clocks.
     clock_verdict: Verdict,
 }
@@ -83,12 +83,12 @@ impl Running {
         self.news.raft().map(|raft| raft.borrow().clone())
     }
 
-    pub(super) fn rest(&self) -> &QuiesceState {
-        &self.rest
+    pub(super) fn quiescence(&self) -> &QuiesceState {
+        &self.quiescence
     }
 
     pub(super) fn quiesce_mut(&mut self) -> &mut QuiesceState {
-        &mut self.rest
+        &mut self.quiescence
     }
 
     /// This member's clock, if Raft runs.
@@ -365,7 +365,7 @@ impl Driver {
             ended: None,
             served: QuorumContact::No(rt::now()),
             announced: rt::now(),
-            rest: QuiesceState::new(self.parts.settled.options.quiesce_after, timing),
+            quiescence: QuiesceState::new(self.parts.resolved.options.quiesce_after, timing),
             clock_verdict: Verdict::default(),
         });
         let joined = (replica.charter_id(), replica.me());
@@ -521,10 +521,10 @@ impl MemberConnections for PeerStreams {
     }
 
     fn rtt(&self, to: MemberId) -> Option<Duration> {
-        self.local_member.peer_session(&to)?.line.connection.rtt()
+        self.local_member.peer_session(&to)?.conn.connection.rtt()
     }
 
-    fn heard(&self, from: MemberId) -> Option<Instant> {
-        Some(self.local_member.peer_session(&from)?.line.heard())
+    fn last_contact(&self, from: MemberId) -> Option<Instant> {
+        Some(self.local_member.peer_session(&from)?.conn.last_contact())
     }
 }

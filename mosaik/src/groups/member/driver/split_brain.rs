@@ -57,7 +57,7 @@ pub(crate) type Operator = oneshot::Sender<Result<(), CharterError>>;
 
 impl SplitBrain {
     /// Waits until the proposal in flight completes. Stays pending if there is none.
-    pub(crate) async fn settled(&mut self) {
+    pub(crate) async fn resolved(&mut self) {
         let Some(committing) = &mut self.committing else {
             return pending().await;
         };
@@ -276,12 +276,12 @@ impl Driver {
 
     /// Whether this node's options are compatible with the other charter's terms.
     fn may_join(&self, other: &Rival) -> bool {
-        self.parts.settled.joins(&other.charter.terms).is_ok()
+        self.parts.resolved.joins(&other.charter.terms).is_ok()
     }
 
     /// Whether the group is in development mode, where it must work without an operator.
     pub(crate) fn is_unattended(&self) -> bool {
-        self.parts.settled.founders == 1 && !self.parts.settled.durable
+        self.parts.resolved.founders == 1 && !self.parts.resolved.durable
     }
 
     pub(crate) fn leads(&self) -> bool {

@@ -71,7 +71,7 @@ impl Driver {
 
     fn faster_timing(&mut self) -> Option<Timing> {
         let running = self.running.as_ref()?;
-        let is_declared = self.parts.settled.timing.is_some();
+        let is_declared = self.parts.resolved.timing.is_some();
         let stops = *self.parts.stop.borrow() != Stop::No;
         if is_declared || stops || running.charter().timing <= Timing::default() {
             return None;
@@ -89,7 +89,7 @@ impl Driver {
         }
         let others = membership.configs().flatten().filter(|other| **other != me);
         let round_trips =
-            others.map(|other| self.local_member.peer_session(other)?.line.round_trip());
+            others.map(|other| self.local_member.peer_session(other)?.conn.round_trip());
         let round_trips: Option<Vec<Duration>> = round_trips.collect();
         let measured = round_trips.map(Timing::measured);
         if leads {

@@ -44,7 +44,7 @@ pub(super) async fn check(
             None => fingerprint_differs(parts, log, record),
         };
         if let Some(why) = difference
-            && !parts.settled.options.ignore_stored_types
+            && !parts.resolved.options.ignore_stored_types
             && holds_values(log).await?
         {
             // The snapshots are beside the logs.

@@ -37,7 +37,7 @@ pub(super) type Programs = BTreeMap<MemberId, Program>;
 /// The commands that the members support.
 #[derive(Default)]
 pub(in crate::groups) struct Versions {
-    heard: MemberVersions,
+    by_member: MemberVersions,
     /// The local member's announcement count at the last update.
     announcements: u64,
     /// The inputs of the last update of the supported commands.
@@ -74,7 +74,7 @@ impl Versions {
             None => StoredVersions::default(),
         };
         Self {
-            heard: kept.into(),
+            by_member: kept.into(),
             ..Self::default()
         }
     }
@@ -87,8 +87,8 @@ impl Versions {
         let said = peer_table.iter();
         let said = said.map(|peer_session| (peer_session.member, &*peer_session.announced));
         match members {
-            Some(members) => self.heard.record_members(said, members),
-            None => self.heard.record_any(said),
+            Some(members) => self.by_member.record_members(said, members),
+            None => self.by_member.record_any(said),
         }
     }
 
@@ -122,7 +122,7 @@ impl Driver {
         if !std::mem::take(&mut self.versions.news) {
             return Ok(());
         }
-        let kept = wire::encode(&self.versions.heard.kept());
+        let kept = wire::encode(&self.versions.by_member.kept());
         let kept = kept.map_err(|error| DriverExit::Halted(error.to_string()))?;
         let held = self.log.state().metadata;
         if held.get(&log_metadata::VERSIONS_KEY).map(|held| &held[..]) == Some(&kept[..]) {
@@ -151,7 +151,7 @@ impl Driver {
             versions.announcements = announcements;
             versions.seen = None;
             // Record these even before a membership exists, because a founder may be gone by then.
-            versions.record_announcements(&self.local_member.peer_table(), members().as_ref());
+            versions.record_announcements(&self.local_member.peer_sessions(), members().as_ref());
         }
         let Some((running, status)) = &running else {
             return;
@@ -165,7 +165,7 @@ impl Driver {
             return;
         }
         // Announcements from peers that have only now become members were discarded earlier.
-        versions.record_announcements(&self.local_member.peer_table(), members().as_ref());
+        versions.record_announcements(&self.local_member.peer_sessions(), members().as_ref());
         let me = self.local_member.me();
         let mut voters: BTreeSet<MemberId> = match &status.membership {
             Some(membership) => {
@@ -176,12 +176,15 @@ impl Driver {
             // members.
             None => {
                 let founders = running.charter().founders.iter();
-                founders.chain(versions.heard.members()).copied().collect()
+                founders
+                    .chain(versions.by_member.members())
+                    .copied()
+                    .collect()
             }
         };
         voters.remove(&me);
         let own = program.announced().commands.numbers();
-        let gaps = Gaps::find(own, &voters, &versions.heard, |number| {
+        let gaps = Gaps::find(own, &voters, &versions.by_member, |number| {
             seen.used.has(number)
         });
         if gaps != versions.gaps {
@@ -204,14 +207,14 @@ impl Driver {
         let used = running.machine().used;
         let program = self.parts.shared.program();
         let Versions {
-            heard,
+            by_member,
             outdated: known,
             ..
         } = &mut self.versions;
         for member in membership.members() {
-            programs.insert(member, judge(&used, heard.commands(&member)));
+            programs.insert(member, judge(&used, by_member.commands(&member)));
         }
-        for peer_session in self.local_member.peer_table() {
+        for peer_session in self.local_member.peer_sessions() {
             let (member, commands) = (
                 peer_session.member,
                 peer_session.announced.commands.numbers(),
@@ -241,8 +244,8 @@ impl Driver {
     /// lacks a command used by then.
     pub(super) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
         let own = self.parts.shared.program().announced().commands.numbers();
-        let heard = |member| self.versions.heard.commands(member).cloned();
-        let promoted = self.membership_changes.promoted().iter().map(heard);
+        let by_member = |member| self.versions.by_member.commands(member).cloned();
+        let promoted = self.membership_changes.promoted().iter().map(by_member);
         let promoted: Vec<_> = promoted
             .filter(|knows| !covers(knows.as_ref(), own))
             .collect();

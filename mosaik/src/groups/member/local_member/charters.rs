@@ -58,7 +58,7 @@ impl LocalMember {
     pub(crate) fn served(&self, charter: CharterId) -> Duration {
         let core = self.core();
         let claims = core
-            .peer_table
+            .peer_sessions
             .values()
             .filter_map(|peer_session| peer_session.claim.as_deref());
         let of_charter = claims.filter(|said| said.claim.charter.charter_id == charter);
@@ -68,7 +68,7 @@ impl LocalMember {
     /// After the founding protocol has left its charter, passes it the announcement of the charter
     /// to join next.
     pub(crate) fn replay_announcement(&self, next: CharterId) {
-        self.core().replay_announcement(&self.settled, Some(next));
+        self.core().replay_announcement(&self.resolved, Some(next));
         self.news.notify_one();
     }
 
@@ -76,9 +76,9 @@ impl LocalMember {
     /// if any.
     pub(crate) fn skip_incompatible_charter(&self) {
         let mut core = self.core();
-        let candidates = core.candidates(&self.settled);
+        let candidates = core.candidates(&self.resolved);
         let best = joins_first(&candidates, None);
-        let best = best.filter(|best| self.settled.joins(&best.charter.terms).is_ok());
+        let best = best.filter(|best| self.resolved.joins(&best.charter.terms).is_ok());
         if let Some((from, claim)) = best.and_then(Rival::claim) {
             core.send(Input::Prefers { from, claim });
             drop(core);
@@ -88,14 +88,14 @@ impl LocalMember {
 
     /// Chooses the announced charter that a fresh node joins, preferring `kept`.
     pub(crate) fn joins_first(&self, kept: Option<CharterId>) -> Option<Charter> {
-        let candidates = self.core().candidates(&self.settled);
+        let candidates = self.core().candidates(&self.resolved);
         joins_first(&candidates, kept).map(|first| first.charter.clone())
     }
 }
 
 impl MemberState {
     fn announced(&self, wanted: impl Fn(CharterId) -> bool) -> Vec<Rival> {
-        let claims = self.peer_table.values().filter_map(|peer_session| {
+        let claims = self.peer_sessions.values().filter_map(|peer_session| {
             let said = peer_session.claim.as_deref()?;
             Some((peer_session.member, &said.claim, said.served()))
         });
@@ -104,10 +104,10 @@ impl MemberState {
 
     /// Returns the announced charters that this node may join. If there are none, returns all
     /// announced charters, so that the node waits instead of founding another.
-    fn candidates(&self, settled: &ResolvedOptions) -> Vec<Rival> {
+    fn candidates(&self, resolved: &ResolvedOptions) -> Vec<Rival> {
         let announced = self.announced(|_| true).into_iter();
         let (fit, others): (Vec<Rival>, Vec<Rival>) =
-            announced.partition(|rival| settled.joins(&rival.charter.terms).is_ok());
+            announced.partition(|rival| resolved.joins(&rival.charter.terms).is_ok());
         if fit.is_empty() { others } else { fit }
     }
 
@@ -115,10 +115,10 @@ impl MemberState {
     /// `kept`.
     pub(super) fn replay_announcement(
         &mut self,
-        settled: &ResolvedOptions,
+        resolved: &ResolvedOptions,
         kept: Option<CharterId>,
     ) {
-        let candidates = self.candidates(settled);
+        let candidates = self.candidates(resolved);
         if let Some((from, claim)) = joins_first(&candidates, kept).and_then(Rival::claim) {
             let message = Message::Established(claim);
             self.send(Input::Received { from, message });

@@ -23,10 +23,10 @@ use crate::{
 };
 
 impl LocalMember {
-    pub(crate) fn received(&self, line: &PeerConnection, message: Control) {
-        let peer = line.connection.peer();
+    pub(crate) fn received(&self, conn: &PeerConnection, message: Control) {
+        let peer = conn.connection.peer();
         match message {
-            Control::Present(presence) => self.present(line, &presence),
+            Control::Present(presence) => self.present(conn, &presence),
             Control::Absent {
                 boot,
                 leave_reason,
@@ -34,24 +34,24 @@ impl LocalMember {
                 ..
             } => self.absent(peer, boot, leave_reason, last_membership),
             Control::Refused { why, .. } => self.refused(peer, why),
-            Control::Admitted { to, .. } => self.admitted(line, to),
+            Control::Admitted { to, .. } => self.admitted(conn, to),
             Control::Founding {
                 from, to, message, ..
-            } => self.founding_message(line, from, to, message),
+            } => self.founding_message(conn, from, to, message),
             Control::Withdrawn { from, .. } => self.withdrawn(peer, from),
             Control::Leaving { boot, .. } => self.leaving(peer, boot),
-            Control::Removed { from, to, .. } => self.removed(line, from, to),
-            Control::RolledBack { to, rollback, .. } => self.rolled_back(line, to, rollback),
+            Control::Removed { from, to, .. } => self.removed(conn, from, to),
+            Control::RolledBack { to, rollback, .. } => self.rolled_back(conn, to, rollback),
             Control::Survivor {
                 from, to, report, ..
-            } => self.reported(line, from, to, report),
+            } => self.reported(conn, from, to, report),
             Control::Quiesce {
                 charter_id,
                 from,
                 to,
                 message,
                 ..
-            } => self.quiesce(line, charter_id, (from, to), message),
+            } => self.quiesce(conn, charter_id, (from, to), message),
             // These messages do not belong to a group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {}
             // Only the first release sends this message. Each charter decides for itself.
@@ -60,18 +60,18 @@ impl LocalMember {
     }
 
     /// Handles a peer's announcement that it participates in the group.
-    pub(crate) fn present(&self, line: &PeerConnection, presence: &Presence) {
-        let peer = line.connection.peer();
-        if let Err(why) = self.compare(line, presence) {
+    pub(crate) fn present(&self, conn: &PeerConnection, presence: &Presence) {
+        let peer = conn.connection.peer();
+        if let Err(why) = self.compare(conn, presence) {
             self.core().remember_refusal(peer, why.clone());
-            line.send(Control::Refused {
+            conn.send(Control::Refused {
                 group: self.group(),
                 why,
             });
         } else if self.is_open() {
-            self.open_session(&mut self.core(), line, presence);
+            self.open_session(&mut self.core(), conn, presence);
         } else {
-            self.request_join(line, presence);
+            self.request_join(conn, presence);
         }
         self.news.notify_one();
     }
@@ -80,31 +80,31 @@ impl LocalMember {
     pub(super) fn open_session(
         &self,
         core: &mut MemberState,
-        line: &PeerConnection,
+        conn: &PeerConnection,
         presence: &Presence,
     ) {
         let member = MemberId {
-            peer: line.connection.peer(),
+            peer: conn.connection.peer(),
             boot: presence.boot,
         };
         core.refusals.remove(&member.peer);
         if presence.rolled_back {
             // The peer already knows of its rollback.
-            core.exclude_rolled_back(member, line.clone());
+            core.exclude_rolled_back(member, conn.clone());
             return;
         }
         let found = presence.found;
         if let Some(Err(rollback)) = found.map(|found| core.promises.found(member, found)) {
-            core.exclude_rolled_back(member, line.clone());
+            core.exclude_rolled_back(member, conn.clone());
             warn!(%member, %rollback, "a member is not let in");
-            line.send(Control::RolledBack {
+            conn.send(Control::RolledBack {
                 group: self.group(),
                 to: member.boot,
                 rollback,
             });
             return;
         }
-        core.went_back.remove(&member.peer);
+        core.rolled_back_peers.remove(&member.peer);
         let peer_session = PeerSession {
             member,
             writer: presence.writer,
@@ -113,9 +113,9 @@ impl LocalMember {
             announced: presence.announced.clone(),
             claim: None,
             report: None,
-            line: line.clone(),
+            conn: conn.clone(),
         };
-        if let Some(before) = core.peer_table.insert(member.peer, peer_session)
+        if let Some(before) = core.peer_sessions.insert(member.peer, peer_session)
             && before.member != member
         {
             core.send(Input::PeerDisconnected(before.member));
@@ -126,14 +126,14 @@ impl LocalMember {
         if core.latest.len() < MAX_REMEMBERED || core.latest.contains_key(&member.peer) {
             core.latest.insert(member.peer, member.boot);
         }
-        core.connected(member, self.writer, self.settled.durable);
+        core.connected(member, self.writer, self.resolved.durable);
         core.notices.push_back(Notice::PeerConnected(member));
     }
 
     /// Checks the peer's terms, key proof and method signatures.
-    fn compare(&self, line: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
-        self.settled.compare(&presence.terms)?;
-        if line.expected_proof(self.key(), self.group(), presence.boot) != presence.proof {
+    fn compare(&self, conn: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
+        self.resolved.compare(&presence.terms)?;
+        if conn.expected_proof(self.key(), self.group(), presence.boot) != presence.proof {
             return Err(Refusal::Key);
         }
         self.shared.program().compare(&presence.announced)
@@ -150,20 +150,20 @@ impl LocalMember {
         let member = MemberId { peer, boot };
         let mut core = self.core();
         core.remove_join_request(peer, boot);
-        let went_back = core.went_back.get(&peer);
-        if went_back.is_some_and(|(known, _)| *known == member) {
-            core.went_back.remove(&peer);
+        let disk_rollback = core.rolled_back_peers.get(&peer);
+        if disk_rollback.is_some_and(|(known, _)| *known == member) {
+            core.rolled_back_peers.remove(&peer);
             if leave_reason == Some(LeaveReason::Left) {
                 core.left.insert(member);
             }
         }
         if core
-            .peer_table
+            .peer_sessions
             .get(&peer)
             .is_some_and(|peer_session| peer_session.member == member)
         {
             let durable = core
-                .peer_table
+                .peer_sessions
                 .remove(&peer)
                 .is_some_and(|peer_session| peer_session.durable);
             core.lose(member);
@@ -197,17 +197,21 @@ impl LocalMember {
     pub(crate) fn lost(&self, connection: &Connection) {
         let mut core = self.core();
         let peer = connection.peer();
-        let on = |line: &PeerConnection| line.is_on(connection);
-        if core.went_back.get(&peer).is_some_and(|(_, line)| on(line)) {
-            core.went_back.remove(&peer);
+        let on = |conn: &PeerConnection| conn.is_on(connection);
+        if core
+            .rolled_back_peers
+            .get(&peer)
+            .is_some_and(|(_, conn)| on(conn))
+        {
+            core.rolled_back_peers.remove(&peer);
         }
         core.join_requests
-            .retain(|_, join_request| !on(&join_request.line));
+            .retain(|_, join_request| !on(&join_request.conn));
         if core
-            .peer_table
+            .peer_sessions
             .get(&peer)
-            .is_some_and(|peer_session| on(&peer_session.line))
-            && let Some(peer_session) = core.peer_table.remove(&peer)
+            .is_some_and(|peer_session| on(&peer_session.conn))
+            && let Some(peer_session) = core.peer_sessions.remove(&peer)
         {
             core.lose(peer_session.member);
         }
@@ -215,14 +219,14 @@ impl LocalMember {
         self.news.notify_one();
     }
 
-    fn founding_message(&self, line: &PeerConnection, from: u64, to: u64, message: Message) {
+    fn founding_message(&self, conn: &PeerConnection, from: u64, to: u64, message: Message) {
         let mut core = self.core();
-        let Some(from) = core.sender(line, from, to) else {
+        let Some(from) = core.sender(conn, from, to) else {
             return;
         };
         let peer = from.peer;
         if let (Message::Established(claim), Some(peer_session)) =
-            (&message, core.peer_table.get_mut(&peer))
+            (&message, core.peer_sessions.get_mut(&peer))
         {
             peer_session.claim = Some(Claimed::new(claim));
             if !self.writer {
@@ -242,7 +246,7 @@ impl LocalMember {
     fn withdrawn(&self, peer: PeerId, boot: u64) {
         let member = MemberId { peer, boot };
         let mut core = self.core();
-        if let Some(peer_session) = core.peer_table.get_mut(&peer)
+        if let Some(peer_session) = core.peer_sessions.get_mut(&peer)
             && peer_session.member == member
         {
             peer_session.claim = None;
@@ -258,7 +262,7 @@ impl LocalMember {
         let mut core = self.core();
         let member = MemberId { peer, boot };
         if core
-            .peer_table
+            .peer_sessions
             .get(&peer)
             .is_some_and(|peer_session| peer_session.member == member)
         {
@@ -270,9 +274,9 @@ impl LocalMember {
     }
 
     /// Handles a leader's notice that this member was removed.
-    fn removed(&self, line: &PeerConnection, from: u64, to: u64) {
+    fn removed(&self, conn: &PeerConnection, from: u64, to: u64) {
         let mut core = self.core();
-        if core.sender(line, from, to).is_some() {
+        if core.sender(conn, from, to).is_some() {
             core.notices.push_back(Notice::Removed { boot: to });
             drop(core);
             self.news.notify_one();
@@ -280,11 +284,11 @@ impl LocalMember {
     }
 
     /// Handles a peer's report that the local disk was rolled back.
-    fn rolled_back(&self, line: &PeerConnection, to: u64, rollback: Rollback) {
+    fn rolled_back(&self, conn: &PeerConnection, to: u64, rollback: Rollback) {
         let mut core = self.core();
-        let from = line.connection.peer();
+        let from = conn.connection.peer();
         // Trust only a peer that has proved that it belongs to the group.
-        if core.peer_table.contains_key(&from) && core.me.boot == to {
+        if core.peer_sessions.contains_key(&from) && core.me.boot == to {
             let notice = Notice::RolledBack {
                 boot: to,
                 from,
@@ -297,10 +301,10 @@ impl LocalMember {
     }
 
     /// A member reports that the quorum of its charter is lost.
-    fn reported(&self, line: &PeerConnection, from: u64, to: u64, report: Report) {
+    fn reported(&self, conn: &PeerConnection, from: u64, to: u64, report: Report) {
         let mut core = self.core();
-        if let Some(from) = core.sender(line, from, to)
-            && let Some(peer_session) = core.peer_table.get_mut(&from.peer)
+        if let Some(from) = core.sender(conn, from, to)
+            && let Some(peer_session) = core.peer_sessions.get_mut(&from.peer)
         {
             peer_session.report = Some((rt::now(), report));
         }
@@ -310,13 +314,13 @@ impl LocalMember {
 
     fn quiesce(
         &self,
-        line: &PeerConnection,
+        conn: &PeerConnection,
         charter_id: CharterId,
         (from, to): (u64, u64),
         message: quiesce::Message,
     ) {
         let mut core = self.core();
-        if let Some(from) = core.sender(line, from, to) {
+        if let Some(from) = core.sender(conn, from, to) {
             core.notices.push_back(Notice::Quiesce {
                 charter_id,
                 from,

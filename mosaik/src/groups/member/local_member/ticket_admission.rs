@@ -20,7 +20,7 @@ use crate::{
 /// A peer that wants to take part.
 #[derive(Debug)]
 pub(crate) struct JoinRequest {
-    pub(crate) line: PeerConnection,
+    pub(crate) conn: PeerConnection,
     presence: Presence,
     /// Whether the peer's tickets were found valid.
     admitted: bool,
@@ -39,13 +39,13 @@ impl LocalMember {
     }
 
     /// Records the join request of a peer whose presence is compatible, and checks its tickets.
-    pub(crate) fn request_join(&self, line: &PeerConnection, presence: &Presence) {
+    pub(crate) fn request_join(&self, conn: &PeerConnection, presence: &Presence) {
         let mut core = self.core();
-        let peer = line.connection.peer();
+        let peer = conn.connection.peer();
         let before = core.join_requests.remove(&peer);
-        let before = before.filter(|before| before.line.is_on(&line.connection));
+        let before = before.filter(|before| before.conn.is_on(&conn.connection));
         let join_request = JoinRequest {
-            line: line.clone(),
+            conn: conn.clone(),
             presence: presence.clone(),
             admitted: false,
             denial: None,
@@ -81,12 +81,12 @@ impl LocalMember {
     fn examine(&self, core: &mut MemberState, peer: PeerId) -> Option<SystemTime> {
         let group = self.group();
         let join_request = core.join_requests.get_mut(&peer)?;
-        match join_request.line.admissions.admit(group, self.tickets()) {
+        match join_request.conn.admissions.admit(group, self.tickets()) {
             Ok(()) => {
                 join_request.admitted = true;
                 join_request.denial = None;
                 let to = join_request.presence.boot;
-                join_request.line.send(Control::Admitted { group, to });
+                join_request.conn.send(Control::Admitted { group, to });
                 core.show_refusal(peer);
                 self.welcome(core, peer);
                 None
@@ -97,7 +97,7 @@ impl LocalMember {
                 if join_request.denial.as_ref() != Some(&denial) {
                     let why = Refusal::from(denial.clone());
                     join_request.denial = Some(denial);
-                    join_request.line.send(Control::Refused { group, why });
+                    join_request.conn.send(Control::Refused { group, why });
                     core.show_refusal(peer);
                     core.notices.push_back(Notice::PeersChanged);
                 }
@@ -112,23 +112,23 @@ impl LocalMember {
         let me = core.me.boot;
         let join_request = core.join_requests.get(&peer);
         let join_request = join_request.filter(|a| a.admitted && a.admits == Some(me));
-        let Some(JoinRequest { line, presence, .. }) = join_request else {
+        let Some(JoinRequest { conn, presence, .. }) = join_request else {
             return;
         };
-        let peer_session = core.peer_table.get(&peer);
-        if peer_session.is_some_and(|peer_session| peer_session.is(line, presence)) {
+        let peer_session = core.peer_sessions.get(&peer);
+        if peer_session.is_some_and(|peer_session| peer_session.is(conn, presence)) {
             return;
         }
-        let (line, presence) = (line.clone(), presence.clone());
-        self.open_session(core, &line, &presence);
+        let (conn, presence) = (conn.clone(), presence.clone());
+        self.open_session(core, &conn, &presence);
     }
 
     /// Records that a peer has admitted the local incarnation `to`.
-    pub(crate) fn admitted(&self, line: &PeerConnection, to: u64) {
+    pub(crate) fn admitted(&self, conn: &PeerConnection, to: u64) {
         let mut core = self.core();
-        let peer = line.connection.peer();
+        let peer = conn.connection.peer();
         if let Some(join_request) = core.join_requests.get_mut(&peer)
-            && join_request.line.is_on(&line.connection)
+            && join_request.conn.is_on(&conn.connection)
         {
             join_request.admits = Some(to);
             join_request.refused = None;
@@ -168,7 +168,7 @@ impl MemberState {
             return;
         };
         join_request
-            .line
+            .conn
             .admissions
             .forget(&join_request.presence.group);
         self.join_requests.remove(&peer);

@@ -28,7 +28,7 @@ pub(crate) struct PeerConnection {
     control: mpsc::Sender<Control>,
     clocks: Clocks,
     /// When the last control message arrived.
-    heard: Arc<Mutex<Instant>>,
+    last_contact: Arc<Mutex<Instant>>,
     pub(super) pings: PingTracker,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
@@ -50,7 +50,7 @@ impl PeerConnection {
             session,
             control,
             clocks,
-            heard: Arc::new(Mutex::new(rt::now())),
+            last_contact: Arc::new(Mutex::new(rt::now())),
             pings: PingTracker::default(),
             admissions: Arc::new(admissions),
             uses: Uses::default(),
@@ -77,12 +77,12 @@ impl PeerConnection {
     }
 
     /// When the last control message arrived.
-    pub(crate) fn heard(&self) -> Instant {
-        *lock(&self.heard)
+    pub(crate) fn last_contact(&self) -> Instant {
+        *lock(&self.last_contact)
     }
 
     pub(super) fn record_contact(&self) {
-        *lock(&self.heard) = rt::now();
+        *lock(&self.last_contact) = rt::now();
     }
 
     /// Queues a control message. Closes the connection if the queue is full.
@@ -111,12 +111,12 @@ impl PeerConnection {
     /// Waits until the peer has received all earlier messages or has disconnected.
     pub(crate) async fn flush(&self) {
         let question = self.pings.ask();
-        let mut heard = self.pings.subscribe();
+        let mut acked = self.pings.subscribe();
         self.send(Control::Echo { question });
         tokio::select! {
             biased;
             // `self` owns the sender, so this cannot fail.
-            Ok(_) = heard.wait_for(|heard| *heard >= question) => {}
+            Ok(_) = acked.wait_for(|acked| *acked >= question) => {}
             _ = self.connection.closed() => {}
         }
     }

@@ -123,9 +123,9 @@ impl PeerTable {
     ) -> Result<(PeerConnection, Halves), OpenError> {
         let entry = self.catalog().get(&peer).ok_or(OpenError::Unknown)?;
         let connection = self.pool().connect(entry.addr()).await?;
-        let line = self.wait_for_control_stream(&connection).await?.in_use();
+        let conn = self.wait_for_control_stream(&connection).await?.in_use();
         let mut link = Link::<Header, ()>::open(&connection, MAX_HEADER).await?;
         link.tx.send(header).await?;
-        Ok((line, link.into_halves()))
+        Ok((conn, link.into_halves()))
     }
 }

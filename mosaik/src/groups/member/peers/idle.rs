@@ -32,15 +32,15 @@ fn sweep(
     before: &BTreeMap<PeerId, UseCount>,
 ) -> BTreeMap<PeerId, UseCount> {
     let mut idle = BTreeMap::new();
-    for line in peer_table.unshared() {
-        let peer = line.connection.peer();
-        let Some(begun) = line.uses.idle().filter(|_| line.connection.dialed()) else {
+    for conn in peer_table.unshared() {
+        let peer = conn.connection.peer();
+        let Some(begun) = conn.uses.idle().filter(|_| conn.connection.dialed()) else {
             continue;
         };
-        let seen = (line.connection.stable_id(), begun);
+        let seen = (conn.connection.stable_id(), begun);
         if before.get(&peer) == Some(&seen) {
             debug!(peer = %peer.short(), "closing an idle connection");
-            line.connection.close(CloseCode::Done, "not used any more");
+            conn.connection.close(CloseCode::Done, "not used any more");
         } else {
             idle.insert(peer, seen);
         }

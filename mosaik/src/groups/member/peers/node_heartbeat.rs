@@ -115,14 +115,14 @@ impl NodeHeartbeats {
 
     /// Returns the groups in which a peer has timed out, given each peer's last contact. Each watch
     /// fires only once.
-    fn missing(&self, heard: &BTreeMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
+    fn missing(&self, last_contact: &BTreeMap<PeerId, Instant>) -> Vec<Arc<LocalMember>> {
         let now = rt::now();
         let mut local_members = Vec::new();
         for watched in lock(&self.watched).values_mut() {
             let Some(limit) = watched.limit else {
                 continue;
             };
-            let last = |peer: &PeerId| heard.get(peer).copied().unwrap_or(watched.since);
+            let last = |peer: &PeerId| last_contact.get(peer).copied().unwrap_or(watched.since);
             let oldest = watched.peers.iter().map(last).min();
             let silent = oldest.map(|oldest| now.duration_since(oldest.max(watched.since)));
             if silent.is_some_and(|silent| silent >= limit) {
@@ -143,15 +143,15 @@ pub(crate) async fn run(peer_table: PeerTable) {
             continue;
         };
         let peers = beats.peers();
-        let mut heard = BTreeMap::new();
-        for line in peer_table.peer_connections() {
-            let peer = line.connection.peer();
+        let mut last_contact = BTreeMap::new();
+        for conn in peer_table.peer_connections() {
+            let peer = conn.connection.peer();
             if peers.contains(&peer) {
-                line.send(Control::Beat);
-                heard.insert(peer, line.heard());
+                conn.send(Control::Beat);
+                last_contact.insert(peer, conn.last_contact());
             }
         }
-        for local_member in beats.missing(&heard) {
+        for local_member in beats.missing(&last_contact) {
             local_member.silent();
         }
         rt::sleep(every).await;

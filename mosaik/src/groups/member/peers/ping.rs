@@ -12,21 +12,21 @@ use crate::rt::watch;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PingTracker {
     asked: Arc<AtomicU64>,
-    heard: watch::Sender<u64>,
+    acked: watch::Sender<u64>,
 }
 
 impl PingTracker {
     /// Records that the peer has received everything up to this ping.
-    pub(crate) fn heard(&self, question: u64) {
-        self.heard.send_if_modified(|heard| {
-            let news = *heard < question;
-            *heard = (*heard).max(question);
-            news
+    pub(crate) fn acknowledge(&self, question: u64) {
+        self.acked.send_if_modified(|acked| {
+            let is_new = *acked < question;
+            *acked = (*acked).max(question);
+            is_new
         });
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<u64> {
-        self.heard.subscribe()
+        self.acked.subscribe()
     }
 
     pub(super) fn ask(&self) -> u64 {

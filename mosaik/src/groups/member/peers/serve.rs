@@ -97,7 +97,7 @@ async fn stream(
         }
     };
     // Keeps the connection open while this stream is served.
-    let line = peer_table.line(connection).map(PeerConnection::in_use);
+    let conn = peer_table.conn(connection).map(PeerConnection::in_use);
     if let Some(local_member) = peer_table.local_member(&group) {
         match header {
             Header::Group(header)
@@ -106,11 +106,11 @@ async fn stream(
             {
                 return local_member.serve(header, halves).await;
             }
-            Header::Client { .. } if let Some(line) = line.clone() => {
-                return local_member.serve_client(line, halves).await;
+            Header::Client { .. } if let Some(conn) = conn.clone() => {
+                return local_member.serve_client(conn, halves).await;
             }
-            Header::Order { .. } if let Some(line) = line.clone() => {
-                return admin::obey(&local_member, &line, halves).await;
+            Header::Order { .. } if let Some(conn) = conn.clone() => {
+                return admin::serve_request(&local_member, &conn, halves).await;
             }
             Header::Report { .. } => return admin::report(&local_member, halves).await,
             _ => {}
@@ -130,11 +130,11 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
             return;
         }
     };
-    let (line, messages) = peer_table.open(connection.clone(), session);
+    let (conn, messages) = peer_table.open(connection.clone(), session);
     let link = Link::<Control, Control>::resume(halves, MAX_CONTROL);
     let Link { tx, rx } = link;
     let (tasks, receiving) = (peer_table.tasks(), peer_table.clone());
-    let sending = line.clone();
+    let sending = conn.clone();
     tasks.spawn(async move {
         let mut tx = tx.into_half();
         if let Err(error) = send(&mut tx, messages).await {
@@ -144,14 +144,14 @@ fn start_control(peer_table: &PeerTable, connection: &Connection, halves: Halves
         }
     });
     tasks.spawn(async move {
-        let (mut rx, line) = (rx, line);
-        let error = receive(&receiving, &line, &mut rx).await;
+        let (mut rx, conn) = (rx, conn);
+        let error = receive(&receiving, &conn, &mut rx).await;
         debug!(?error, "the control stream ended");
         let code = match error {
             Err(LinkError::Decode(_)) => CloseCode::Malformed,
             _ => CloseCode::Done,
         };
-        line.connection.close(code, "the control stream ended");
+        conn.connection.close(code, "the control stream ended");
     });
 }
 
@@ -172,11 +172,11 @@ async fn send(tx: &mut SendHalf, mut messages: mpsc::Receiver<Control>) -> Resul
 
 async fn receive(
     peer_table: &PeerTable,
-    line: &PeerConnection,
+    conn: &PeerConnection,
     rx: &mut crate::transport::LinkReceiver<Control>,
 ) -> Result<(), LinkError> {
     while let Some(message) = rx.recv().await? {
-        peer_table.received(line, message);
+        peer_table.received(conn, message);
     }
     Ok(())
 }

@@ -66,7 +66,7 @@ struct State {
 /// The control stream of a connection.
 #[derive(Debug)]
 struct Link {
-    line: PeerConnection,
+    conn: PeerConnection,
     presences: Presences,
 }
 
@@ -107,8 +107,8 @@ impl PeerTable {
     async fn probe_clocks(self) {
         loop {
             rt::sleep(clocks::EVERY).await;
-            for line in self.writers() {
-                line.send(self.clocks().ask(line.connection.peer()));
+            for conn in self.writers() {
+                conn.send(self.clocks().ask(conn.connection.peer()));
             }
         }
     }
@@ -165,7 +165,7 @@ impl PeerTable {
     /// Returns the connections that have an open control stream.
     pub(super) fn peer_connections(&self) -> Vec<PeerConnection> {
         let state = self.state();
-        state.links.values().map(|link| link.line.clone()).collect()
+        state.links.values().map(|link| link.conn.clone()).collect()
     }
 
     /// Returns the connections to peers that share no group with this node.
@@ -183,7 +183,7 @@ impl PeerTable {
         };
         let links = state.links.iter();
         let links = links.filter(|(peer, link)| !shares(peer, link));
-        links.map(|(_, link)| link.line.clone()).collect()
+        links.map(|(_, link)| link.conn.clone()).collect()
     }
 
     /// Returns the connections to peers that are writers in any group.
@@ -191,15 +191,15 @@ impl PeerTable {
         let state = self.state();
         let writes = |link: &&Link| link.presences.writes();
         let links = state.links.values().filter(writes);
-        links.map(|link| link.line.clone()).collect()
+        links.map(|link| link.conn.clone()).collect()
     }
 
     /// The control stream of a connection, if it is open.
-    pub(crate) fn line(&self, connection: &Connection) -> Option<PeerConnection> {
+    pub(crate) fn conn(&self, connection: &Connection) -> Option<PeerConnection> {
         let state = self.state();
         let link = state.links.get(&connection.peer());
-        let link = link.filter(|link| link.line.is_on(connection));
-        link.map(|link| link.line.clone())
+        let link = link.filter(|link| link.conn.is_on(connection));
+        link.map(|link| link.conn.clone())
     }
 
     /// Waits for the control stream of a connection. The dialer opens that stream first.
@@ -210,8 +210,8 @@ impl PeerTable {
         let mut opened = self.inner.opened.subscribe();
         loop {
             opened.mark_unchanged();
-            if let Some(line) = self.line(connection) {
-                return Ok(line);
+            if let Some(conn) = self.conn(connection) {
+                return Ok(conn);
             }
             tokio::select! {
                 biased;
@@ -250,20 +250,20 @@ impl PeerTable {
             .local_members
             .insert(local_member.group(), local_member.clone());
         for link in state.links.values_mut() {
-            link.line
+            link.conn
                 .send(Control::Present(link.own_presence(local_member)));
             if let Some(presence) = link.presences.get_mut(&local_member.group()) {
                 local_member
                     .shared()
                     .program()
                     .share(&mut presence.announced);
-                local_member.present(&link.line, presence);
-            } else if link.presences.forgot() && takes_part(link.line.connection.peer()) {
+                local_member.present(&link.conn, presence);
+            } else if link.presences.forgot() && takes_part(link.conn.connection.peer()) {
                 // After reconnecting, the peer resends all its presences. Shared groups are then
                 // always remembered.
                 debug!("a peer's presence was dropped earlier, reconnecting");
                 let reason = "it takes part in more groups than are remembered";
-                link.line.connection.close(CloseCode::Done, reason);
+                link.conn.connection.close(CloseCode::Done, reason);
             }
         }
         drop(state);
@@ -275,7 +275,7 @@ impl PeerTable {
         let mut state = self.state();
         state.local_members.remove(group);
         for link in state.links.values() {
-            link.line.admissions.forget(group);
+            link.conn.admissions.forget(group);
         }
         drop(state);
         self.announce();
@@ -285,7 +285,7 @@ impl PeerTable {
     /// Resends a local member's presence, for example after its incarnation has changed.
     pub(crate) fn present_again(&self, local_member: &LocalMember) {
         for link in self.state().links.values() {
-            link.line
+            link.conn
                 .send(Control::Present(link.own_presence(local_member)));
         }
     }
@@ -338,7 +338,7 @@ impl PeerTable {
         let state = self.state();
         let links = state.links.values();
         for link in links.filter(|link| link.presences.has(&group)) {
-            link.line.send(message.clone());
+            link.conn.send(message.clone());
         }
     }
 
@@ -352,7 +352,7 @@ impl PeerTable {
         let inner = &self.inner;
         let (discovery, news) = (inner.discovery.clone(), inner.admissions.clone());
         let admissions = Admissions::new(connection.peer(), discovery, news);
-        let line = PeerConnection::new(
+        let conn = PeerConnection::new(
             connection,
             session,
             control,
@@ -360,31 +360,31 @@ impl PeerTable {
             admissions,
         );
         let link = Link {
-            line: line.clone(),
+            conn: conn.clone(),
             presences: Presences::default(),
         };
         // Send the clock probe first, so that the peer's clock is known for its sessions.
-        line.send(self.inner.clocks.meet(line.connection.peer()));
+        conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
         for local_member in state.local_members.values() {
-            line.send(Control::Present(link.own_presence(local_member)));
+            conn.send(Control::Present(link.own_presence(local_member)));
         }
-        let before = state.links.insert(line.connection.peer(), link);
+        let before = state.links.insert(conn.connection.peer(), link);
         for local_member in state.local_members.values() {
             if let Some(before) = &before {
-                local_member.lost(&before.line.connection);
+                local_member.lost(&before.conn.connection);
             }
         }
         drop(state);
         self.inner.opened.send_modify(|opened| *opened += 1);
-        (line, messages)
+        (conn, messages)
     }
 
     /// Removes a closed connection and its peer sessions.
     pub(super) fn closed(&self, connection: &Connection) {
         let mut state = self.state();
         let peer = connection.peer();
-        let current = |link: &Link| link.line.is_on(connection);
+        let current = |link: &Link| link.conn.is_on(connection);
         if state.links.get(&peer).is_some_and(current) {
             state.links.remove(&peer);
         }
@@ -393,14 +393,14 @@ impl PeerTable {
         }
     }
 
-    pub(super) fn received(&self, line: &PeerConnection, mut message: Control) {
+    pub(super) fn received(&self, conn: &PeerConnection, mut message: Control) {
         let mut state = self.state();
         let State {
             local_members,
             links,
         } = &mut *state;
-        let current = |link: &&mut Link| link.line.is_on(&line.connection);
-        let link = links.get_mut(&line.connection.peer());
+        let current = |link: &&mut Link| link.conn.is_on(&conn.connection);
+        let link = links.get_mut(&conn.connection.peer());
         let Some(link) = link.filter(current) else {
             return;
         };
@@ -416,21 +416,21 @@ impl PeerTable {
             .group()
             .is_some_and(|group| local_members.contains_key(&group));
         link.presences.remember(&message, takes_part);
-        line.record_contact();
+        conn.record_contact();
         match message {
             Control::Clock(message) => {
-                let answer = self.inner.clocks.received(line.connection.peer(), message);
+                let answer = self.inner.clocks.received(conn.connection.peer(), message);
                 if let Some(answer) = answer {
-                    line.send(answer);
+                    conn.send(answer);
                 }
             }
-            Control::Echo { question } => line.send(Control::Echoed { question }),
-            Control::Echoed { question } => line.pings.heard(question),
+            Control::Echo { question } => conn.send(Control::Echoed { question }),
+            Control::Echoed { question } => conn.pings.acknowledge(question),
             message => {
                 if let Some(local_member) =
                     message.group().and_then(|group| local_members.get(&group))
                 {
-                    local_member.received(line, message);
+                    local_member.received(conn, message);
                 }
             }
         }
@@ -444,7 +444,7 @@ impl PeerTable {
 impl Link {
     fn own_presence(&self, local_member: &LocalMember) -> Presence {
         let prove = |boot| {
-            self.line
+            self.conn
                 .own_proof(local_member.key(), local_member.group(), boot)
         };
         local_member.presence(prove)

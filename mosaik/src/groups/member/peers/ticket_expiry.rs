@@ -29,14 +29,14 @@ pub(super) async fn run(peer_table: PeerTable) {
 
 fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
     let mut next = None;
-    for line in peer_table.peer_connections() {
-        match line.admissions.review(catalog) {
+    for conn in peer_table.peer_connections() {
+        match conn.admissions.review(catalog) {
             Ok(end) => next = next.into_iter().chain(end).min(),
             Err(denial) => {
-                let peer = line.connection.peer();
+                let peer = conn.connection.peer();
                 warn!(peer = %peer.short(), %denial, "a peer is cut off");
                 let reason = denial.to_string();
-                line.connection.close(CloseCode::TicketExpired, &reason);
+                conn.connection.close(CloseCode::TicketExpired, &reason);
             }
         }
     }

@@ -352,7 +352,7 @@ impl MemberConnections for PoolConnections {
         self.pool.get(&to.peer)?.rtt()
     }
 
-    fn heard(&self, _from: MemberId) -> Option<Instant> {
+    fn last_contact(&self, _from: MemberId) -> Option<Instant> {
         self.shown.load(Ordering::Relaxed).then(rt::now)
     }
 }

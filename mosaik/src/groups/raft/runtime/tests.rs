@@ -111,11 +111,11 @@ async fn only_unobserved_panic_fails_simulation() {
     let (panics, mut died) = mpsc::channel(1);
     let process = Machine::new("m", Ipv4Addr::LOCALHOST.into(), 1, panics).boot();
 
-    let heard = on(&process, async {
+    let joined = on(&process, async {
         Runtime::spawn(async { panic!("heard") }).await
     });
-    let heard: Result<(), JoinError> = heard.await;
-    assert_eq!(heard, Err(JoinError::Panicked("heard".into())));
+    let joined: Result<(), JoinError> = joined.await;
+    assert_eq!(joined, Err(JoinError::Panicked("heard".into())));
     assert!(died.try_recv().is_err());
 
     on(&process, async {

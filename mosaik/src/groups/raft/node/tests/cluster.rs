@@ -160,17 +160,17 @@ async fn leader_status_tracks_follower_acks() {
     let (world, hosts) = World::founded(Options::default(), 3).await;
     let leads = leader(&hosts).await;
     let after = rt::now() + Duration::from_secs(5);
-    let heard = |s: &Status| {
+    let last_contact = |s: &Status| {
         let others = hosts.iter().filter(|host| host.me != leads.me);
-        let mut others = others.map(|host| s.heard.get(&host.me));
+        let mut others = others.map(|host| s.last_contact.get(&host.me));
         s.confirmed > Some(after) && others.all(|at| at > Some(&after))
     };
-    leads.until(heard).await;
+    leads.until(last_contact).await;
     let follows = hosts.iter().find(|host| host.me != leads.me).unwrap();
     world.isolate(follows, &hosts, true);
     let cut = rt::now() + Duration::from_secs(1);
     let confirmed = leads.until(|s| s.confirmed > Some(cut)).await;
-    assert!(confirmed.heard[&follows.me] < cut);
+    assert!(confirmed.last_contact[&follows.me] < cut);
 }
 
 #[tokio::test(start_paused = true)]
@@ -371,7 +371,7 @@ async fn quiesced_leader_wakes_on_request() {
     let leads = leader(&hosts).await;
     let term = leads.node.status().borrow().term;
     for host in &hosts {
-        host.node.rest();
+        host.node.quiesce();
     }
     rt::sleep(Duration::from_secs(60)).await;
     let confirmed = leads.node.status().borrow().confirmed;
@@ -401,7 +401,7 @@ async fn quiesced_voters_keep_live_leader() {
     world.shown.store(true, Ordering::Relaxed);
     let follower = hosts.iter().find(|host| host.me != leads.me).unwrap();
     for host in hosts.iter().filter(|host| host.me != follower.me) {
-        host.node.rest();
+        host.node.quiesce();
     }
     // The awake follower misses the heartbeats and requests pre-votes, which wakes the other
     // members.
@@ -415,7 +415,7 @@ async fn quiesced_voters_keep_live_leader() {
     // If the leader's node does not appear alive, an election succeeds.
     world.shown.store(false, Ordering::Relaxed);
     for host in others() {
-        host.node.rest();
+        host.node.quiesce();
     }
     let later = |s: &Status| s.term > term && s.leader.is_some();
     follower.until(later).await;
@@ -507,8 +507,8 @@ async fn single_voter_sends_heartbeats_to_learners() {
     leads.node.change(&change).await.unwrap();
     for _ in 0..3 {
         let after = rt::now() + Duration::from_secs(1);
-        let heard = |s: &Status| s.heard.get(&learner.me) > Some(&after);
-        let status = leads.until(heard).await;
+        let last_contact = |s: &Status| s.last_contact.get(&learner.me) > Some(&after);
+        let status = leads.until(last_contact).await;
         assert_eq!(status.confirmed, None);
         leads.node.read_index().await.unwrap();
         leads.write("x").await.unwrap();
