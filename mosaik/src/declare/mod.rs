@@ -14,7 +14,7 @@ mod topic;
 pub use registry::{
     ConflictError, check_declarations, declarations, generic_origin, topic_of_type,
 };
-pub use schema::{Fingerprint, MAX_SCHEMA, Schema, SchemaError};
+pub use schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
 pub use topic::{
     Declaration, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, TopicDecl,
     TopicOptions, default_topic_name,
@@ -22,6 +22,7 @@ pub use topic::{
 
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
+pub(crate) use schema::Plan;
 
 #[doc(hidden)]
 pub use registry::Submission;

@@ -2,13 +2,15 @@
 //!
 //! A schema describes the postcard layout of a datum: its types and the names of their fields and
 //! variants. Peers compare [`Fingerprint`]s before the first datum. If the fingerprints differ, the
-//! peers exchange schemas, and [`Schema::difference`] describes the mismatch.
+//! peers exchange schemas, and [`Schema::difference`] describes the mismatch. [`resolve`] reads
+//! one schema as another.
 
 mod difference;
 #[cfg(feature = "cli")]
 mod json;
 mod model;
 mod render;
+mod resolve;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -21,6 +23,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::wire::{self, Rules};
 use difference::Purpose;
 use model::{Table, Type};
+pub(crate) use resolve::Plan;
+pub use resolve::Resolver;
 use trace::{TraceError, Traced};
 
 /// Largest encoded schema, in bytes: 64 KiB.
@@ -353,6 +357,10 @@ pub enum SchemaError {
     /// The bytes are not a datum of the schema. Its producer is faulty.
     #[error("not a datum of the schema: {0}")]
     Datum(String),
+    /// A type cannot read the values of another schema. The text names the change to undo or to give
+    /// a default.
+    #[error("the types do not fit: {0}")]
+    Incompatible(String),
 }
 
 impl SchemaError {

@@ -243,6 +243,20 @@ impl Type {
 }
 
 impl Body {
+    /// The types of the fields, in order.
+    pub(super) fn types(&self) -> impl Iterator<Item = Ref> {
+        let (unnamed, named): (&[Ref], &[Field]) = match self {
+            Self::Unit => (&[], &[]),
+            Self::NewType(item) => (std::slice::from_ref(item), &[]),
+            Self::Tuple(items) => (items, &[]),
+            Self::Struct(fields) => (&[], fields),
+        };
+        unnamed
+            .iter()
+            .copied()
+            .chain(named.iter().map(|field| field.ty))
+    }
+
     fn names(&self) -> impl Iterator<Item = &str> {
         let fields = match self {
             Self::Struct(fields) => fields.as_slice(),

@@ -3,6 +3,7 @@
 //! Each row alternates between the raw transport and mosaik, and compares the medians. No datum may
 //! be lost or reordered. A row below its floor fails a full run.
 
+mod decoding;
 mod ours;
 
 use std::time::Duration;
@@ -85,6 +86,9 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         let ours = ours::latency(samples).await?;
         let ratio = ours.as_secs_f64() / half.as_secs_f64();
         println!("{LATENCY}: half the raw round trip {half:?}, mosaik {ours:?}, ratio {ratio:.2}");
+    }
+    if plan.wants(SUBJECT, decoding::ROW) {
+        decoding::run(plan.samples() * 400)?;
     }
     // A quick run on a busy machine is too noisy to enforce the floors.
     ensure!(

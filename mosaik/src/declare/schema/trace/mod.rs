@@ -27,6 +27,7 @@ mod aliases;
 mod lessons;
 mod samples;
 mod site;
+mod trial;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -49,6 +50,7 @@ use samples::{Choice, Pick};
 use site::Site;
 
 pub(super) use lessons::trace_written;
+pub(super) use trial::{StructId, Trial, run_trials};
 
 /// The maximum number of rounds per trace. Each round explores a variant or tries another sample.
 const MAX_ROUNDS: u32 = 4096;
@@ -169,6 +171,10 @@ struct Tracer {
     unnamed: HashMap<Type, Ref>,
     named: HashMap<Key, Named>,
     aliases: Aliases,
+    /// The trials that have not run yet.
+    trials: BTreeSet<Trial>,
+    /// The reason why the first failed trial failed.
+    failed_trial: Option<String>,
     /// How many samples each Rust type has refused.
     refused: HashMap<&'static str, usize>,
     /// The Rust type that took a sample last, and how many samples there are for it.

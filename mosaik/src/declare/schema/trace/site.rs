@@ -11,7 +11,7 @@ use serde::{
 };
 
 use super::{
-    Key, MemberNames, TraceError, Tracer,
+    Key, MemberNames, TraceError, Tracer, Trial,
     aliases::{AliasProbe, Names},
     samples::{BOOLS, BYTES, CHARS, Samples, TEXTS, UNITS, integers},
 };
@@ -278,6 +278,9 @@ impl<'de> Deserializer<'de> for Site<'_> {
         if let Some(probe) = AliasProbe::next(self.tracer, names) {
             return Err(probe.ask(visitor));
         }
+        if let Some(trial) = Trial::next(self.tracer, name, None, names) {
+            return Err(trial.run(self.tracer, visitor));
+        }
         let body = |tracer: &mut Tracer, types| tracer.fields(names, types);
         self.container(name, MemberNames::Fields(names), visitor, body)
     }
@@ -479,6 +482,9 @@ impl<'de> VariantAccess<'de> for Alternative<'_> {
     ) -> Result<V::Value, TraceError> {
         if let Some(probe) = AliasProbe::next(self.tracer, names) {
             return Err(probe.ask(visitor));
+        }
+        if let Some(trial) = Trial::next(self.tracer, self.key.name, Some(self.index), names) {
+            return Err(trial.run(self.tracer, visitor));
         }
         let (value, seen) =
             Site::members(self.tracer, names.len(), self.explore, Some(names), visitor)?;

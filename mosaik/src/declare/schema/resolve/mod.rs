@@ -1,0 +1,85 @@
+//! Reads values by name that another version of their type wrote by position.
+//!
+//! [`plan`] pairs the reader's types with the writer's types, once per schema. A schema does not
+//! show which fields have defaults, so the tracer then tries each changed struct with the writer's
+//! fields. [`deserializer`] follows the plan for each value.
+
+mod deserializer;
+mod input;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt, marker::PhantomData};
+
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::plan::Plan;
+use super::{Kind, Schema, SchemaError, trace};
+
+/// Reads a `T` from the bytes of another version of `T`, as a consumer does.
+///
+/// Fields and variants are matched by name. Use a resolver to test a changed type before a
+/// deployment, or to decode the datums of a raw consumer.
+///
+/// ```
+/// use mosaik::declare::{Resolver, Schema};
+///
+/// #[derive(serde::Deserialize)]
+/// struct Old { size: u32 }
+/// #[derive(serde::Deserialize)]
+/// struct New { memo: Option<String>, size: u64 }
+///
+/// let resolver = Resolver::<New>::new(&Schema::trace::<Old>()?)?;
+/// let new = resolver.decode(&[7])?;
+/// assert_eq!((new.memo, new.size), (None, 7));
+/// // A `u64` does not fit into a `u32`.
+/// assert!(Resolver::<Old>::new(&Schema::trace::<New>()?).is_err());
+/// # Ok::<(), mosaik::declare::SchemaError>(())
+/// ```
+pub struct Resolver<T> {
+    plan: Plan,
+    reader: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Resolver<T> {
+    /// Checks that `T` can read values of the schema `written`.
+    ///
+    /// # Errors
+    /// Returns [`SchemaError::Incompatible`] with the reason, or the error of tracing `T`.
+    pub fn new(written: &Schema) -> Result<Self, SchemaError> {
+        let plan = Schema::trace::<T>()?.resolve::<T>(written);
+        Ok(Self {
+            plan: plan.map_err(SchemaError::Incompatible)?,
+            reader: PhantomData,
+        })
+    }
+
+    /// Decodes exactly one value.
+    ///
+    /// # Errors
+    /// Returns [`SchemaError::Datum`] if the bytes are malformed, hold a variant that `T` lacks, or
+    /// nest deeper than 128 levels.
+    pub fn decode(&self, bytes: &[u8]) -> Result<T, SchemaError> {
+        self.plan.decode(bytes).map_err(SchemaError::Datum)
+    }
+}
+
+impl<T> fmt::Debug for Resolver<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Resolver").finish_non_exhaustive()
+    }
+}
+
+impl Schema {
+    /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
+    pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
+        let kinds = (self.with_aliases().kind, written.with_aliases().kind);
+        let (Kind::Traced(reader), Kind::Traced(writer)) = kinds else {
+            return Err("a stated schema cannot be read by name".into());
+        };
+        let (plan, trials) = Plan::new(&reader, writer)?;
+        trace::run_trials::<T>(trials)?;
+        Ok(plan)
+    }
+}
