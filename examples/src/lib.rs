@@ -54,6 +54,8 @@ mod book {
     mod metrics {}
     #[doc = include_str!("../../book/src/performance.md")]
     mod performance {}
+    #[doc = include_str!("../../book/src/changing-types.md")]
+    mod changing_types {}
     #[doc = include_str!("../../book/src/installation.md")]
     mod installation {}
     #[doc = include_str!("../../book/src/two-machines.md")]

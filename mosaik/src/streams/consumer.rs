@@ -24,6 +24,7 @@ use super::{
     receive_queue::{Delivery, Item, Taken},
 };
 use crate::{
+    declare::Plan,
     id::PeerId,
     metrics,
     wire::{self, DecodeError},
@@ -53,6 +54,7 @@ struct Current {
     peer: PeerId,
     consumed_bytes: Arc<ConsumedBytes>,
     records: Bytes,
+    plan: Option<Arc<Plan>>,
     /// Byte offset of the next record.
     next: usize,
 }
@@ -201,12 +203,13 @@ impl<T: DeserializeOwned> Consumer<T> {
             item,
         } = delivery;
         match item {
-            Item::Datums(records) => {
+            Item::Datums(records, plan) => {
                 self.origin = Some(peer);
                 self.current = Some(Current {
                     peer,
                     consumed_bytes,
                     records: records.into_bytes(),
+                    plan,
                     next: 0,
                 });
                 None
@@ -227,7 +230,10 @@ impl<T: DeserializeOwned> Consumer<T> {
         let (start, len) = (current.next, current.records.len());
         let part = record::payload_at(&current.records, start);
         let end = part.as_ref().map_or(len, |part| part.end);
-        let datum = part.map(|part| (self.decode)(&current.records, part));
+        let datum = part.map(|part| match &current.plan {
+            None => (self.decode)(&current.records, part).map_err(|error| error.to_string()),
+            Some(plan) => plan.decode(&current.records[part]),
+        });
         current.next = end;
         current.consumed_bytes.take(end - start);
         if end == len {

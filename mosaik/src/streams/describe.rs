@@ -9,10 +9,10 @@ use super::{
     proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
 };
 use crate::{
-    declare::{Schema, SchemaError},
+    declare::{Fingerprint, Schema, SchemaError},
     id::{PeerId, TopicId},
     rt,
-    transport::{CloseCode, ConnectError, Link, LinkError},
+    transport::{CloseCode, ConnectError, Connection, Link, LinkError},
 };
 
 /// How long a producer may take to answer.
@@ -44,10 +44,31 @@ pub(super) async fn ask(
     }
     let addr = streams.addr_of(&peer).ok_or(DescribeError::UnknownPeer)?;
     let connection = streams.pool().connect(&addr).await?;
+    request(&connection, ConsumerMessage::Describe { topic }).await
+}
+
+/// Fetches a producer's schema in the form whose fingerprint it announces.
+pub(super) async fn announced_schema(
+    connection: &Connection,
+    topic: TopicId,
+    announced: Option<Fingerprint>,
+) -> Result<Option<Schema>, DescribeError> {
+    let mut described = request(connection, ConsumerMessage::Describe { topic }).await?;
+    // Only a producer that knows the second request announces the names of aliases.
+    if announced.is_some() && described.schema.as_ref().map(Schema::fingerprint) != announced {
+        described = request(connection, ConsumerMessage::DescribeAliases { topic }).await?;
+    }
+    Ok(described.schema)
+}
+
+async fn request(
+    connection: &Connection,
+    request: ConsumerMessage,
+) -> Result<Description, DescribeError> {
     let ask = async {
         let mut link =
-            Link::<ConsumerMessage, ProducerMessage>::open(&connection, MAX_MESSAGE).await?;
-        link.tx.send(&ConsumerMessage::Describe { topic }).await?;
+            Link::<ConsumerMessage, ProducerMessage>::open(connection, MAX_MESSAGE).await?;
+        link.tx.send(&request).await?;
         let answer = link.rx.recv().await?;
         if let Err(error) = link.tx.finish().await {
             debug!(%error, "the producer has answered and closed its side");

@@ -16,8 +16,8 @@
 //!   disconnected (*cut*) only if its application reads nothing for the topic's `stall` timeout. A
 //!   consumer that reconnects within `stall` resumes at its position, even if the producer has
 //!   closed meanwhile. Any gap is reported in place, with its size, by [`Event::Lagged`].
-//! - The schemas of both sides are compared before any datum is sent. On a mismatch, the
-//!   subscription is refused with a description of the first difference.
+//! - The schemas of both sides are compared before any datum is sent. If they differ, the consumer
+//!   reads fields and variants by name. If it cannot, the subscription is refused with the reason.
 //! - Memory is bounded on both sides: by `capacity` and `capacity_bytes` at a producer, by the window at
 //!   a consumer.
 //!
@@ -49,6 +49,7 @@ mod driver;
 mod error;
 mod handle;
 mod info;
+mod negotiation;
 mod producer;
 mod proto;
 mod reason;

@@ -15,11 +15,13 @@ use futures::task::AtomicWaker;
 use super::{
     consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
+    negotiation::Negotiation,
     proto::subscription::Position,
     subscribers::{Status, Subscriber},
     topic::Topic,
 };
 use crate::{
+    declare::Plan,
     id::PeerId,
     metrics,
     rt::{self, watch},
@@ -65,6 +67,7 @@ struct State {
 struct DepartedProducer {
     peer: PeerId,
     position: Position,
+    negotiation: Negotiation,
     may_have_missed: bool,
 }
 
@@ -74,6 +77,8 @@ struct Source {
     /// Whether the source is listed in `State::turns`.
     has_turn: bool,
     position: Option<Position>,
+    /// The negotiation of the subscription that reached `position`.
+    negotiation: Negotiation,
     /// True until the producer confirms that no datums follow `position`.
     may_have_missed: bool,
     received: u64,
@@ -115,7 +120,8 @@ pub(crate) struct Start {
 /// An entry in a source's queue.
 #[derive(Debug)]
 pub(crate) enum Item {
-    Datums(Records),
+    /// Records, with a plan if the producer's type differs.
+    Datums(Records, Option<Arc<Plan>>),
     /// The number of datums that the producer skipped.
     Lagged(u64),
     /// The producer connected.
@@ -175,6 +181,7 @@ impl ReceiveQueue {
         source.ended = false;
         if let (None, Some(returned)) = (source.position, returned) {
             source.position = Some(returned.position);
+            source.negotiation = returned.negotiation;
             source.may_have_missed = returned.may_have_missed;
         }
         Start {
@@ -197,6 +204,17 @@ impl ReceiveQueue {
             state.miss(peer, missed);
         }
         self.refresh();
+    }
+
+    pub(super) fn set_negotiation(&self, peer: PeerId, negotiation: Negotiation) {
+        self.state().source(peer).negotiation = negotiation;
+    }
+
+    /// The negotiation of the last subscription, if its producer may still have datums.
+    pub(super) fn unfinished_negotiation(&self, peer: PeerId) -> Option<Negotiation> {
+        let state = self.state();
+        let source = state.sources.get(&peer)?;
+        source.may_have_missed.then(|| source.negotiation.clone())
     }
 
     /// Records that the producer's epoch ended `missed` datums after the current position.
@@ -242,7 +260,7 @@ impl ReceiveQueue {
             if let Some(position) = &mut source.position {
                 position.next = position.next.saturating_add(count);
             }
-            if let Item::Datums(records) = &item {
+            if let Item::Datums(records, _) = &item {
                 let records = records.as_slice();
                 source.received += records.len() as u64;
                 source.counters.add(count, records.len());
@@ -314,7 +332,7 @@ impl ReceiveQueue {
             let item = source.queue.pop_front();
             source.has_turn = !source.queue.is_empty();
             let (consumed_bytes, ended) = (source.consumed_bytes.clone(), source.ended);
-            if !matches!(item, Some(Item::Datums(_))) {
+            if !matches!(item, Some(Item::Datums(..))) {
                 // An event frees window space immediately. Records free it as they are consumed.
                 consumed_bytes.wake();
             }
@@ -400,6 +418,7 @@ impl State {
             queue: VecDeque::new(),
             has_turn: false,
             position: None,
+            negotiation: Negotiation::default(),
             may_have_missed: false,
             received: 0,
             consumed_bytes: Arc::default(),
@@ -421,6 +440,7 @@ impl State {
             self.gone.push_back(DepartedProducer {
                 peer,
                 position,
+                negotiation: source.negotiation,
                 may_have_missed: source.may_have_missed,
             });
         }
@@ -491,7 +511,10 @@ impl Item {
                 *missed = missed.saturating_add(more);
                 None
             }
-            (Self::Datums(records), Self::Datums(more)) => records.absorb(more).map(Self::Datums),
+            // A `Joined` item separates subscriptions, so adjacent records have the same plan.
+            (Self::Datums(records, _), Self::Datums(more, plan)) => {
+                records.absorb(more).map(|more| Self::Datums(more, plan))
+            }
             (_, next) => Some(next),
         }
     }
@@ -548,7 +571,7 @@ mod tests {
     }
 
     fn datums(records: &'static [u8]) -> Item {
-        Item::Datums(Bytes::from_static(records).into())
+        Item::Datums(Bytes::from_static(records).into(), None)
     }
 
     fn at(next: u64) -> Position {
@@ -559,7 +582,7 @@ mod tests {
         let mut items = vec![];
         while let Taken::Item(delivery) = receive_queue.take() {
             items.push(match delivery.item {
-                Item::Datums(records) => format!("{:?}", records.into_bytes()),
+                Item::Datums(records, _) => format!("{:?}", records.into_bytes()),
                 item => format!("{item:?}"),
             });
         }
@@ -636,12 +659,12 @@ mod tests {
         }
         assert!(alternating < 1_000, "{alternating} items");
         let whole = Bytes::from(vec![0; 2048]);
-        receive_queue.deliver(peer, 1, Item::Datums(whole.clone().into()));
+        receive_queue.deliver(peer, 1, Item::Datums(whole.clone().into(), None));
         let mut last = None;
         while let Taken::Item(delivery) = receive_queue.take() {
             last = Some(delivery.item);
         }
-        let Some(Item::Datums(Records::Whole(last))) = last else {
+        let Some(Item::Datums(Records::Whole(last), _)) = last else {
             panic!("a large batch must not be copied");
         };
         assert_eq!(last.as_ptr(), whole.as_ptr());

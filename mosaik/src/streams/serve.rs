@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     declare::Schema,
-    id::PeerId,
+    id::{PeerId, TopicId},
     metrics, rt,
     tickets::Authorization,
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, SendHalf},
@@ -83,15 +83,13 @@ async fn stream(
             subscribed(streams, connection, link, request).await
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
-            let Some(topic_producer) = streams.topic_producer(&topic) else {
-                return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
-            };
-            let topic = topic_producer.topic();
-            let description = ProducerMessage::Description {
-                name: topic.name.clone(),
-                schema: topic.schema.as_ref().map(Schema::encode),
-            };
-            answer(link, &description).await
+            describe(streams, link, topic, Schema::encode).await
+        }
+        Ok(Some(ConsumerMessage::DescribeAliases { topic })) => {
+            describe(streams, link, topic, |schema| {
+                schema.with_aliases().encode()
+            })
+            .await
         }
         Ok(Some(ConsumerMessage::Ack(_))) => {
             refuse(
@@ -110,6 +108,23 @@ async fn stream(
         }
         Err(error) => Err(error),
     }
+}
+
+async fn describe(
+    streams: &Inner,
+    link: ConsumerLink,
+    topic: TopicId,
+    encode: fn(&Schema) -> Vec<u8>,
+) -> Result<(), LinkError> {
+    let Some(topic_producer) = streams.topic_producer(&topic) else {
+        return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
+    };
+    let topic = topic_producer.topic();
+    let description = ProducerMessage::Description {
+        name: topic.name.clone(),
+        schema: topic.schema.as_ref().map(encode),
+    };
+    answer(link, &description).await
 }
 
 const NOT_PRODUCED: &str = "this peer does not produce that topic (any more)";

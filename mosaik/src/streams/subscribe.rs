@@ -8,9 +8,11 @@ use tracing::{debug, info, warn};
 use super::{
     channels::Identity,
     closed_producers::ProducerLookup,
+    describe,
     driver::Active,
     handle::Inner,
     info::ChannelState,
+    negotiation::Negotiation,
     proto::{
         credit::{Due, Receiving},
         record::{self, Control, Front},
@@ -23,6 +25,7 @@ use super::{
     subscriber_slot::Next,
 };
 use crate::{
+    declare::Plan,
     id::PeerId,
     metrics,
     rt::{self, Instant, Tasks},
@@ -103,9 +106,13 @@ impl Session {
     pub(super) async fn run(self) {
         let mut backoff = BACKOFF_FIRST;
         let mut last_logged = None;
+        let mut negotiation = Negotiation::default();
         loop {
             let boot = self.streams.boot_of(&self.peer);
-            let ended = self.attempt().await;
+            let mut ended = self.attempt(&mut negotiation).await;
+            if let AttemptEnd::Refused(CloseCode::SchemaMismatch, refusal) = &mut ended {
+                negotiation.explain(refusal);
+            }
             let next = match &ended {
                 AttemptEnd::Refused(_, reason) => ChannelState::Refused(reason.clone()),
                 AttemptEnd::Unreachable(error @ ConnectError::Refused { .. }) => {
@@ -188,9 +195,9 @@ impl Session {
         }
     }
 
-    async fn attempt(&self) -> AttemptEnd {
+    async fn attempt(&self, negotiation: &mut Negotiation) -> AttemptEnd {
         if self.peer == self.streams.peer() {
-            return self.local().await;
+            return self.local(negotiation).await;
         }
         let Some(addr) = self.streams.addr_of(&self.peer) else {
             return AttemptEnd::Unreachable(ConnectError::NoAddress);
@@ -211,16 +218,45 @@ impl Session {
             Ok(authorization) => authorization,
             Err(why) => return AttemptEnd::Refused(CloseCode::TicketExpired, why.to_string()),
         };
+        tokio::select! {
+            biased;
+            () = self.consumer.cancelled() => return AttemptEnd::Dropped,
+            () = self.negotiate(&connection, negotiation) => {}
+        }
         // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
         // producer, which must be released explicitly.
-        match self.ask(&connection).await {
+        let mut asked = self.ask(&connection, negotiation).await;
+        // A resume reaches the producer of the earlier epoch, whose type may differ from the current.
+        if matches!(
+            asked,
+            Err(AttemptEnd::Refused(CloseCode::SchemaMismatch, _))
+        ) && let Some(earlier) = self.receive_queue.unfinished_negotiation(self.peer)
+            && earlier.written() != negotiation.written()
+        {
+            asked = self.ask(&connection, &earlier).await.or(asked);
+        }
+        match asked {
             Ok(records) => records.run(&connection, authorization).await,
             Err(ended) => ended,
         }
     }
 
+    /// Fetches the producer's schema if it may differ. A closed producer describes nothing, and its
+    /// last datums are read with the last known schema.
+    async fn negotiate(&self, connection: &Connection, negotiation: &mut Negotiation) {
+        let topic = self.receive_queue.topic();
+        let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
+        if negotiation.needs_schema(topic, announced) {
+            match describe::announced_schema(connection, topic.id, announced).await {
+                Ok(written) => negotiation.learn(topic, written.as_ref()),
+                // If the last known schema is wrong, the subscription is refused and retried.
+                Err(error) => debug!(peer = %self.peer.short(), %error, "cannot fetch the schema"),
+            }
+        }
+    }
+
     /// Reads datums directly from the ring of a local producer.
-    async fn local(&self) -> AttemptEnd {
+    async fn local(&self, negotiation: &mut Negotiation) -> AttemptEnd {
         let start = self.receive_queue.begin(self.peer);
         let topic_producer = match self
             .streams
@@ -230,10 +266,9 @@ impl Session {
             ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
             ProducerLookup::Nothing => return AttemptEnd::Finished(CloseCode::NotFound),
         };
-        if let Err(difference) = topic_producer
-            .topic()
-            .compare(self.receive_queue.topic().schema.as_ref())
-        {
+        let (own, produced) = (self.receive_queue.topic(), topic_producer.topic());
+        negotiation.learn(own, produced.schema.as_ref());
+        if let Err(difference) = produced.compare(negotiation.written().or(own.schema.as_ref())) {
             return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
         }
         let consumer = Identity {
@@ -259,7 +294,7 @@ impl Session {
                     for batch in batches.drain(..) {
                         received += batch.count;
                         slot.counters.add(batch.count, batch.records.len());
-                        let records = Item::Datums(batch.records.into());
+                        let records = Item::Datums(batch.records.into(), negotiation.plan());
                         self.receive_queue.deliver(self.peer, batch.count, records);
                     }
                     slot.ack(received, 0);
@@ -302,15 +337,21 @@ impl Session {
         AttemptEnd::EpochEnded
     }
 
-    async fn ask(&self, connection: &Connection) -> Result<ActiveSubscription<'_>, AttemptEnd> {
+    async fn ask(
+        &self,
+        connection: &Connection,
+        negotiation: &Negotiation,
+    ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
         let start = self.receive_queue.begin(self.peer);
         let window = self.receive_queue.window();
         let topic = self.receive_queue.topic();
         let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
+        let schema = negotiation.written().cloned();
+        let schema = schema.or_else(|| topic.schema_for(announced));
         let request = Subscribe {
             topic: topic.id,
             consumer: self.receive_queue.id(),
-            schema: topic.schema_for(announced).map(|schema| schema.encode()),
+            schema: schema.map(|schema| schema.encode()),
             filter: Filter::All,
             resume: start.position,
             limit: Receiving::first_limit(start.held, window),
@@ -340,12 +381,15 @@ impl Session {
                 return Err(AttemptEnd::Refused(CloseCode::Malformed, reason));
             }
         };
+        self.receive_queue
+            .set_negotiation(self.peer, negotiation.clone());
         self.joined(accept.epoch, accept.first, &start);
         let (first, consumed) = (accept.first, start.consumed_bytes.consumed());
         let flow = Receiving::new(first, start.held, consumed, window, accept.ack_every);
         let (half, buffer) = link.rx.into_half();
         Ok(ActiveSubscription {
             session: self,
+            plan: negotiation.plan(),
             start,
             flow,
             half,
@@ -358,6 +402,7 @@ impl Session {
 /// An established subscription to a remote producer.
 struct ActiveSubscription<'a> {
     session: &'a Session,
+    plan: Option<Arc<Plan>>,
     start: Start,
     flow: Receiving,
     half: RecvHalf,
@@ -454,7 +499,8 @@ impl ActiveSubscription<'_> {
                 Front::Datums { count, records } => {
                     self.flow.on_received(count, records.len());
                     metrics::received(count, records.len());
-                    receive_queue.deliver(peer, count, Item::Datums(records.into()));
+                    let datums = Item::Datums(records.into(), self.plan.clone());
+                    receive_queue.deliver(peer, count, datums);
                 }
                 Front::Control(Control::Gap { missed }) => {
                     self.flow.on_gap(missed);

@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     declare::{
-        self, Fingerprint, Schema, SchemaError, SchemaSource, TopicDecl, TopicOptions, TypeCache,
-        once,
+        self, Fingerprint, Plan, Schema, SchemaError, SchemaSource, TopicDecl, TopicOptions,
+        TypeCache, once,
     },
     discovery::MAX_LISTED,
     id::TopicId,
@@ -20,10 +20,15 @@ pub(crate) struct Topic {
     pub(crate) name: String,
     /// `None` disables the schema check.
     pub(crate) schema: Option<Schema>,
+    /// `None` for a topic without a type.
+    pub(crate) resolve: Option<Resolve>,
     /// Why the schema is missing, for diagnostics.
     pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
 }
+
+/// [`Schema::resolve`] for the topic's type.
+type Resolve = fn(&Schema, &Schema) -> Result<Plan, String>;
 
 impl Topic {
     /// The topic that `T` declares, or else a topic named after `T` with default options.
@@ -61,6 +66,7 @@ impl Topic {
             id: TopicId::from_name(name),
             name: name.into(),
             schema,
+            resolve: Some(Schema::resolve::<T>),
             unchecked,
             options: TopicOptions::default(),
         })
@@ -72,6 +78,7 @@ impl Topic {
             id: TopicId::from_name(name),
             name: name.into(),
             schema: None,
+            resolve: None,
             unchecked: None,
             options: TopicOptions::default(),
         }
@@ -91,6 +98,7 @@ impl Topic {
             id: TopicId::from_name(decl.name),
             name: decl.name.into(),
             schema: Some(schema),
+            resolve: Some(Schema::resolve::<T>),
             unchecked: None,
             options: decl.options.clone(),
         })

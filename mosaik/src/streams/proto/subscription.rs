@@ -26,6 +26,11 @@ pub(crate) enum ConsumerMessage {
         topic: TopicId,
     },
     Ack(Ack),
+    /// Like `Describe`, but the schema names the members that have aliases. The first release does
+    /// not know this message.
+    DescribeAliases {
+        topic: TopicId,
+    },
 }
 
 /// Asks for a topic's datums.

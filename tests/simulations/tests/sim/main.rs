@@ -1,6 +1,7 @@
 //! Networks in simulated worlds.
 
 mod breaks;
+mod changed_types;
 mod charters;
 mod clocks;
 mod delivery;

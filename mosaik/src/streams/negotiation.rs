@@ -1,0 +1,106 @@
+//! Chooses the schema with which a consumer subscribes to one producer.
+//!
+//! If the producer announces another fingerprint, the consumer fetches the producer's schema and
+//! plans how to read it by name. The consumer then subscribes with that schema. A producer accepts
+//! only its own schema, so a plan is never applied to other bytes. Producers of the first release
+//! need no change for this.
+
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::topic::Topic;
+use crate::declare::{Fingerprint, Plan, Schema};
+
+/// The result of comparing a consumer's type with the last known schema of a producer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Negotiation {
+    fingerprint: Option<Fingerprint>,
+    reading: Reading,
+}
+
+#[derive(Clone, Debug, Default)]
+enum Reading {
+    /// The schemas are equal, or one of them is unknown.
+    #[default]
+    ByPosition,
+    ByName {
+        written: Arc<Schema>,
+        plan: Arc<Plan>,
+    },
+    /// The consumer subscribes with its own schema, so that the producer logs the refusal too.
+    Impossible(String),
+}
+
+impl Negotiation {
+    /// Whether to fetch the producer's schema before subscribing. A plan is confirmed each time,
+    /// because the catalog may be stale and a producer without a schema accepts any schema.
+    pub(super) fn needs_schema(&self, topic: &Topic, announced: Option<Fingerprint>) -> bool {
+        let Some(own) = topic.schema.as_ref().filter(|own| !own.is_stated()) else {
+            return false;
+        };
+        let known = [
+            None,
+            Some(own.fingerprint()),
+            topic.fingerprint(),
+            self.fingerprint,
+        ];
+        self.written().is_some() || !known.contains(&announced)
+    }
+
+    /// Plans how to read `written`, unless that schema is the last known schema.
+    pub(super) fn learn(&mut self, topic: &Topic, written: Option<&Schema>) {
+        let (Some(own), Some(resolve), Some(written)) = (&topic.schema, topic.resolve, written)
+        else {
+            *self = Self::default();
+            return;
+        };
+        let written = written.with_aliases();
+        let fingerprint = Some(written.fingerprint());
+        if std::mem::replace(&mut self.fingerprint, fingerprint) == fingerprint {
+            return;
+        }
+        let Some(difference) = own.with_aliases().difference(&written) else {
+            self.reading = Reading::ByPosition;
+            return;
+        };
+        self.reading = match resolve(own, &written) {
+            Ok(plan) => {
+                info!(
+                    topic = topic.name,
+                    difference, "reading a producer's datums by name"
+                );
+                Reading::ByName {
+                    written: Arc::new(written),
+                    plan: Arc::new(plan),
+                }
+            }
+            Err(reason) => Reading::Impossible(reason),
+        };
+    }
+
+    /// The producer's schema, if the consumer reads it by name.
+    pub(super) fn written(&self) -> Option<&Schema> {
+        match &self.reading {
+            Reading::ByName { written, .. } => Some(written),
+            _ => None,
+        }
+    }
+
+    /// The plan for the datums of a subscription with [`written`](Self::written).
+    pub(super) fn plan(&self) -> Option<Arc<Plan>> {
+        match &self.reading {
+            Reading::ByName { plan, .. } => Some(plan.clone()),
+            _ => None,
+        }
+    }
+
+    /// Adds the consumer's reason to a refusal. The producer names only the first difference, which
+    /// may be harmless.
+    pub(super) fn explain(&self, refusal: &mut String) {
+        if let Reading::Impossible(reason) = &self.reading {
+            refusal.push_str("; ");
+            refusal.push_str(reason);
+        }
+    }
+}
