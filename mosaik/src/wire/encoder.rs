@@ -24,7 +24,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(
     value.serialize(&mut Encoder::new(Tail(bytes), rules))
 }
 
-/// Like [`write`], but also returns whether plain postcard would have written different bytes.
+/// Like `write`, but also returns whether plain postcard would have written different bytes.
 pub(crate) fn write_compared<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,

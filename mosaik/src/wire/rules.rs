@@ -6,7 +6,7 @@
 //!
 //! [`Rules`] record these mismatches, which are found when a type's schema is traced. If the
 //! samples do not prove that the rules suffice, values are also read back: see
-//! [`read_back`](super::read_back).
+//! `read_back`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

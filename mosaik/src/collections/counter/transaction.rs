@@ -6,7 +6,7 @@ use super::state::{CounterRead, CounterState, CounterWrite};
 use crate::collections::transaction::Draft;
 
 /// A [`Counter`](crate::collections::Counter) in a transaction. See the [module
-/// documentation](super) for what counts as read.
+/// documentation](crate::collections::transaction) for what counts as read.
 pub struct CounterTransaction {
     pub(in crate::collections) draft: Draft<CounterState, CounterRead>,
 }

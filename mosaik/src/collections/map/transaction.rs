@@ -17,7 +17,7 @@ pub struct MapTransaction<K, V> {
 }
 
 /// A [`SortedMap`](crate::collections::SortedMap) in a transaction. See the [module
-/// documentation](super) for what counts as read.
+/// documentation](crate::collections::transaction) for what counts as read.
 pub struct SortedMapTransaction<K, V> {
     pub(in crate::collections) draft: Draft<SortedMapState<K, V>, MapRead<K>>,
 }

@@ -6,7 +6,7 @@ use super::state::{QueueRead, QueueState, QueueWrite, QueueWrote, Queued, ReadCu
 use crate::collections::{End, Key, Limit, Value, map::span, transaction::Draft};
 
 /// A [`PriorityQueue`](crate::collections::PriorityQueue) in a transaction. See the [module
-/// documentation](super) for what counts as read.
+/// documentation](crate::collections::transaction) for what counts as read.
 ///
 /// If the queue has a limit, a write may evict any item. Every read after a write then counts as a
 /// read of the whole queue.

@@ -5,7 +5,7 @@
 //! the same writes in the same order return the same results and encode to the same bytes. States
 //! use persistent data structures, so a clone is a constant-time snapshot.
 //!
-//! Every written value gets a unique version [`Stamp`](stamp::Stamp). A transaction records the
+//! Every written value gets a unique version `Stamp`. A transaction records the
 //! stamps that it reads in its [read set](State::Read). Its writes are applied only if these stamps
 //! are unchanged. Nothing else is checked, so transactions on different keys never conflict.
 //!

@@ -4,9 +4,9 @@
 //! needs neither a peer session nor the group's state machine. Any node that was admitted to the
 //! network may ask for a report. An admin request must prove knowledge of the group's key.
 //!
-//! - [`report`] defines the reports of members, and [`ask`] collects them.
+//! - `report` defines the reports of members, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
-//! - [`export`] and [`import`] transfer a state, and [`file`] stores it in a file.
+//! - [`export`] and [`import`] transfer a state, and `file` stores it in a file.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;

@@ -94,7 +94,7 @@ pub struct Options {
     /// Whether this member prefers or avoids leadership. Default: neutral.
     pub preference: Preference,
     /// Whether to open data on disk that was written with different types. Default: such data is
-    /// refused with [`Refusal::StoredTypes`](crate::groups::Refusal::StoredTypes).
+    /// refused with `Refusal::StoredTypes`.
     ///
     /// If this is set, the bytes are decoded as this program's types without a check. For example,
     /// reordered fields get each other's values. Set this option for one start if you know that the

@@ -104,10 +104,10 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     /// Takes an image of the state, after all applies that are in flight.
     fn image(&self) -> BoxFuture<'_, Result<Option<Image>, Fatal<Types>>>;
 
-    /// See [`openraft::raft::Trigger::snapshot`].
+    /// See `openraft::raft::Trigger::snapshot`.
     fn snapshot(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
-    /// See [`openraft::raft::Trigger::purge_log`].
+    /// See `openraft::raft::Trigger::purge_log`.
     fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<Types>>>;
 
     /// Enables or disables openraft's timer ticks.

@@ -142,7 +142,7 @@ impl Applied {
         self.shared.index.get()
     }
 
-    /// Watches the progress. One update may cover several entries, whereas [`index`](Self::index)
+    /// Watches the progress. One update may cover several entries, whereas `index`
     /// never lags.
     pub(crate) fn watch(&self) -> watch::Receiver<Progress> {
         self.shared.progress.subscribe()

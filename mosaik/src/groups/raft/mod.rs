@@ -4,7 +4,7 @@
 //!   type.
 //! - [`types`] and [`runtime`] supply openraft's type configuration and async runtime.
 //! - [`log`] and [`machine`] adapt a group's log and replica.
-//! - [`network`] sends requests over a node's connections, and [`serve`] answers them.
+//! - [`network`] sends requests over a node's connections, and `serve` answers them.
 //! - [`pipeline`] carries entries, and [`snapshot`] carries snapshots. [`latest_stream`] chooses
 //!   between competing streams.
 //! - [`wire`] defines and validates the messages.

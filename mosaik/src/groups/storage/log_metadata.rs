@@ -1,6 +1,6 @@
 //! Log metadata: small values that a group's log stores under numeric keys.
 //!
-//! A value is set by [`Op::SetMetadata`](super::Op::SetMetadata), atomically with the other
+//! A value is set by `Op::SetMetadata`, atomically with the other
 //! operations of the same write.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The records that a network keeps in the DHT, and the schedule for reading and writing them.
 //!
 //! Each hour a network has four [`Slot`]s in the DHT, which only its members can find and read. A
-//! slot holds the [`Record`]s of up to 16 peers, each with addresses and a timestamp. Every node
+//! slot holds the `Record`s of up to 16 peers, each with addresses and a timestamp. Every node
 //! reads all slots. A node writes to one slot, unless eight peers of its catalog are listed. So a
 //! large network writes no more than a small one.
 //!

@@ -1,6 +1,6 @@
 //! Membership changes, which the leader decides alone and one at a time.
 //!
-//! - [`plan`] takes a [`View`] and returns the next [`Change`], if any. [`explain`] returns the
+//! - `plan` takes a [`View`] and returns the next [`Change`], if any. [`explain`] returns the
 //!   reasons why no further change is made. Both are pure functions.
 //! - [`FailureDetector`] measures how long each member has been silent. Time counts only while a
 //!   majority confirms the leader, so an isolated leader suspects no member.

@@ -12,7 +12,7 @@
 //! - A follower quiesces only with the leader of its term, and only at the same last entry.
 //! - A follower stays quiesced only while it receives heartbeats from the leader's node.
 //! - A leader stays quiesced only while it receives node heartbeats from all members.
-//! - Quiescence ends after [`LONGEST`] in any case.
+//! - Quiescence ends after `LONGEST` in any case.
 //!
 //! A woken follower resumes its timers only after the leader has had time to send a heartbeat.
 //! Otherwise the follower would campaign against a healthy leader.
