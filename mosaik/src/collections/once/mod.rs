@@ -1,6 +1,7 @@
 //! The replicated cell that is set once.
 
 pub(crate) mod state;
+pub(crate) mod transaction;
 
 use std::{fmt, marker::PhantomData, ops::Deref, sync::Arc};
 
@@ -8,7 +9,6 @@ use futures::stream::BoxStream;
 
 use super::{
     Builder, Value,
-    cell::transaction::OnceTransaction,
     feed::feed,
     handle::{Handle, collection},
     state::{State, shared::Stamped},
@@ -18,6 +18,7 @@ use super::{
 };
 use crate::groups::{GroupError, Groups, Version};
 use state::{OnceState, OnceWrite, OnceWrote};
+use transaction::OnceTransaction;
 
 /// A replicated cell that is set once, similar to [`OnceLock`](std::sync::OnceLock). The first
 /// write wins.

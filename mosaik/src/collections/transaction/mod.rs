@@ -68,10 +68,11 @@ mod draft;
 #[cfg(test)]
 mod tests;
 
-pub use super::cell::transaction::{CellTransaction, OnceTransaction};
+pub use super::cell::transaction::CellTransaction;
 pub use super::counter::transaction::CounterTransaction;
 pub use super::lock::transaction::LockTransaction;
 pub use super::map::transaction::{MapTransaction, SortedMapTransaction};
+pub use super::once::transaction::OnceTransaction;
 pub use super::queue::transaction::PriorityQueueTransaction;
 pub use super::set::transaction::SetTransaction;
 pub use super::vec::transaction::VecTransaction;
