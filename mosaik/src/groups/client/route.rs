@@ -118,7 +118,7 @@ impl LeaderRoute {
     pub(crate) async fn opened(&self) -> Result<OpenRoute<'_>, SubmitError> {
         Ok(match self {
             Self::Local(replica) => OpenRoute::Local(replica),
-            Self::Peer(peer_route) => OpenRoute::Peer(peer_route, peer_route.forwarding().await?),
+            Self::Peer(peer_route) => OpenRoute::Peer(peer_route, peer_route.client().await?),
             Self::ViaMember(remote) => OpenRoute::ViaMember(remote),
         })
     }
@@ -137,7 +137,7 @@ impl LeaderRoute {
     pub(crate) async fn read_index(&self) -> ReadIndexResult {
         match self {
             Self::Local(replica) => replica.read_index().await,
-            Self::Peer(peer_route) => peer_route.forwarding().await?.read().await,
+            Self::Peer(peer_route) => peer_route.client().await?.read().await,
             // A client has no state to read.
             Self::ViaMember(_) => Err(SubmitError::Malformed),
         }
@@ -150,12 +150,12 @@ impl OpenRoute<'_> {
     pub(crate) async fn send(&self, item: Item) -> Result<InFlight, SubmitError> {
         match self {
             Self::Local(replica) => replica.send(item).await,
-            Self::Peer(peer_route, forwarding) => {
+            Self::Peer(peer_route, client) => {
                 let expected = item.request().map(|request| peer_route.expect(request));
-                let channel_end = forwarding.send(item).await?;
+                let receiver = client.send(item).await?;
                 Ok(match expected {
-                    Some(expected) => InFlight::Forwarded(channel_end, expected),
-                    None => InFlight::Proposed(channel_end),
+                    Some(expected) => InFlight::Forwarded(receiver, expected),
+                    None => InFlight::Proposed(receiver),
                 })
             }
             Self::ViaMember(remote) => Ok(InFlight::Passed(remote.submit(item))),
@@ -171,30 +171,30 @@ impl PeerRoute {
     }
 
     /// Returns the stream to the leader, and opens a new one if it is missing or closed.
-    async fn forwarding(&self) -> Result<LeaderClient, SubmitError> {
+    async fn client(&self) -> Result<LeaderClient, SubmitError> {
         if let Ok(open) = self.open.try_lock()
-            && let Some(forwarding) = open.as_ref().filter(|open| !open.is_closed())
+            && let Some(client) = open.as_ref().filter(|open| !open.is_closed())
         {
-            return Ok(forwarding.clone());
+            return Ok(client.clone());
         }
         self.reopened().boxed().await
     }
 
     async fn reopened(&self) -> Result<LeaderClient, SubmitError> {
         let mut open = self.open.lock().await;
-        if let Some(forwarding) = open.as_ref().filter(|open| !open.is_closed()) {
-            return Ok(forwarding.clone());
+        if let Some(client) = open.as_ref().filter(|open| !open.is_closed()) {
+            return Ok(client.clone());
         }
         let unreachable = SubmitError::NotLeader { leader: None };
         if self.tasks.is_cancelled() {
             return Err(unreachable);
         }
         let opened = rt::timeout(OPEN_TIMEOUT, self.open()).await;
-        let Ok(Ok(forwarding)) = opened else {
+        let Ok(Ok(client)) = opened else {
             return Err(unreachable);
         };
-        *open = Some(forwarding.clone());
-        Ok(forwarding)
+        *open = Some(client.clone());
+        Ok(client)
     }
 
     async fn open(&self) -> Result<LeaderClient, LinkError> {
@@ -207,8 +207,8 @@ impl PeerRoute {
         };
         let halves = self.local_member.open(header).await?;
         // Members do not get status updates on this stream.
-        let (channel_end, _) = watch::channel(None);
-        Ok(LeaderClient::start(halves, channel_end, &self.tasks))
+        let (receiver, _) = watch::channel(None);
+        Ok(LeaderClient::start(halves, receiver, &self.tasks))
     }
 }
 

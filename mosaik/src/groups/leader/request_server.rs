@@ -205,7 +205,7 @@ impl Requests {
 pub(crate) async fn serve<S: RequestHandler>(
     service: &Arc<S>,
     halves: Halves,
-    mut standings: Option<StatusUpdates>,
+    mut updates: Option<StatusUpdates>,
 ) -> Result<(), LinkError> {
     let Link { tx, mut rx } = Link::<Response, Request>::resume(halves, wire::MAX_FRAME);
     let mut half = tx.into_half();
@@ -230,7 +230,7 @@ pub(crate) async fn serve<S: RequestHandler>(
                 }
             }
             () = &mut overdue, if !answers.bytes.is_empty() => answers.send(&mut half).await?,
-            update = changed(&mut standings) => {
+            update = changed(&mut updates) => {
                 let response = Response::Standing(update);
                 half.write_all(&wire::encode_frame(&response, wire::MAX_FRAME)?).await?;
             }
@@ -277,9 +277,9 @@ fn is_known(response: &Response) -> bool {
 }
 
 /// Waits for the next status update.
-async fn changed(standings: &mut Option<StatusUpdates>) -> GroupStatusUpdate {
-    let next = match standings {
-        Some(standings) => standings.next().await,
+async fn changed(updates: &mut Option<StatusUpdates>) -> GroupStatusUpdate {
+    let next = match updates {
+        Some(updates) => updates.next().await,
         None => None,
     };
     match next {

@@ -151,7 +151,7 @@ impl Gateway {
             return Err(later());
         }
         let version = shared.progress().get().unwrap_or(0);
-        let answer = rt::timeout(QUERY_TIMEOUT, self.resolved(query)).await;
+        let answer = rt::timeout(QUERY_TIMEOUT, self.query_when_restored(query)).await;
         let answer = answer.map_err(|_| later())?;
         Ok(answer.map(|bytes| Answer {
             version,
@@ -160,7 +160,7 @@ impl Gateway {
     }
 
     /// Answers a query once the state is not being restored.
-    async fn resolved(&self, query: &[u8]) -> Result<Vec<u8>, Unanswered> {
+    async fn query_when_restored(&self, query: &[u8]) -> Result<Vec<u8>, Unanswered> {
         loop {
             return match self.replica.query(query) {
                 Ok(answer) => Ok(answer),
@@ -182,17 +182,21 @@ impl Gateway {
 impl RequestHandler for Gateway {
     const CLIENT_HAS_REPLICA: bool = false;
 
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
-        self.hand_over(item, ReplyTo::Stream(ticket))
+    fn answer_submit(
+        self: &Arc<Self>,
+        item: Item,
+        responder: Responder<(LogId, ItemReply)>,
+    ) -> Work {
+        self.hand_over(item, ReplyTo::Stream(responder))
     }
 
     fn answer_query(
         self: &Arc<Self>,
         query: Bytes,
-        ticket: Responder<Result<Answer, Unanswered>>,
+        responder: Responder<Result<Answer, Unanswered>>,
     ) -> Work {
         let gateway = self.clone();
-        Some(async move { ticket.respond(gateway.query(&query).await) }.boxed())
+        Some(async move { responder.respond(gateway.query(&query).await) }.boxed())
     }
 }
 

@@ -239,13 +239,17 @@ async fn read_index(node: Node) -> ReadIndexResult {
 impl RequestHandler for Replica {
     const CLIENT_HAS_REPLICA: bool = true;
 
-    fn answer_submit(self: &Arc<Self>, item: Item, ticket: Responder<(LogId, ItemReply)>) -> Work {
-        self.submit_for(item, ReplyTo::Stream(ticket))
+    fn answer_submit(
+        self: &Arc<Self>,
+        item: Item,
+        responder: Responder<(LogId, ItemReply)>,
+    ) -> Work {
+        self.submit_for(item, ReplyTo::Stream(responder))
     }
 
-    fn answer_read(self: &Arc<Self>, ticket: Responder<Option<u64>>) -> Work {
+    fn answer_read(self: &Arc<Self>, responder: Responder<Option<u64>>) -> Work {
         let replica = self.clone();
-        Some(async move { ticket.respond(replica.read_index().await) }.boxed())
+        Some(async move { responder.respond(replica.read_index().await) }.boxed())
     }
 }
 

@@ -247,8 +247,8 @@ impl Node {
     /// Each call confirms leadership with a majority, so the caller should batch reads.
     pub(crate) async fn read_index(&self) -> Result<LogId, ReadError> {
         // Any entry that a follower has committed early is already in this log.
-        let is_last = self.inner.heartbeat.early_commit.may_know_first();
-        let held = is_last.then(|| self.server().log.last()).flatten();
+        let may_commit_early = self.inner.heartbeat.early_commit.may_know_first();
+        let held = may_commit_early.then(|| self.server().log.last()).flatten();
         let upto = self.confirmed_index().await?;
         match held {
             Some(held) => self.committed(held, upto).await,

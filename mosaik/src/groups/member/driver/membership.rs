@@ -52,7 +52,7 @@ impl MembershipChanges {
     }
 
     /// Waits until the change in flight completes. Stays pending if there is none.
-    pub(crate) async fn resolved(&mut self) {
+    pub(crate) async fn completed(&mut self) {
         let Some(change) = &mut self.change else {
             return pending().await;
         };

@@ -324,8 +324,8 @@ impl Driver {
                 }
             }
             // Poll these before the replica events, which would starve them in a busy group.
-            () = membership_changes.resolved() => rt::sleep(PACE).await,
-            () = conflicts.resolved() => rt::sleep(PACE).await,
+            () = membership_changes.completed() => rt::sleep(PACE).await,
+            () = conflicts.completed() => rt::sleep(PACE).await,
             () = catch_up.changed() => {}
             () = local_member.news() => {}
             () = parts.shared.charter_requests().news() => {}

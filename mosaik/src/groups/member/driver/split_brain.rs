@@ -57,7 +57,7 @@ pub(crate) type Operator = oneshot::Sender<Result<(), CharterError>>;
 
 impl SplitBrain {
     /// Waits until the proposal in flight completes. Stays pending if there is none.
-    pub(crate) async fn resolved(&mut self) {
+    pub(crate) async fn completed(&mut self) {
         let Some(committing) = &mut self.committing else {
             return pending().await;
         };

@@ -81,10 +81,10 @@ impl Versions {
 
     fn record_announcements(
         &mut self,
-        peer_table: &[PeerSession],
+        peer_sessions: &[PeerSession],
         members: Option<&BTreeSet<MemberId>>,
     ) {
-        let said = peer_table.iter();
+        let said = peer_sessions.iter();
         let said = said.map(|peer_session| (peer_session.member, &*peer_session.announced));
         match members {
             Some(members) => self.by_member.record_members(said, members),

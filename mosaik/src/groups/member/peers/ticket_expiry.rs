@@ -40,9 +40,9 @@ fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {
             }
         }
     }
-    let applicants = peer_table.local_members();
-    let applicants = applicants
+    let local_members = peer_table.local_members();
+    let expiries = local_members
         .iter()
         .filter_map(|local_member| local_member.examine_all());
-    next.into_iter().chain(applicants).min()
+    next.into_iter().chain(expiries).min()
 }
