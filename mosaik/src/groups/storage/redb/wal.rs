@@ -6,6 +6,9 @@
 //!
 //! Like redb, the WAL assumes that a torn write changes no bytes outside its own range.
 //!
+//! Gain in `bench groups`, row "durable, one after another, leader, p50": 448 µs with the WAL,
+//! 734 µs without.
+//!
 //! # Frame
 //! | bytes | content; numbers are little-endian |
 //! |---|---|
