@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Number of writes per group.
-const WRITES: usize = 12;
+const WRITES: usize = 24;
 
 /// Concurrent writes to two groups during one run of their storage.
 struct Workload {
@@ -114,7 +114,7 @@ async fn inject(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
     };
     repair(machine);
     // Recovery must survive a power cut too.
-    Fault::Cut.arm(machine, seed % 11);
+    Fault::Cut.arm(machine, seed % 31);
     if let Ok(run) = Run::open(Path::new(DIR)).await {
         machine.disk().crash();
         run.kill().await;
@@ -187,4 +187,23 @@ fn acked_writes_survive_persistent_errors() {
 #[test]
 fn acked_writes_survive_transient_error() {
     at_every_change(Fault::FailOnce, 0..1);
+}
+
+#[test]
+fn acked_writes_survive_power_cut_during_close() {
+    for after in 0..40 {
+        simulated(after, async |machine| {
+            let _named = PrintOnPanic(Fault::Cut, after, after);
+            let mut workload = Workload::new(after);
+            let run = Run::open(Path::new(DIR)).await.unwrap();
+            workload.write(&run).await.unwrap();
+            Fault::Cut.arm(&machine, after);
+            run.storage.close().await;
+            machine.disk().crash();
+            run.kill().await;
+            repair(&machine);
+            let run = Run::open(Path::new(DIR)).await.unwrap();
+            workload.check(&run).await;
+        });
+    }
 }
