@@ -228,12 +228,6 @@ fn survive(seeds: std::ops::Range<u64>) -> u64 {
 
 #[test]
 #[ignore = "long"]
-fn lock_is_exclusive_with_one_seed() {
-    survive(4005..4006);
-}
-
-#[test]
-#[ignore = "long"]
 fn lock_is_exclusive_under_faults() {
     assert!(survive(4000..4006) > 0);
 }
