@@ -1,9 +1,9 @@
 //! Chooses the schema with which a consumer subscribes to one producer.
 //!
 //! If the producer announces another fingerprint, the consumer fetches the producer's schema and
-//! plans how to read it by name. The consumer then subscribes with that schema. A producer accepts
-//! only its own schema, so a plan is never applied to other bytes. Producers of the first release
-//! need no change for this.
+//! plans how to read it by name. The consumer then subscribes with that schema. A producer with a
+//! schema accepts only that schema, so the plan matches its bytes. A producer without a schema
+//! checks nothing. Producers of the first release need no change for this.
 
 use std::sync::Arc;
 
