@@ -8,7 +8,7 @@ use tracing::{debug, info, warn};
 use super::{
     channels::Identity,
     closed_producers::ProducerLookup,
-    describe,
+    describe::{self, DescribeError},
     driver::Active,
     handle::Inner,
     info::ChannelState,
@@ -221,7 +221,9 @@ impl Session {
         tokio::select! {
             biased;
             () = self.consumer.cancelled() => return AttemptEnd::Dropped,
-            () = self.negotiate(&connection, negotiation) => {}
+            result = self.negotiate(&connection, negotiation) => if let Err(ended) = result {
+                return ended;
+            },
         }
         // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
         // producer, which must be released explicitly.
@@ -243,16 +245,24 @@ impl Session {
 
     /// Fetches the producer's schema if it may differ. A closed producer describes nothing, and its
     /// last datums are read with the last known schema.
-    async fn negotiate(&self, connection: &Connection, negotiation: &mut Negotiation) {
+    async fn negotiate(
+        &self,
+        connection: &Connection,
+        negotiation: &mut Negotiation,
+    ) -> Result<(), AttemptEnd> {
         let topic = self.receive_queue.topic();
         let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
         if negotiation.needs_schema(topic, announced) {
             match describe::announced_schema(connection, topic.id, announced).await {
                 Ok(written) => negotiation.learn(topic, written.as_ref()),
-                // If the last known schema is wrong, the subscription is refused and retried.
-                Err(error) => debug!(peer = %self.peer.short(), %error, "cannot fetch the schema"),
+                Err(DescribeError::NotProduced) => {}
+                Err(DescribeError::Connect(error)) => return Err(AttemptEnd::Unreachable(error)),
+                Err(error) => {
+                    return Err(AttemptEnd::Refused(CloseCode::Malformed, error.to_string()));
+                }
             }
         }
+        Ok(())
     }
 
     /// Reads datums directly from the ring of a local producer.
