@@ -120,6 +120,8 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `heartbeat = "…"` | measured | the heartbeat interval of an idle leader |
 /// | `election_timeout = ("…", "…")` | measured | minimum and maximum time without a leader before a follower campaigns |
 /// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
+/// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
+/// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `leader = prefer` | | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |

@@ -21,8 +21,8 @@ pub use crate::declare::{
     TopicOptions,
 };
 pub use crate::groups::{
-    Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface, Reply,
-    Unencodable, Unknown, number,
+    Application, AskError, Batch, BatchOfAtMostTwelve, DeclaredGroup, Here, Interface, Previous,
+    Reply, Unencodable, Unknown, number,
 };
 use crate::{
     collections::layout_of,

@@ -104,7 +104,9 @@ pub use id::{
     StoreId, Tag, Ticket, TopicId,
 };
 pub use mosaik_macros::{group, replicated, stream};
-pub use network::{Bootstrap, BuildError, Builder, Local, Network, Topic};
+pub use network::{
+    Bootstrap, BuildError, Builder, Local, Network, ProgramSchemas, SchemaDiff, Topic,
+};
 #[doc(hidden)]
 pub use serde;
 pub use streams::{Consumer, ConsumerBuilder, Producer, Streams};

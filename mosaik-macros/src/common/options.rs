@@ -13,7 +13,7 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 16] = [
+const VALID: [&str; 18] = [
     "name",
     "founders",
     "voters",
@@ -28,6 +28,8 @@ const VALID: [&str; 16] = [
     "key",
     "ticket",
     "schema",
+    "previous",
+    "upgrade_after",
     "derive",
     "crate",
 ];
@@ -43,6 +45,8 @@ const MAX_VOTERS: u64 = 9;
 pub(crate) struct Options {
     pub(crate) name: Option<LitStr>,
     pub(crate) schema: Option<LitStr>,
+    /// The older type of the state.
+    pub(crate) previous: Option<syn::Type>,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
     pub(crate) skip: Derives,
@@ -90,6 +94,10 @@ impl Options {
                 self.schema = Some(literal::name(value(meta)?.parse()?)?);
                 return Ok(());
             }
+            "previous" => {
+                self.previous = Some(value(meta)?.parse()?);
+                return Ok(());
+            }
             "crate" => {
                 self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?);
                 return Ok(());
@@ -127,6 +135,7 @@ impl Options {
             "evict_after" => ("evict_after", Setting::Duration(duration(meta)?)),
             "command_timeout" => ("command_timeout", Setting::Duration(duration(meta)?)),
             "quiesce_after" => ("quiesce_after", Setting::Duration(duration(meta)?)),
+            "upgrade_after" => ("upgrade_after", Setting::Duration(duration(meta)?)),
             "heartbeat" => ("heartbeat", Setting::MaybeDuration(duration(meta)?)),
             "recover" => ("recover_after", Setting::MaybeDuration(recover(meta)?)),
             "election_timeout" => ("election_timeout", elections(meta)?),

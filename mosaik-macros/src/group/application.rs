@@ -37,6 +37,10 @@ impl Expansion<'_> {
                     #interface
                 }
 
+                fn previous_type() -> ::core::option::Option<#private::Previous<Self>> {
+                    <Self as #private::DeclaredGroup>::declared_previous()
+                }
+
                 fn decode(bytes: &[u8]) -> ::core::result::Result<(Self::Operation, &[u8]), #private::Unknown> {
                     #decode
                 }

@@ -20,7 +20,13 @@ pub(super) fn group(args: TokenStream, item: TokenStream) -> TokenStream {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
-    let (options, mut errors) = options::parse(args, &[]);
+    let (mut options, mut errors) = options::parse(args, &[]);
+    if let Some(previous) = options.previous.take_if(|_| declared.is_generic()) {
+        errors.push(syn::Error::new_spanned(
+            previous,
+            "a generic state cannot have `previous`",
+        ));
+    }
     errors.extend(valid::check(&declared));
     declared.strip(valid::is_exception);
     let derives = derives::missing(&declared, options.skip, &options.runtime);
@@ -93,6 +99,7 @@ impl<'a> Expansion<'a> {
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
         let settings = options.statements();
+        let (previous, replaced) = self.previous().unzip();
         let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
             quote! {
@@ -127,9 +134,29 @@ impl<'a> Expansion<'a> {
                 fn options() -> #root::groups::Options {
                     #settings
                 }
+
+                #previous
             }
+
+            #replaced
             #submission
         }
+    }
+
+    /// Generates `declared_previous`, and the submission that lets both types share a name.
+    fn previous(&self) -> Option<(TokenStream, TokenStream)> {
+        let (private, old) = (&self.private, self.options.previous.as_ref()?);
+        let method = quote! {
+            fn declared_previous() -> ::core::option::Option<#private::Previous<Self>> {
+                ::core::option::Option::Some(#private::Previous::of::<#old>())
+            }
+        };
+        let submission = quote! {
+            #private::inventory::submit! {
+                #private::Submission::Previous(::core::any::TypeId::of::<#old>)
+            }
+        };
+        Some((method, submission))
     }
 
     /// Generates the member handle.

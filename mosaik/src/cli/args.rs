@@ -128,10 +128,22 @@ Examples:
   mosaik group resume orders --charter 6a28… have it go on after it ended
   mosaik group export orders orders.export   write its state to a file
   mosaik group import orders orders.export   have a group that was founded anew take it over
+  mosaik group upgrade orders                switch to the new types that all members run
 
 Exit codes:
   0    success
   1    failed at run time; standard error says why
+  2    the arguments are not understood
+  130  interrupted by Ctrl-C or SIGTERM";
+
+const SCHEMA_EXAMPLES: &str = "\
+Examples:
+  mosaik schema orders                       print the types of a group or a topic
+  mosaik schema diff old.schemas new.schemas check a deployment
+
+Exit codes:
+  0    success
+  1    failed at run time, or the programs do not fit
   2    the arguments are not understood
   130  interrupted by Ctrl-C or SIGTERM";
 
@@ -178,6 +190,9 @@ pub(super) enum Command {
     /// Manage one group
     #[command(subcommand, after_help = GROUP_EXAMPLES)]
     Group(Group),
+    /// Print the types of a topic or a group, or compare two programs
+    #[command(after_help = SCHEMA_EXAMPLES)]
+    Schema(Schema),
     /// Print the script that completes this command in a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions(Completions),
@@ -206,6 +221,9 @@ pub(super) enum Group {
     /// Import a group's state from a file that `export` wrote
     #[command(after_help = GROUP_EXAMPLES)]
     Import(Import),
+    /// Switch a group to the newer types of its members, or hold the switch back
+    #[command(after_help = GROUP_EXAMPLES)]
+    Upgrade(Upgrade),
 }
 
 #[derive(Debug, Args)]
@@ -478,6 +496,50 @@ pub(super) struct Import {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct Upgrade {
+    /// Name of the group or store
+    pub(super) group: String,
+    /// Hold the switch back, so that the older program can still return
+    #[arg(long)]
+    pub(super) hold: bool,
+    /// End a hold; the switch then comes by itself
+    #[arg(long, conflicts_with = "hold")]
+    pub(super) release: bool,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
+pub(super) struct Schema {
+    #[command(subcommand)]
+    pub(super) action: Option<SchemaAction>,
+    /// Name of a topic, group or store
+    #[arg(required = true)]
+    pub(super) subject: Option<String>,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum SchemaAction {
+    /// Say whether a program can replace the deployed program node by node
+    #[command(after_help = SCHEMA_EXAMPLES)]
+    Diff {
+        /// File with the `ProgramSchemas` of the deployed program
+        deployed: PathBuf,
+        /// File with the `ProgramSchemas` of the next program
+        next: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
 pub(super) struct Completions {
     /// Shell that is to complete the command
     pub(super) shell: Shell,
@@ -599,6 +661,8 @@ impl Command {
             Self::Group(Group::Recover(args)) => args.node.verbose,
             Self::Group(Group::Export(args)) => args.node.verbose,
             Self::Group(Group::Import(args)) => args.node.verbose,
+            Self::Group(Group::Upgrade(args)) => args.node.verbose,
+            Self::Schema(args) => args.node.verbose,
             Self::Completions(_) => 0,
         }
     }

@@ -13,7 +13,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{GroupReport, MemberReport, Part, ReportError},
+    groups::{GroupReport, MemberReport, Part, ReportError, SchemaReport},
     network::Network,
     rt,
 };
@@ -31,9 +31,18 @@ pub(super) async fn show(args: Show, interrupt: &Interrupt) -> anyhow::Result<En
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         let report = found(&network, &args.group).await?;
-        let text = match args.json {
-            true => as_json(&report).to_string(),
-            false => report.to_string(),
+        let schema = network.groups().schema_of(&report).await;
+        let text = match (args.json, schema) {
+            (true, schema) => {
+                let mut json = as_json(&report);
+                json["schema"] = schema.map_or(Value::Null, |schema| schema_as_json(&schema));
+                json.to_string()
+            }
+            (false, Ok(schema)) => format!("{}\n  {schema}", report.to_string().trim_end()),
+            (false, Err(why)) => {
+                note(format_args!("the schema is unknown: {why}"));
+                report.to_string()
+            }
         };
         let mut out = Output::new();
         if out.line(text.as_bytes())? == Reader::There {
@@ -208,6 +217,16 @@ fn as_json(report: &GroupReport) -> Value {
         "resting": best.map(|best| best.resting),
         "voters": voters(best),
         "parts": report.parts.iter().map(|part| part_as_json(report, part)).collect::<Vec<_>>(),
+    })
+}
+
+fn schema_as_json(schema: &SchemaReport) -> Value {
+    json!({
+        "number": schema.number,
+        "id": schema.id,
+        "held": schema.is_held,
+        "next": schema.next,
+        "waits_for": schema.waits_for.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }
 

@@ -7,6 +7,7 @@
 //! - `mosaik peers` lists the peers of a network.
 //! - `mosaik dht` prints the DHT records of a network.
 //! - `mosaik groups` lists the groups; `mosaik group` manages one group.
+//! - `mosaik schema` prints and compares schemas.
 //! - `mosaik completions` prints a shell completion script.
 //!
 //! Results go to standard output, everything else to standard error. Exit codes: 0 for success, 1
@@ -33,6 +34,7 @@ mod publish;
 mod reach;
 mod recover;
 mod run;
+mod schema;
 mod signal;
 mod subscribe;
 mod wait;

@@ -8,7 +8,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::{
     args::{Cli, Command, Group},
-    beacon, charter, completions, export, groups, import, output, peers, publish, recover,
+    beacon, charter, completions, export, groups, import, output, peers, publish, recover, schema,
     signal::{End, INTERRUPTED, Interrupt},
     subscribe, wait,
 };
@@ -46,6 +46,10 @@ fn run(command: Command) -> anyhow::Result<End> {
             #[cfg(feature = "dht")]
             Command::Dht(args) => Box::pin(dht::run(args, &interrupt)).await,
             Command::Groups(args) => Box::pin(groups::run(args, &interrupt)).await,
+            Command::Schema(args) => Box::pin(schema::run(args, &interrupt)).await,
+            Command::Group(Group::Upgrade(args)) => {
+                Box::pin(schema::upgrade(args, &interrupt)).await
+            }
             Command::Completions(args) => completions::run(&args),
             Command::Group(Group::Show(args)) => Box::pin(groups::show(args, &interrupt)).await,
             Command::Group(Group::Wait(args)) => Box::pin(wait::run(args, &interrupt)).await,

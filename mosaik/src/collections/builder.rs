@@ -57,6 +57,13 @@ impl<W, R> Builder<W, R> {
 
     setters!();
 
+    /// Replaces the declared name. Two types with different declared names can thus be versions of one
+    /// store, as a test of a deployment needs.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
+
     /// Joins the store as a member that may become a voter. Returns a read-write handle.
     pub fn writer(self) -> W {
         (self.write)(&self.groups, self.name, self.options)

@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     declare::{Schema, SchemaSource},
-    groups::{Application, AskError, Ctx, Here, Interface, Reply, Unencodable, Unknown, number},
+    groups::{
+        Application, AskError, Ctx, Cursor, Here, Interface, Reply, Role, Unencodable, Unknown,
+        number,
+    },
 };
 
 /// Describes the collections of a store.
@@ -174,6 +177,19 @@ type AnyTransaction<L> = (
     u64,
 );
 
+/// Converts a transaction to another schema, part by part.
+fn convert_transaction(cursor: &mut dyn Cursor) -> Result<(), String> {
+    let (_, parts) = cursor.pass::<(Origin, u32)>()?;
+    for _ in 0..parts {
+        let number = u64::from_le_bytes(cursor.pass()?);
+        cursor.convert(Role::Reads, number)?;
+        for _ in 0..cursor.pass::<u64>()? {
+            cursor.convert(Role::Arguments, number)?;
+        }
+    }
+    Ok(())
+}
+
 impl<L: Layout> Default for Replica<L> {
     fn default() -> Self {
         Self::new(L::States::default(), Stamps::default())
@@ -195,11 +211,16 @@ impl<L: Layout> Application for Replica<L> {
     const STEADY_TIME: bool = true;
 
     fn interface() -> Interface {
-        let mut interface = Interface::of::<<L::States as States>::Layout>(L::schema());
+        let mut interface = Interface::of_store::<
+            <L::States as States>::Layout,
+            ((Origin, u64), <L::States as States>::Snapshot),
+            <L::States as States>::Keys,
+        >(L::schema());
         // Snapshots hold no names, so reordered collections would be mistaken for each other.
         interface.collections(L::WRITES);
         L::States::describe(L::WRITES, &mut interface);
         interface.command::<AnyTransaction<L>, bool>(TRANSACTION);
+        interface.compound(TRANSACTION, convert_transaction);
         interface.command::<(), u64>(EXPIRE);
         interface
     }

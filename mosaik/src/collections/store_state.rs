@@ -19,6 +19,10 @@ use crate::groups::{Interface, Reply, Unencodable, Unknown};
 pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The type that represents the contents in the schema.
     type Layout: Serialize + DeserializeOwned;
+    /// The [`State::Snapshot`] of each state.
+    type Snapshot: Serialize + DeserializeOwned;
+    /// The [`State::Keys`] of each state.
+    type Keys: DeserializeOwned;
     /// The change feed of each state.
     type Feeds: Clone + Default + Send + Sync + 'static;
     /// The unpublished changes of each state.
@@ -163,6 +167,8 @@ impl<S: State> std::fmt::Debug for PendingChanges<S> {
 
 impl States for () {
     type Layout = ();
+    type Snapshot = ();
+    type Keys = ();
     type Feeds = ();
     type Pending = ();
     type Write = Never;
@@ -223,6 +229,8 @@ impl States for () {
 
 impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
     type Layout = (S::Layout, R::Layout);
+    type Snapshot = (S::Snapshot, R::Snapshot);
+    type Keys = (S::Keys, R::Keys);
     type Feeds = (Feed<S, S::Change>, R::Feeds);
     type Pending = (PendingChanges<S>, R::Pending);
     type Write = Either<S::Write, R::Write>;
@@ -232,6 +240,7 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
     fn describe(names: &[&'static str], interface: &mut Interface) {
         if let [name, rest @ ..] = names {
             interface.command::<S::Write, S::Answer>(name);
+            interface.reads::<S::Read>(name);
             R::describe(rest, interface);
         }
     }

@@ -22,7 +22,7 @@ pub use topic::{
 
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
-pub(crate) use schema::Plan;
+pub(crate) use schema::{Dropped, FullSchema, Plan, Transcoder};
 
 #[doc(hidden)]
 pub use registry::Submission;

@@ -23,6 +23,8 @@ pub enum Submission {
     Group(fn() -> GroupDecl),
     /// The declaration of a store without parameters.
     Store(fn() -> GroupDecl),
+    /// The type that a group names as `previous`.
+    Previous(fn() -> TypeId),
 }
 
 inventory::collect!(Submission);
@@ -40,7 +42,7 @@ static DECLARED: LazyLock<HashMap<Key, Declaration>> = LazyLock::new(|| {
             Submission::Topic(declaration) => Some(Declaration::Topic(declaration())),
             Submission::Group(declaration) => Some(Declaration::Group(declaration())),
             Submission::Store(declaration) => Some(Declaration::Store(declaration())),
-            Submission::Generic(_) => None,
+            Submission::Generic(_) | Submission::Previous(_) => None,
         })
         .map(|decl| (key(&decl), decl))
         .collect()
@@ -75,7 +77,7 @@ pub fn generic_origin(type_name: &str) -> Option<&'static GenericDecl> {
     inventory::iter::<Submission>()
         .filter_map(|submission| match submission {
             Submission::Generic(decl) => Some(decl),
-            Submission::Topic(_) | Submission::Group(_) | Submission::Store(_) => None,
+            _ => None,
         })
         .find(|decl| decl.has_instance(type_name))
 }
@@ -108,7 +110,7 @@ pub(crate) fn register_instance(decl: Declaration) -> Result<(), ConflictError> 
 /// Returns the first conflict, with the locations of both declarations.
 pub fn check_declarations() -> Result<(), ConflictError> {
     let mut seen: BTreeMap<(bool, &str), Declaration> = BTreeMap::new();
-    for decl in declarations() {
+    for decl in declarations().into_iter().filter(|decl| !is_previous(decl)) {
         match seen.get(&name(&decl)) {
             Some(first) => compare(first, &decl)?,
             None => {
@@ -117,6 +119,12 @@ pub fn check_declarations() -> Result<(), ConflictError> {
         }
     }
     Ok(())
+}
+
+/// Whether another group names this group as `previous`. The two then share a name.
+fn is_previous(decl: &Declaration) -> bool {
+    let names_it = |submission: &Submission| matches!(submission, Submission::Previous(id) if id() == decl.type_id());
+    matches!(decl, Declaration::Group(_)) && inventory::iter::<Submission>().any(names_it)
 }
 
 /// Returns the namespace (`true` for groups and stores) and the name.

@@ -32,13 +32,15 @@ mod machine;
 mod member;
 mod proto;
 mod raft;
+mod schema;
 mod snapshot;
 mod storage;
 
 pub use admin::{
     CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, ExportRefused,
     Exporting, GroupReport, ImportError, ImportRefused, ImportStep, Importing, MemberReport,
-    MemberRole, Part, Place, RecoverAtError, ReportError, Unanswered,
+    MemberRole, Part, Place, RecoverAtError, ReportError, SchemaReport, Unanswered, Upgrade,
+    UpgradeError,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};
@@ -56,7 +58,7 @@ pub use api::pending::Pending;
 pub use api::status::GroupExplanation;
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
-pub use machine::{AskError, Here, Interface, Reply, Unencodable, Unknown, number};
+pub use machine::{AskError, Here, Interface, Previous, Reply, Unencodable, Unknown, number};
 
 // The released names.
 #[doc(hidden)]
@@ -65,3 +67,5 @@ pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::handle::Config;
 pub(crate) use api::options::setters;
+
+pub(crate) use schema::{Cursor, GroupTypes, Role};

@@ -7,6 +7,7 @@ mod builder;
 mod datadir;
 mod handle;
 mod keyfile;
+mod schemas;
 mod sockets;
 mod topic;
 
@@ -15,4 +16,5 @@ pub use bootstrap::Bootstrap;
 pub(crate) use bootstrap::Start;
 pub use builder::{BuildError, Builder};
 pub use handle::{Local, Network};
+pub use schemas::{ProgramSchemas, SchemaDiff};
 pub use topic::Topic;

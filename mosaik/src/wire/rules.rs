@@ -134,6 +134,13 @@ impl Rules {
         self
     }
 
+    /// Lists the fields that are omitted when empty, and whether they are omitted only then.
+    pub(crate) fn omitted(&self) -> impl Iterator<Item = (Field, bool)> {
+        self.omissible
+            .iter()
+            .map(|field| (*field, !self.required.contains(field)))
+    }
+
     /// Whether values of the type must be read back.
     pub(crate) fn is_partial(&self) -> bool {
         self.partial

@@ -151,43 +151,91 @@ fn check_refused<T: Debug>(result: Result<T, GroupError>, words: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swapped_fields_are_refused_before_a_value_is_read() {
+async fn swapped_fields_are_read_by_name() {
     let (name, dir) = (unique("stored"), tempfile::tempdir().unwrap());
     let dir = dir.path();
     write(&name, dir).await;
 
     let network = open(&name, dir).await;
-    let order = second::Order { size: 1, price: 2 };
+    let order = second::Order {
+        size: ORDER.size,
+        price: ORDER.price,
+    };
     let orders = Map::<String, second::Order>::writer(&network, "orders");
-    let words = ["`size` here and `price` there", "ignore_stored_types"];
-    let inserted = orders.insert("BTC".into(), order.clone());
-    check_refused(within(inserted).await, &words);
+    let replaced = within(orders.insert("ETH".into(), order.clone())).await;
+    assert_eq!(replaced.unwrap(), Some(order.clone()));
+    let last = network.groups().join::<Last<second::Order>>("last");
+    assert_eq!(within(last.query(())).await.unwrap(), order);
+    let empty = second::Order { size: 0, price: 2 };
+    assert_eq!(
+        within(second::Volume::join(&network).add(empty))
+            .await
+            .unwrap(),
+        5
+    );
+    within(network.shutdown()).await;
+    check_same(&name, dir).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfit_types_are_refused_before_a_value_is_read() {
+    let (name, dir) = (unique("unfit"), tempfile::tempdir().unwrap());
+    let dir = dir.path();
+    write(&name, dir).await;
+
+    let network = open(&name, dir).await;
+    let orders = Map::<String, (u64, u64)>::writer(&network, "orders");
+    let words = ["changes from", "Order", "ignore_stored_types"];
+    check_refused(within(orders.insert("BTC".into(), (1, 2))).await, &words);
     assert_eq!(orders.get(&"ETH".into()), None);
     assert!(orders.explain().to_string().contains(words[0]));
-    let last = network.groups().join::<Last<second::Order>>("last");
-    check_refused(within(last.query(())).await, &words);
-    let volume = second::Volume::join(&network);
-    let words = ["what `add` takes", words[0]];
-    check_refused(within(volume.add(order.clone())).await, &words);
-    let drafts = Map::<String, second::Order>::writer(&network, "drafts");
-    within(drafts.insert("BTC".into(), order)).await.unwrap();
+    let drafts = Map::<String, (u64, u64)>::writer(&network, "drafts");
+    within(drafts.insert("BTC".into(), (1, 2))).await.unwrap();
     within(network.shutdown()).await;
-
     check_same(&name, dir).await;
 
     // `ignore_stored_types` reinterprets the stored bytes as the new type.
-    let swapped = second::Order {
-        size: ORDER.price,
-        price: ORDER.size,
-    };
     for ignore in [true, false] {
         let network = open(&name, dir).await;
-        let orders = Map::<String, second::Order>::builder(&network, "orders");
+        let orders = Map::<String, (u64, u64)>::builder(&network, "orders");
         let orders = orders.ignore_stored_types(ignore).writer();
         within(orders.refresh()).await.unwrap();
-        assert_eq!(orders.get(&"ETH".into()), Some(swapped.clone()));
+        assert_eq!(orders.get(&"ETH".into()), Some((ORDER.price, ORDER.size)));
         within(network.shutdown()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appended_variant_works_at_once_after_full_restart() {
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    enum Before {
+        #[default]
+        Buy,
+    }
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    enum After {
+        #[default]
+        Buy,
+        Sell,
+    }
+    impl Order for Before {}
+    impl Order for After {}
+
+    let (name, dir) = (unique("appended"), tempfile::tempdir().unwrap());
+    let network = open(&name, dir.path()).await;
+    within(
+        network
+            .groups()
+            .join::<Last<Before>>("last")
+            .execute(Set(Before::Buy)),
+    )
+    .await
+    .unwrap();
+    within(network.shutdown()).await;
+    let network = open(&name, dir.path()).await;
+    let last = network.groups().join::<Last<After>>("last");
+    within(last.execute(Set(After::Sell))).await.unwrap();
+    assert_eq!(within(last.query(())).await.unwrap(), After::Sell);
 }
 
 /// The released version stored only a fingerprint of the state, in the charter.

@@ -132,6 +132,8 @@ pub struct SetAgain;
 
 impl<T: Value> State for CellState<T> {
     type Layout = (SetAgain, Option<T>);
+    type Snapshot = Option<(Stamp, T)>;
+    type Keys = SetAgain;
     type Write = CellWrite<T>;
     type Wrote = CellWrote<Stamped<T>>;
     type Answer = CellWrote<T>;

@@ -54,6 +54,8 @@ impl CounterState {
 
 impl State for CounterState {
     type Layout = Counter;
+    type Snapshot = (i128, Stamp);
+    type Keys = Counter;
     type Write = CounterWrite;
     type Wrote = CounterWrote;
     type Answer = CounterWrote;

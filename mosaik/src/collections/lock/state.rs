@@ -144,6 +144,8 @@ fn end_of(lease: u64, stamps: &Stamps) -> u64 {
 
 impl State for LockState {
     type Layout = Lock;
+    type Snapshot = (Option<Holder>, u64, Stamp);
+    type Keys = Lock;
     type Write = LockWrite;
     type Wrote = LockWrote;
     type Answer = LockWrote;

@@ -291,6 +291,8 @@ impl<K: Key, V: Value> SortedMapState<K, V> {
 
 impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     type Layout = (B::Kind, Vec<(K, V)>);
+    type Snapshot = (Stamp, Vec<(K, Stamp, V)>, Vec<(u64, K)>);
+    type Keys = (B::Kind, K);
     type Write = MapWrite<K, V>;
     type Wrote = MapWrote<Stamped<V>>;
     type Answer = MapWrote<V>;

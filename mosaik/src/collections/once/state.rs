@@ -51,6 +51,8 @@ pub struct SetOnce;
 
 impl<T: Value> State for OnceState<T> {
     type Layout = (SetOnce, Option<T>);
+    type Snapshot = Option<(Stamp, T)>;
+    type Keys = SetOnce;
     type Write = OnceWrite<T>;
     type Wrote = OnceWrote<T>;
     type Answer = OnceWrote<T>;

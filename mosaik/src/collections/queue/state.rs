@@ -356,6 +356,8 @@ pub struct ByPriority;
 
 impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     type Layout = (ByPriority, Vec<(P, K, V)>);
+    type Snapshot = (Stamp, Option<Limit>, Vec<(P, (Stamp, Stamp), K, V)>);
+    type Keys = (ByPriority, P, K);
     type Write = QueueWrite<P, K, V>;
     type Wrote = QueueWrote<P, K, Stamped<V>>;
     type Answer = QueueWrote<P, K, V>;

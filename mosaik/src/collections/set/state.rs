@@ -153,6 +153,8 @@ pub struct EachOnce;
 
 impl<T: Key> State for SetState<T> {
     type Layout = (EachOnce, Vec<T>);
+    type Snapshot = (Stamp, Vec<T>);
+    type Keys = (EachOnce, T);
     type Write = SetWrite<T>;
     type Wrote = SetWrote;
     type Answer = SetWrote;

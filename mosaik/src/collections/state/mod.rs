@@ -42,6 +42,10 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     /// The type that represents the contents in the schema. This type is only traced, never
     /// constructed.
     type Layout: Serialize + DeserializeOwned;
+    /// A type with the same encoding as the state, but without validation, so that it can be traced.
+    type Snapshot: Serialize + DeserializeOwned;
+    /// The kind of the collection, and the types that order its contents. They cannot change.
+    type Keys: DeserializeOwned;
     /// A write command.
     type Write: Serialize + DeserializeOwned + Clone + Send + 'static;
     /// The result of a write, which shares its values with the state. Encodes as [`State::Answer`].

@@ -321,6 +321,8 @@ pub struct InARow;
 
 impl<T: Value> State for VecState<T> {
     type Layout = (InARow, Vec<T>);
+    type Snapshot = (Stamp, Vec<(Stamp, T)>);
+    type Keys = InARow;
     type Write = VecWrite<T>;
     type Wrote = VecWrote<Stamped<T>>;
     type Answer = VecWrote<T>;

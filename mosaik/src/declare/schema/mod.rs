@@ -22,9 +22,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire::{self, Rules};
 use difference::Purpose;
-use model::{Table, Type};
-pub(crate) use resolve::Plan;
+use model::Table;
+#[cfg(any(feature = "cli", test))]
+use model::Type;
 pub use resolve::Resolver;
+pub(crate) use resolve::{Dropped, FullSchema, Plan, Transcoder};
 use trace::{TraceError, Traced};
 
 /// Largest encoded schema, in bytes: 64 KiB.
@@ -144,17 +146,6 @@ impl Schema {
 
     pub(crate) fn is_stated(&self) -> bool {
         matches!(self.kind, Kind::Stated { .. })
-    }
-
-    /// The name of the type, if it has one that is known.
-    pub(crate) fn type_name(&self) -> Option<&str> {
-        match &self.kind {
-            Kind::Traced(table) => match table.get(Table::ROOT) {
-                Type::Struct { name, .. } | Type::Enum { name, .. } => Some(name),
-                _ => None,
-            },
-            Kind::Stated { .. } => None,
-        }
     }
 
     /// Returns the digest that peers compare. Equal schemas have equal fingerprints in every

@@ -347,6 +347,7 @@ impl Chunks {
     ) -> Result<(ExportHeader, Self), ExportRefused> {
         let node = replica.node().ok_or(ExportRefused::Follower)?;
         let failed = |error: &dyn fmt::Display| ExportRefused::Image(error.to_string());
+        let layout = local_member.fingerprint().0;
         let taken = async {
             let image = node.image().await.map_err(|error| failed(&error))?;
             let image = image.ok_or(ExportRefused::NoState)?;
@@ -357,11 +358,14 @@ impl Chunks {
         let late = || failed(&format_args!("not within {} s", IMAGE_TIMEOUT.as_secs()));
         let taken = rt::timeout(IMAGE_TIMEOUT, taken).await;
         let (version, parts) = taken.map_err(|_| late())??;
+        if layout != local_member.fingerprint().0 {
+            return Err(failed(&"the group has just switched its schema; try again"));
+        }
         let header = ExportHeader {
             group: local_member.shared().name().into(),
             charter: *replica.charter_id().as_bytes(),
             version,
-            layout: local_member.fingerprint().0,
+            layout,
             length: parts.len(),
         };
         let rest = Bytes::new();

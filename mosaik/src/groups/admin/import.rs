@@ -486,7 +486,16 @@ impl ImportReplicator {
             digest: announced.digest,
             replace: announced.replace,
         };
-        steps.step(begin).await?;
+        let (index, _) = steps.step(begin).await?;
+        // A later switch drops the import. An earlier switch may not have been applied here yet.
+        let applied = rt::timeout(
+            LEADER_TIMEOUT,
+            local_member.shared().progress().wait_for(index),
+        );
+        applied.await.map_err(|_| ImportRefused::NoLeader)?;
+        if header.layout != local_member.fingerprint().0 {
+            return Err(ImportRefused::Layout);
+        }
         Ok(steps)
     }
 

@@ -9,6 +9,7 @@ use super::{
     file::ExportHeader,
     import::{ImportOffer, ImportRefused},
     report::MemberReport,
+    upgrade_order::Upgrade,
 };
 use crate::{
     groups::{
@@ -76,6 +77,8 @@ pub(super) enum AdminAction {
     EndCharter([u8; 16]),
     /// Resume this ended charter.
     ResumeCharter([u8; 16]),
+    /// Switch to newer types, or hold the switch back.
+    Upgrade(Upgrade),
 }
 
 impl AdminAction {
@@ -86,6 +89,7 @@ impl AdminAction {
             Self::Export => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
+            Self::Upgrade(_) => End::Upgrade,
         }
     }
 }
@@ -120,6 +124,8 @@ pub(super) enum AdminResponse {
     NoImport(ImportRefused),
     /// The result of a request to end or resume a charter.
     Charter(Result<(), CharterError>),
+    /// The number of the schema after an upgrade request, or the reason for its failure.
+    Upgraded(Result<u32, String>),
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.

@@ -17,7 +17,9 @@ mod import;
 mod message;
 mod recover;
 mod report;
+mod schema;
 mod serve;
+mod upgrade_order;
 
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
@@ -27,3 +29,6 @@ pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
 pub(super) use serve::{report, serve_request};
+
+pub use schema::{SchemaReport, UpgradeError};
+pub use upgrade_order::Upgrade;

@@ -119,6 +119,9 @@ pub(in crate::groups) async fn serve_request(
             AdminAction::ResumeCharter(charter) => {
                 AdminResponse::Charter(decide(local_member, CharterRequest::Resume, charter).await)
             }
+            AdminAction::Upgrade(order) => {
+                AdminResponse::Upgraded(order.execute(local_member).await)
+            }
             AdminAction::Export => {
                 return export::send(local_member, conn, Operator::resume(halves)).await;
             }

@@ -8,7 +8,10 @@ use super::{
 };
 use crate::{
     declare::{self, Declaration, GroupDecl},
-    groups::{Options, machine::Application},
+    groups::{
+        Options,
+        machine::{Application, Previous},
+    },
 };
 
 /// A type with `#[mosaik::group]`.
@@ -23,6 +26,12 @@ pub trait DeclaredGroup: Sized + 'static {
 
     /// The options given in the macro's attribute.
     fn options() -> Options;
+
+    /// The type that the attribute names as `previous`.
+    #[doc(hidden)]
+    fn declared_previous() -> Option<Previous<Self>> {
+        None
+    }
 }
 
 impl Groups {

@@ -45,6 +45,8 @@ pub enum GroupError {
     /// batch was applied. Update that member, or wait for its update. Commands that all voters know
     /// still work in the meantime.
     ///
+    /// A value in a new field or variant also gives this error, until the group switches to the new types.
+    ///
     /// If an earlier attempt was lost in transit, the log guarantees that it will never be applied.
     #[error("{0}")]
     Unsupported(Box<Unsupported>),
@@ -134,11 +136,20 @@ pub struct Unsupported {
     pub command: String,
     /// A voter that does not know the command.
     pub peer: PeerId,
+    /// Set if the call needs newer types than the group writes. The text names the value, and says
+    /// what the switch waits for. If the switch waits for no member, `peer` is the member that was asked.
+    pub schema: Option<String>,
 }
 
 impl fmt::Display for Unsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (command, peer) = (&self.command, self.peer.short());
+        if let Some(why) = &self.schema {
+            return write!(
+                f,
+                "`{command}` does not fit the group's schema, and was not applied: {why}"
+            );
+        }
         write!(
             f,
             "`{command}` is not known to {peer} yet, and was not applied; update that member"
@@ -251,9 +262,8 @@ impl fmt::Display for Unavailable {
 pub enum Refusal {
     /// The two nodes have different keys. Give both the same `key`.
     Key,
-    /// The state machines differ in state layout or in build profile (debug or release). For a
-    /// hand-written state machine, a difference in any of its types counts. Run matching versions
-    /// on both nodes.
+    /// The types of the state machines do not fit, or the build profiles differ (debug or release).
+    /// `explain()` on the joining node names the change that does not fit.
     Machine,
     /// The options differ. Declare the same options on both nodes.
     Options,
@@ -270,7 +280,7 @@ pub enum Refusal {
     /// The program is built with `panic = "abort"`, so that a panic in a command would end every replica.
     /// Build it with `panic = "unwind"`.
     PanicAbort,
-    /// A command or query has the same name on both nodes, but different argument or return types.
+    /// A command or query has the same name on both nodes, but its types do not fit.
     /// Give the changed method a new name, and keep the old method.
     Signature {
         /// The name of the command or query.

@@ -27,13 +27,14 @@ use crate::{
             group_inner::{CloseReason, GroupInner},
             remote::{Connected, Connector, Version, close},
         },
-        machine::{Application, ErasedMachine, Local, Machine, Program, StateMachine},
+        machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
         member::{
             driver::{Driver, DriverExit, DriverParts, Stop},
             peers::PeerTable,
         },
         proto::founding::message::Awaited,
         raft::Slots,
+        schema::GroupTypes,
         storage::{Failure, OpenError, Storage},
     },
     id::{GroupId, PeerId},
@@ -180,6 +181,25 @@ impl Groups {
         &self.inner.peer_table
     }
 
+    /// The types of every group that this node has joined or connected to.
+    pub(crate) fn types(&self) -> BTreeMap<String, GroupTypes> {
+        let mut all = self.clients();
+        all.extend(
+            lock(&self.inner.state)
+                .joined
+                .values()
+                .map(|joined| joined.shared.clone()),
+        );
+        all.iter()
+            .map(|group| {
+                (
+                    group.name().into(),
+                    GroupTypes::of(group.program().schemas()),
+                )
+            })
+            .collect()
+    }
+
     /// Describes the status of every group.
     pub(crate) fn explain(&self) -> Vec<GroupExplanation> {
         let joined: Vec<Arc<GroupInner>> = {
@@ -253,8 +273,7 @@ impl Groups {
             Ok(resolved) => resolved,
             Err(why) => return self.refused(&name, options, why),
         };
-        let hosted = ErasedMachine::<M>::with(program.rules().clone());
-        let local = hosted.local();
+        let (local, hosted) = host::<M>(&program);
         let shared = self.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
         let joined = JoinedGroup {
@@ -271,7 +290,7 @@ impl Groups {
             shared,
             resolved,
             writer,
-            hosted: Arc::new(move || Box::new(hosted.clone()) as Box<dyn Machine>),
+            hosted: Arc::new(hosted),
             stop,
         };
         driving.start(&name);
@@ -641,6 +660,13 @@ impl<M: Application> GroupBuilder<M> {
     }
 
     setters!();
+
+    /// Replaces the declared name. Two types with different declared names can thus be versions of one
+    /// group, as a test of a deployment needs.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
 
     /// Joins the group as a writer, which may be chosen as a voter.
     pub fn join(self) -> Group<M> {

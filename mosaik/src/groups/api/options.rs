@@ -16,8 +16,8 @@ use crate::{
 /// The options of a group.
 ///
 /// All members must declare the same options, and `key` is compared by proof. The exceptions are
-/// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference` and
-/// `ignore_stored_types`.
+/// local to each member: `command_timeout`, `fail_fast`, `quiesce_after`, `preference`,
+/// `upgrade_after` and `ignore_stored_types`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
@@ -93,13 +93,18 @@ pub struct Options {
     pub tickets: RequiredTickets,
     /// Whether this member prefers or avoids leadership. Default: neutral.
     pub preference: Preference,
-    /// Whether to open data on disk that was written with different types. Default: such data is
-    /// refused with `Refusal::StoredTypes`.
+    /// How long all members must run the same newer types before the group switches to them. Default
+    /// 10 min; with [`Duration::MAX`], only [`Groups::upgrade`](crate::groups::Groups::upgrade) switches.
     ///
-    /// If this is set, the bytes are decoded as this program's types without a check. For example,
-    /// reordered fields get each other's values. Set this option for one start if you know that the
-    /// bytes mean the same, such as after renaming a type. Also set it if the first release wrote
-    /// the data and this program was the last to use it.
+    /// Until the switch, the older program can return, and new fields must have their defaults. The
+    /// leader's value counts.
+    pub upgrade_after: Duration,
+    /// Whether to open data on disk whose types do not fit this program's types. Default: such data
+    /// is refused with `Refusal::StoredTypes`.
+    ///
+    /// If this is set, such bytes are decoded as this program's types without a check. Set this option
+    /// for one start if you know that the bytes mean the same. Also set it if the first release wrote
+    /// the data and this program was the last to use it. After a switch, the option has no effect.
     pub ignore_stored_types: bool,
 }
 
@@ -119,6 +124,7 @@ impl Default for Options {
             key: None,
             tickets: RequiredTickets::new(),
             preference: Preference::Neutral,
+            upgrade_after: Duration::from_secs(600),
             ignore_stored_types: false,
         }
     }
@@ -395,6 +401,13 @@ macro_rules! setters {
         /// Whether this member prefers or avoids leadership. Default: neutral.
         pub fn preference(mut self, preference: $crate::groups::Preference) -> Self {
             self.options.preference = preference;
+            self
+        }
+
+        /// How long all members must run the same newer types before the group switches to them.
+        /// Default 10 min. See [`Options::upgrade_after`](crate::groups::Options::upgrade_after).
+        pub fn upgrade_after(mut self, delay: ::std::time::Duration) -> Self {
+            self.options.upgrade_after = delay;
             self
         }
 

@@ -14,7 +14,8 @@ use crate::{
         leader::{reads::Reads, result::SubmitError},
         machine::{Program, applied_index::AppliedIndex},
         member::charter_requests::{CharterRequests, RECOVERY},
-        proto::founding::message::Awaited,
+        proto::{founding::message::Awaited, upgrade::Wait},
+        schema::Untranslatable,
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
@@ -203,8 +204,41 @@ impl GroupInner {
 
     /// The error for a command or query that `peer` does not know.
     pub(crate) fn unsupported(&self, number: u64, peer: PeerId) -> GroupError {
+        if self.program.schemas().get().is_early(number) {
+            let why = "the command came with the new types".into();
+            return self.untranslatable(
+                Untranslatable {
+                    method: number,
+                    why,
+                },
+                peer,
+            );
+        }
         let command = self.program.name(number);
-        GroupError::Unsupported(Box::new(Unsupported { command, peer }))
+        GroupError::Unsupported(Box::new(Unsupported {
+            command,
+            peer,
+            schema: None,
+        }))
+    }
+
+    /// The error for a call that does not fit the schema that `asked` serves.
+    pub(crate) fn untranslatable(
+        &self,
+        Untranslatable { method, why }: Untranslatable,
+        asked: PeerId,
+    ) -> GroupError {
+        let wait = self.program.schemas().upgrade().wait.clone();
+        let peer = match &wait {
+            Some(Wait::Peers(peers)) => peers.first().copied(),
+            _ => None,
+        };
+        let wait = wait.map_or("see `mosaik group show`".into(), |wait| wait.to_string());
+        GroupError::Unsupported(Box::new(Unsupported {
+            command: self.program.name(method),
+            peer: peer.unwrap_or(asked),
+            schema: Some(format!("{why}; {wait}")),
+        }))
     }
 
     pub(crate) fn awaited(&self) -> Vec<Awaited> {

@@ -26,7 +26,7 @@ use crate::{
             reads::ReadIndexResult,
             result::{ResultReceiver, SubmitError, SubmitResult},
         },
-        machine::Item,
+        machine::{Batch, Item},
     },
     rt::{Tasks, lock, watch},
     transport::{Halves, Link, LinkError, LinkReceiver, SendHalf},
@@ -56,7 +56,10 @@ impl Request {
     pub(crate) fn size(&self) -> usize {
         match self {
             Self::Submit {
-                item: Item::Commands { commands, .. } | Item::Calls { commands, .. },
+                item:
+                    Item::Commands { commands, .. }
+                    | Item::Calls { commands, .. }
+                    | Item::Tagged(Batch { commands, .. }),
                 ..
             } => commands.len(),
             Self::Submit {

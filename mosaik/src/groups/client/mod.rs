@@ -4,6 +4,7 @@
 //! [`leader`](super::leader).
 
 pub(crate) mod call_batcher;
+mod encoded;
 pub(crate) mod group_inner;
 pub(crate) mod leader_client;
 pub(crate) mod pending_command;

@@ -13,6 +13,7 @@ use tracing::debug;
 
 use super::{
     call_batcher::{BatchResult, BatchedCall},
+    encoded::Encoded,
     group_inner::GroupInner,
     route::LeaderRoute,
     session::{ClientSession, SequenceSlot, current_route, or_unavailable, pause, wait_for_route},
@@ -24,8 +25,9 @@ use crate::{
             proposer::{InFlight, MAX_ITEM},
             result::{SubmitError, SubmitResult},
         },
-        machine::{Item, ItemReply},
+        machine::{Batch, Item, ItemReply},
         proto::{blob::Blob, founding::charter::CharterId, log_id::LogId},
+        schema::Role,
     },
     id::PeerId,
 };
@@ -39,6 +41,8 @@ pub(crate) struct PendingCommand {
     shared: Arc<GroupInner>,
     count: u32,
     commands: Bytes,
+    /// The commands as they are sent, if the group's schema requires another form.
+    encoded: Option<Box<Encoded>>,
     /// Whether the commands come from several calls and are independent of each other.
     independent: bool,
     /// Whether the in-flight permits have been acquired.
@@ -80,14 +84,7 @@ impl PendingCommand {
         commands: Bytes,
         independent: bool,
     ) -> Result<Self, GroupError> {
-        let len = commands.len();
-        if len > MAX_ITEM {
-            return Err(GroupError::TooLarge {
-                len,
-                limit: MAX_ITEM,
-                unit: "bytes",
-            });
-        }
+        check_len(&commands)?;
         if !independent {
             shared.client().batcher().enter();
         }
@@ -96,6 +93,7 @@ impl PendingCommand {
             count,
             commands,
             independent,
+            encoded: None,
             has_permits: false,
             queues: false,
             stage: Stage::Due,
@@ -173,7 +171,11 @@ impl PendingCommand {
             let progressed = match &mut self.stage {
                 Stage::Applied(at, outputs) => {
                     self.shared.progress().wait_for(at.index).await;
-                    return Ok(std::mem::take(outputs));
+                    let outputs = std::mem::take(outputs);
+                    return match &self.encoded {
+                        Some(encoded) => encoded.outputs(outputs, self.independent),
+                        None => Ok(outputs),
+                    };
                 }
                 Stage::Sent(in_flight) => {
                     let result = in_flight.await;
@@ -210,6 +212,9 @@ impl PendingCommand {
         if !self.has_slot(route.charter_id())? {
             self.slot = ClientSession::slot(&self.shared, route).await?;
         }
+        if self.sends == 0 && !self.encode(route).await? {
+            return Ok(false);
+        }
         let Some(item) = self.item() else {
             return Ok(false);
         };
@@ -232,6 +237,34 @@ impl PendingCommand {
         }
     }
 
+    /// Converts the commands to the group's schema. Returns `false` if a retry is needed.
+    async fn encode(&mut self, route: &LeaderRoute) -> Result<bool, GroupError> {
+        let schemas = self.shared.program().schemas();
+        let translation = route.translation(schemas);
+        if !translation.is_identity() && schemas.upgrade().is_imminent {
+            return Ok(false);
+        }
+        match Encoded::new(
+            &translation,
+            [Role::Arguments, Role::Output],
+            self.count,
+            &self.commands,
+        ) {
+            Ok(encoded) => self.encoded = encoded,
+            Err(error) => {
+                let is_current = ClientSession::is_current(&self.shared, route, translation.tag());
+                return match is_current.await? {
+                    true => Err(self.shared.untranslatable(error, route.leader().peer)),
+                    false => Ok(false),
+                };
+            }
+        }
+        self.encoded
+            .iter()
+            .try_for_each(|encoded| check_len(&encoded.bytes))?;
+        Ok(true)
+    }
+
     /// Whether the item has a sequence number in a session of this charter.
     fn has_slot(&self, charter_id: CharterId) -> Result<bool, GroupError> {
         match &self.slot {
@@ -247,19 +280,16 @@ impl PendingCommand {
         if self.unsupported.is_some() {
             return Some(Item::Withdraw { request });
         }
-        let (count, commands) = (self.count, self.commands.clone());
-        Some(match self.independent {
-            true => Item::Calls {
-                request,
-                count,
-                commands,
-            },
-            false => Item::Commands {
-                request,
-                count,
-                commands,
-            },
-        })
+        let encoded = self.encoded.as_deref();
+        Some(Item::from(Batch {
+            schema: encoded.map(Encoded::schema).unwrap_or_default(),
+            independent: self.independent,
+            request,
+            count: self.count,
+            commands: encoded
+                .map_or(&self.commands, |encoded| &encoded.bytes)
+                .clone(),
+        }))
     }
 
     /// Handles the result of an attempt. Returns `false` if a retry is needed.
@@ -287,6 +317,8 @@ impl PendingCommand {
                     // The only attempt was not applied, so a retry in a new session is safe.
                     self.sends = 0;
                 }
+                // No attempt was applied, or the session would have returned its outputs.
+                ItemReply::OtherSchema => (self.slot, self.sends) = (None, 0),
                 ItemReply::Answered => return Err(GroupError::SessionExpired),
                 ItemReply::Withdrawn if let Some(lacks) = self.unsupported.take() => {
                     return Err(self.shared.unsupported(lacks.0, lacks.1));
@@ -313,6 +345,17 @@ impl PendingCommand {
             Err(failed) => debug!(?failed, "a command is sent again"),
         }
         Ok(false)
+    }
+}
+
+fn check_len(commands: &[u8]) -> Result<(), GroupError> {
+    match commands.len() {
+        len if len > MAX_ITEM => Err(GroupError::TooLarge {
+            len,
+            limit: MAX_ITEM,
+            unit: "bytes",
+        }),
+        _ => Ok(()),
     }
 }
 
@@ -499,6 +542,6 @@ mod tests {
         let mut execution = execution(&shared(&tasks));
         let (held, waits) = (size_of_val(&execution), size_of_val(&execution.outcome()));
         // Both are stored inline in the caller's future.
-        assert!(held <= 256 && waits <= 704, "{held} and {waits} bytes");
+        assert!(held <= 256 && waits <= 720, "{held} and {waits} bytes");
     }
 }

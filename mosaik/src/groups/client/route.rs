@@ -24,6 +24,7 @@ use crate::{
             replica::Replica,
         },
         proto::{founding::charter::CharterId, session::Request},
+        schema::{Selector, Translation},
     },
     id::MemberId,
     rt::{self, Tasks, watch},
@@ -106,6 +107,14 @@ impl LeaderRoute {
             Self::Local(replica) => replica.me(),
             Self::Peer(peer_route) => peer_route.leader,
             Self::ViaMember(remote) => remote.member(),
+        }
+    }
+
+    /// The conversions for the schema that this route accepts, as far as this node knows.
+    pub(crate) fn translation(&self, schemas: &Selector) -> Arc<Translation> {
+        match self {
+            Self::ViaMember(remote) => remote.translation.clone(),
+            Self::Local(_) | Self::Peer(_) => schemas.get().translation.clone(),
         }
     }
 

@@ -14,12 +14,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::{Mutex as Turn, Semaphore, SemaphorePermit, oneshot};
 use tracing::debug;
 
 use super::{
     call_batcher::CallBatcher,
+    encoded::Encoded,
     group_inner::{CloseReason, GroupInner},
     remote::{Answer, Unanswered},
     route::LeaderRoute,
@@ -33,6 +34,7 @@ use crate::{
             founding::charter::CharterId,
             session::{Request, SessionId, WINDOW},
         },
+        schema::{Role, SchemaTag},
     },
     rt::{self, lock, watch},
 };
@@ -195,7 +197,26 @@ impl ClientSession {
         let mut routes = shared.routes();
         loop {
             let route = or_unavailable(shared, wait_for_route(shared, &mut routes)).await??;
-            match route.query(query.clone()).await {
+            let translation = route.translation(shared.program().schemas());
+            let encoded = match Encoded::new(&translation, [Role::Query, Role::Answer], 1, query) {
+                Ok(encoded) => encoded,
+                Err(error) if Self::is_current(shared, &route, translation.tag()).await? => {
+                    return Err(shared.untranslatable(error, route.leader().peer));
+                }
+                Err(_) => {
+                    pause(&mut routes).await;
+                    continue;
+                }
+            };
+            let sent = encoded.as_ref().map_or(query, |encoded| &encoded.bytes);
+            match route.query(sent.clone()).await {
+                Ok(Ok(answer)) if let Some(encoded) = &encoded => {
+                    let bytes = encoded
+                        .results(&answer.bytes)
+                        .map_err(GroupError::Encoding)?
+                        .into();
+                    return Ok(Ok(Answer { bytes, ..answer }));
+                }
                 Ok(answered) => return Ok(answered),
                 Err(failed) => {
                     debug!(?failed, "retrying a query");
@@ -203,6 +224,22 @@ impl ClientSession {
                 }
             }
         }
+    }
+
+    /// Whether the group still writes `schema`. A call must not fail because this node lags.
+    pub(super) fn is_current<'a>(
+        shared: &'a Arc<GroupInner>,
+        route: &'a LeaderRoute,
+        schema: SchemaTag,
+    ) -> BoxFuture<'a, Result<bool, GroupError>> {
+        Box::pin(async move {
+            if let LeaderRoute::ViaMember(_) = route {
+                // A member answers any query, even an unknown one, only in the current schema.
+                return Ok(route.query(Bytes::new()).await.is_ok());
+            }
+            Self::read(shared).await?;
+            Ok(shared.program().schemas().get().state.tag == schema)
+        })
     }
 
     /// The session, and the charter under which it was opened, if there is one.

@@ -124,6 +124,7 @@ impl Submission {
     fn calls(&self) -> usize {
         match &self.admitted.item {
             Item::Calls { count, .. } => *count as usize,
+            Item::Tagged(batch) if batch.independent => batch.count as usize,
             _ => 1,
         }
     }

@@ -96,18 +96,30 @@ impl SupportedCommands {
     }
 
     fn check(&self, item: &Item) -> Result<(), SubmitError> {
-        let (Item::Commands {
-            count, commands, ..
-        }
-        | Item::Calls {
-            count, commands, ..
-        }) = item
-        else {
+        let Some(batch) = item.batch() else {
             return Ok(());
         };
+        loop {
+            let schema = self.machine.schema();
+            if batch.schema.number > schema.number {
+                // This leader has not applied the switch yet.
+                return Err(SubmitError::Busy);
+            }
+            if batch.schema != schema {
+                // The log decides whether an earlier attempt was applied.
+                return Ok(());
+            }
+            let checked = self.check_commands(batch.count, batch.commands);
+            if self.machine.schema() == schema {
+                return checked;
+            }
+        }
+    }
+
+    fn check_commands(&self, count: u32, commands: &[u8]) -> Result<(), SubmitError> {
         let gaps = self.gaps();
         let mut lacking = None;
-        let checked = self.machine.check(*count, commands, &mut |number| {
+        let checked = self.machine.check(count, commands, &mut |number| {
             let gap = || Some((number, gaps.as_ref()?.voter_lacking(number)?.peer));
             lacking = lacking.or_else(gap);
         });

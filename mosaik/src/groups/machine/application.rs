@@ -4,8 +4,11 @@ use std::{any::type_name, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Ctx, Here, Interface, StateMachine, interface::number};
-use crate::wire::{self, DecodeError, Rules, Unwritable};
+use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number};
+use crate::{
+    declare::{Dropped, Transcoder},
+    wire::{self, DecodeError, Rules, Unwritable},
+};
 
 /// Maximum size of the outputs of one batch: 8 MiB, so that they fit in a frame. Larger outputs
 /// count as a panic.
@@ -39,6 +42,12 @@ pub trait Application: Default + Send + Sync + 'static {
     /// Returns the schemas that members compare to check that they are compatible.
     #[doc(hidden)]
     fn interface() -> Interface;
+
+    /// Returns the older type that runs until the group switches to this type.
+    #[doc(hidden)]
+    fn previous_type() -> Option<Previous<Self>> {
+        None
+    }
 
     /// Decodes the first command in `bytes` and returns it with the remaining bytes.
     #[doc(hidden)]
@@ -149,6 +158,8 @@ pub struct Reply {
     rules: Arc<Rules>,
     /// The outputs in the released version's encoding. `None` while that equals `bytes`.
     pub(super) released: Option<Released>,
+    /// Converts the next output, if the group writes an older type.
+    pub(super) transcoder: Option<Arc<Transcoder>>,
 }
 
 /// Command outputs in the encoding of the released version.
@@ -179,6 +190,7 @@ impl Reply {
             is_answer: false,
             rules,
             released: None,
+            transcoder: None,
         }
     }
 
@@ -205,12 +217,15 @@ impl Reply {
     /// Fails if postcard cannot encode the type, or if the outputs exceed 8 MiB.
     pub fn put<T: Serialize>(&mut self, value: &T) -> Result<(), Unencodable> {
         let start = self.bytes.len();
-        let written = self.write(value);
+        let mut written = self.write(value);
         if self.is_answer {
             written.map_err(|error| Unencodable::output(type_name::<T>(), &error))?;
             return check_len(self.bytes.len());
         }
-        if self.released.is_some() || !matches!(written, Ok(false)) {
+        if let Some(transcoder) = self.transcoder.take() {
+            written =
+                written.and_then(|_| self.translate(start, &transcoder).map_err(Unwritable::new));
+        } else if self.released.is_some() || !matches!(written, Ok(false)) {
             let released = self.released.get_or_insert_with(|| Released {
                 bytes: self.bytes[..start].to_vec(),
                 ends: Vec::new(),
@@ -239,6 +254,23 @@ impl Reply {
             let number = number(type_name::<T>());
             self.rules.check_written(number, &self.bytes[start..])?;
         }
+        Ok(differs)
+    }
+
+    /// Replaces the last output with the bytes that a member with the older type writes. Returns
+    /// whether the released encoding differs.
+    fn translate(&mut self, start: usize, transcoder: &Transcoder) -> Result<bool, String> {
+        let older = transcoder.convert(&self.bytes.split_off(start), Dropped::Ignored)?;
+        let plain = transcoder.target().released(&older)?;
+        let differs = plain != older;
+        if differs || self.released.is_some() {
+            let released = self.released.get_or_insert_with(|| Released {
+                bytes: self.bytes.clone(),
+                ends: Vec::new(),
+            });
+            released.bytes.extend(plain);
+        }
+        self.bytes.extend(older);
         Ok(differs)
     }
 

@@ -8,8 +8,8 @@ use super::{
     Ctx, FatalError,
     application::Released,
     ctx::MAX_TIME,
-    entry::{Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
-    erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine},
+    entry::{Batch, Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
+    erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine, SwitchError},
     import::{ImportContext, ImportReply, Step},
     state::{Digest, MAX_INDEX, State, Superseded},
     used_commands::UsedCommands,
@@ -25,10 +25,12 @@ use crate::{
             log_id::LogId,
             session::{Request, Verdict},
         },
+        schema::Switch,
         snapshot::image::Image,
         storage::{Kind, Record},
     },
-    wire::{self, EncodeError},
+    id::PeerId,
+    wire::EncodeError,
 };
 
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
@@ -200,16 +202,12 @@ impl Applier {
         place: u32,
         item: Item<&[u8]>,
     ) -> Result<(ItemReply, Option<Request>), ApplyError> {
-        let independent = matches!(item, Item::Calls { .. });
+        let form = item.batch().map(|batch| (batch.schema, batch.independent));
+        let (schema, independent) = form.unwrap_or_default();
         let state = &mut self.state;
         let reply = match item {
             Item::Open { .. } if state.superseded.is_some() => ItemReply::Superseded,
-            Item::Open { peer } => {
-                // One entry may open several sessions, so the id includes the item's position.
-                let opened = id.index * MAX_ITEMS as u64 + u64::from(place);
-                let opened = state.sessions.open(opened, peer);
-                opened.map_or(ItemReply::TooManySessions, ItemReply::Opened)
-            }
+            Item::Open { peer } => self.open(id.index, place, peer),
             Item::Close { session } => {
                 state.sessions.close(session);
                 ItemReply::Closed
@@ -223,8 +221,15 @@ impl Applier {
                 request,
                 count,
                 commands,
-            } => match self.begin(id.index, request)? {
+            }
+            | Item::Tagged(Batch {
+                request,
+                count,
+                commands,
+                ..
+            }) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
+                None if schema != self.state.schema.tag => ItemReply::OtherSchema,
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
                     let batch = (count, commands);
@@ -236,23 +241,63 @@ impl Applier {
                 Some(reply) => reply,
                 None => return Ok((ItemReply::Withdrawn, Some(request))),
             },
-            Item::Verdict { winner } => {
-                self.end(*winner);
-                ItemReply::Verdict
-            }
-            Item::End { winner, empty } => {
-                if takes_effect(empty, state.commands) {
-                    self.end(*winner);
-                }
-                ItemReply::Verdict
-            }
+            Item::Verdict { winner } => self.end(*winner),
+            Item::End { winner, empty } if takes_effect(empty, state.commands) => self.end(*winner),
+            Item::End { .. } => ItemReply::Verdict,
             Item::Resume => {
                 state.superseded = None;
                 ItemReply::Verdict
             }
             Item::Import(step) => ItemReply::Import(self.import(id.index, *step)),
+            Item::Switch(switch) => ItemReply::Schema(self.switch(id.index, &switch)?),
+            Item::Hold(is_held) => {
+                state.schema.is_held = is_held;
+                self.machine.set_schema(&state.schema);
+                ItemReply::Schema(true)
+            }
         };
         Ok((reply, None))
+    }
+
+    fn open(&mut self, index: u64, place: u32, peer: PeerId) -> ItemReply {
+        // One entry may open several sessions, so the id includes the item's position.
+        let opened = index * MAX_ITEMS as u64 + u64::from(place);
+        let opened = self.state.sessions.open(opened, peer);
+        opened.map_or(ItemReply::TooManySessions, ItemReply::Opened)
+    }
+
+    /// Applies a switch. Returns whether the schema has changed.
+    fn switch(&mut self, index: u64, switch: &Switch) -> Result<bool, FatalError> {
+        let state = &mut self.state;
+        if state.superseded.is_some() || !state.schema.allows(switch) {
+            return Ok(false);
+        }
+        state.schema.switched_at = Some(index);
+        match self.machine.switch(switch) {
+            Ok(()) => {}
+            Err(SwitchError::Unfit(reason)) => return Err(FatalError::Switch { index, reason }),
+            Err(SwitchError::Failed(why)) => {
+                tracing::error!(index, why, "the switch to new types failed, and is undone");
+                return Ok(false);
+            }
+        }
+        state.schema = state.schema.after(switch);
+        state.imports.abandon();
+        // The log before the switch is dropped, so no member needs its commands.
+        state.used = UsedCommands::default();
+        self.machine.set_schema(&state.schema);
+        tracing::info!(
+            index,
+            schema = state.schema.tag.number,
+            "switched to new types"
+        );
+        self.forget();
+        Ok(true)
+    }
+
+    /// The index of the last attempt to switch the schema.
+    pub(crate) fn switched_at(&self) -> Option<u64> {
+        self.state.schema.switched_at
     }
 
     /// Returns the reply for a batch that must not be applied, or `None` if the batch may be
@@ -310,6 +355,7 @@ impl Applier {
             item: place,
             command: 0,
             generators: Cell::new(0),
+            members: None,
         };
         let outputs = &mut self.scratch;
         let numbers = &mut |number| used.add(number);
@@ -334,7 +380,7 @@ impl Applier {
                 *outputs = Vec::new();
                 tracing::error!(index, command, %message, "a command panicked, and is undone");
                 self.panicked.insert((index, place), (command, message));
-                self.hidden = true;
+                self.hide();
                 Err(ApplyError::Panicked { index })
             }
         }
@@ -367,12 +413,13 @@ impl Applier {
     }
 
     /// Ends this charter, unless it has already ended or is itself the winner.
-    fn end(&mut self, winner: Charter) {
+    fn end(&mut self, winner: Charter) -> ItemReply {
         let state = &mut self.state;
         if winner.charter_id != self.charter_id && state.superseded.is_none() {
             let commands = state.commands;
             state.superseded = Some(Superseded { winner, commands });
         }
+        ItemReply::Verdict
     }
 
     pub(crate) fn last(&self) -> Option<LogId> {
@@ -434,7 +481,7 @@ impl Applier {
             membership_at: state.membership_at,
             encode: Box::new(move |write| {
                 // An encoder of types that are all our own fails only where the writer does.
-                let encoded = wire::encode(&state).map_err(std::io::Error::other)?;
+                let encoded = state.encode().map_err(std::io::Error::other)?;
                 write.write_all(&encoded)?;
                 encode(write)
             }),
@@ -452,7 +499,7 @@ impl Applier {
     pub(super) fn restoring(
         &mut self,
     ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
-        let restore = self.machine.restore();
+        let restore = self.machine.restore_in();
         move |content| State::restore(content, restore)
     }
 
@@ -502,6 +549,7 @@ impl Applier {
             return false;
         };
         self.state = kept.clone();
+        self.machine.set_schema(&self.state.schema);
         self.kept = Some(kept);
         self.broken = false;
         true
@@ -526,6 +574,11 @@ impl Applier {
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
             self.machine.publish(last.index);
         }
+    }
+
+    fn hide(&mut self) {
+        self.hidden = true;
+        self.machine.hide();
     }
 
     fn forget(&mut self) {

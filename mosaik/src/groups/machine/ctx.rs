@@ -2,12 +2,16 @@
 
 use std::{
     cell::Cell,
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
 
-use crate::{groups::proto::founding::charter::CharterId, id::PeerId};
+use crate::{
+    groups::{proto::founding::charter::CharterId, schema::Members},
+    id::PeerId,
+};
 
 /// The maximum group time in milliseconds since 1970: the end of the year 9999. Some systems cannot
 /// represent later times.
@@ -30,6 +34,7 @@ pub struct Ctx {
     pub(super) item: u32,
     pub(super) command: u32,
     pub(super) generators: Cell<u64>,
+    pub(super) members: Option<Arc<Members>>,
 }
 
 impl Ctx {
@@ -84,6 +89,22 @@ impl Ctx {
         self.caller
     }
 
+    /// Whether the group's schema has a field or variant, such as `"Order.memo"` or `"Side::Short"`.
+    ///
+    /// While a new field is deployed, a command must do what it does on the older members. This method
+    /// returns `false` until the group switches to the new types, and `true` from then on. The check
+    /// stays correct in later deployments.
+    ///
+    /// # Panics
+    /// Panics if no type of this program has that field or variant. Names are the names that serde uses.
+    pub fn schema_has(&self, member: &str) -> bool {
+        let known = self
+            .members
+            .as_ref()
+            .and_then(|members| members.get(member));
+        *known.unwrap_or_else(|| panic!("no type of this group has `{member}`"))
+    }
+
     pub(crate) fn charter_id(&self) -> [u8; 16] {
         *self.charter_id.as_bytes()
     }
@@ -93,6 +114,7 @@ impl Ctx {
         Self {
             command,
             generators: Cell::new(0),
+            members: self.members.clone(),
             ..*self
         }
     }
@@ -115,6 +137,7 @@ impl Ctx {
             item: 0,
             command: 0,
             generators: Cell::new(0),
+            members: None,
         }
     }
 
@@ -145,6 +168,7 @@ mod tests {
             item,
             command: 0,
             generators: Cell::new(0),
+            members: None,
         };
         ctx.at(command)
     }

@@ -7,10 +7,13 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::import::{ImportReply, Step};
 use crate::{
-    groups::proto::{
-        blob::Blob,
-        founding::charter::Charter,
-        session::{Request, SessionId},
+    groups::{
+        proto::{
+            blob::Blob,
+            founding::charter::Charter,
+            session::{Request, SessionId},
+        },
+        schema::{SchemaTag, Switch},
     },
     id::PeerId,
     wire::{self, DecodeError, EncodeError},
@@ -89,6 +92,24 @@ pub(crate) enum Item<B = Bytes> {
     },
     /// Resumes this charter after it has ended.
     Resume,
+    /// `Commands` or `Calls` in a schema other than the base.
+    Tagged(Batch<B>),
+    /// Replaces the group's schema.
+    Switch(Box<Switch>),
+    /// Holds the next switch back, or ends the hold.
+    Hold(bool),
+}
+
+/// The contents of any item with commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch<B> {
+    /// The schema of the commands and of their outputs.
+    pub(crate) schema: SchemaTag,
+    /// Whether the commands are applied like [`Item::Calls`].
+    pub(crate) independent: bool,
+    pub(crate) request: Request,
+    pub(crate) count: u32,
+    pub(crate) commands: B,
 }
 
 /// The result of applying an item.
@@ -120,6 +141,10 @@ pub(crate) enum ItemReply {
     /// The batch was not applied, and never will be.
     Withdrawn,
     Import(ImportReply),
+    /// The group writes another schema. The batch was not applied, and never will be.
+    OtherSchema,
+    /// Whether a switch or a hold took effect.
+    Schema(bool),
 }
 
 /// The outputs of the applied commands of an [`Item::Calls`].
@@ -152,17 +177,80 @@ impl<'a> Outputs<'a> {
     }
 }
 
+impl<B> From<Batch<B>> for Item<B> {
+    /// Uses the items of the first release if possible.
+    fn from(batch: Batch<B>) -> Self {
+        if batch.schema != SchemaTag::default() {
+            return Self::Tagged(batch);
+        }
+        let Batch {
+            request,
+            count,
+            commands,
+            ..
+        } = batch;
+        match batch.independent {
+            true => Self::Calls {
+                request,
+                count,
+                commands,
+            },
+            false => Self::Commands {
+                request,
+                count,
+                commands,
+            },
+        }
+    }
+}
+
 impl<B> Item<B> {
+    pub(crate) fn batch(&self) -> Option<Batch<&B>> {
+        let (Self::Commands {
+            request,
+            count,
+            commands,
+        }
+        | Self::Calls {
+            request,
+            count,
+            commands,
+        }
+        | Self::Tagged(Batch {
+            request,
+            count,
+            commands,
+            ..
+        })) = self
+        else {
+            return None;
+        };
+        let (schema, independent) = match self {
+            Self::Tagged(batch) => (batch.schema, batch.independent),
+            _ => (SchemaTag::default(), matches!(self, Self::Calls { .. })),
+        };
+        Some(Batch {
+            schema,
+            independent,
+            request: *request,
+            count: *count,
+            commands,
+        })
+    }
+
     pub(crate) fn request(&self) -> Option<&Request> {
         match self {
             Self::Commands { request, .. }
             | Self::Calls { request, .. }
+            | Self::Tagged(Batch { request, .. })
             | Self::Withdraw { request } => Some(request),
             Self::Open { .. }
             | Self::Close { .. }
             | Self::Verdict { .. }
             | Self::Import(_)
             | Self::End { .. }
+            | Self::Switch(_)
+            | Self::Hold(_)
             | Self::Resume => None,
         }
     }
@@ -182,12 +270,19 @@ impl Item {
     /// The approximate size in bytes.
     pub(crate) fn size(&self) -> usize {
         let bytes = match self {
-            Self::Commands { commands, .. } | Self::Calls { commands, .. } => commands.len(),
+            Self::Commands { commands, .. }
+            | Self::Calls { commands, .. }
+            | Self::Tagged(Batch { commands, .. }) => commands.len(),
+            Self::Switch(switch) => wire::encode(switch).map_or(0, |bytes| bytes.len()),
             Self::Verdict { winner } | Self::End { winner, .. } => {
                 winner.founders.len() * size_of::<PeerId>() * 2
             }
             Self::Import(step) => size_of::<Step>() + step.len(),
-            Self::Open { .. } | Self::Close { .. } | Self::Withdraw { .. } | Self::Resume => 0,
+            Self::Open { .. }
+            | Self::Close { .. }
+            | Self::Withdraw { .. }
+            | Self::Resume
+            | Self::Hold(_) => 0,
         };
         size_of::<Self>() + bytes
     }

@@ -9,11 +9,16 @@ use std::{
 use super::{
     Application, Ctx,
     application::{AskError, Released, Reply, Unencodable, Unknown},
+    converted::Converted,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
 };
 use crate::{
-    groups::proto::group_time::Source,
+    declare::Transcoder,
+    groups::{
+        proto::group_time::Source,
+        schema::{SchemaState, SchemaTag, Switch},
+    },
     rt,
     wire::{self, DecodeError, Rules},
 };
@@ -27,6 +32,9 @@ pub(super) const MAX_MESSAGE: usize = 1024;
 pub(crate) type Encode = Box<dyn Fn(&mut dyn io::Write) -> io::Result<()> + Send>;
 /// Replaces the current state with the state in an encoded snapshot.
 pub(crate) type Restore = Box<dyn FnOnce(&[u8]) -> Result<(), RestoreError> + Send>;
+
+/// Like [`Restore`], for a state in the given schema.
+pub(crate) type RestoreIn = Box<dyn FnOnce(&SchemaState, &[u8]) -> Result<(), RestoreError> + Send>;
 
 /// A callback that receives the method number of each named command, in order.
 pub(crate) type Numbers<'a> = &'a mut dyn FnMut(u64);
@@ -90,6 +98,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Makes the state readable again.
     fn mark_readable(&mut self);
 
+    /// Hides the state from readers until `mark_readable` is called.
+    fn hide(&mut self);
+
     /// The value that replicas compare instead of command outputs, if any.
     fn mark(&self) -> Option<u64>;
 
@@ -109,6 +120,45 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Drops the checkpoint.
     fn forget(&mut self);
+
+    /// Sets the conversion of each output of the next batch.
+    fn convert_outputs(&mut self, _transcoders: Vec<Option<Arc<Transcoder>>>) {}
+
+    /// The schema of the commands that this machine accepts now. By default, a machine knows only the
+    /// base.
+    fn schema(&self) -> SchemaTag {
+        SchemaTag::default()
+    }
+
+    /// Sets the schema of all further commands, outputs and snapshots.
+    fn set_schema(&mut self, _schema: &SchemaState) {}
+
+    /// Like `restore`, and also sets the schema.
+    fn restore_in(&mut self) -> RestoreIn {
+        let restore = self.restore();
+        Box::new(move |_, bytes| restore(bytes))
+    }
+
+    /// Checks that a switch would succeed, and changes nothing.
+    fn check_switch(&self, _switch: &Switch) -> Result<(), SwitchError> {
+        Err(SwitchError::Unfit("the machine has only one schema".into()))
+    }
+
+    /// Converts the state for a switch. The caller then sets the schema.
+    fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
+        self.check_switch(switch)
+    }
+}
+
+/// Why a machine did not switch. The state is unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SwitchError {
+    /// This program cannot follow the switch, although other members may.
+    #[error("{0}")]
+    Unfit(String),
+    /// The state cannot be converted on any member.
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// Why a batch was not applied.
@@ -139,6 +189,9 @@ pub(crate) enum CheckError {
     /// Split the commands into several batches.
     #[error("{count} commands are more than the {MAX_COMMANDS} of a batch")]
     TooMany { count: u32 },
+    /// The commands cannot be converted to this program's types.
+    #[error("{0}")]
+    Schema(String),
     /// The command type's `Deserialize` implementation has a bug.
     #[error("decoding a command panicked: {message}")]
     Panicked { message: String },
@@ -167,6 +220,9 @@ pub(crate) enum RestoreError {
     /// The snapshot comes from a version that this one cannot read: update this member.
     #[error("not a snapshot of this version: {0}")]
     Unknown(#[from] DecodeError),
+    /// The state cannot be converted to this program's types.
+    #[error("{0}")]
+    Schema(String),
     /// The state's restore function or `Default` implementation has a bug.
     #[error("restoring the state panicked: {message}")]
     Panicked { message: String },
@@ -177,11 +233,14 @@ pub(crate) struct ErasedMachine<M> {
     shared: Arc<SharedState<M>>,
     rules: Arc<Rules>,
     released: Option<Released>,
+    transcoders: Vec<Option<Arc<Transcoder>>>,
 }
 
 /// Typed read access to the local state. Clones share the state.
 pub(crate) struct Local<M> {
     shared: Arc<SharedState<M>>,
+    /// Replaces `shared` while the `previous` type runs.
+    pub(super) converted: Option<Arc<Converted<M>>>,
 }
 
 /// Gives a query read access to the local state.
@@ -207,16 +266,22 @@ impl<M: Application> ErasedMachine<M> {
 
     /// Creates the default state, with the given encoding rules.
     pub(crate) fn with(rules: Arc<Rules>) -> Self {
+        Self::holding(M::default(), rules)
+    }
+
+    pub(super) fn holding(state: M, rules: Arc<Rules>) -> Self {
         Self {
-            shared: SharedState::holding(M::default()),
+            shared: SharedState::holding(state),
             rules,
             released: None,
+            transcoders: Vec::new(),
         }
     }
 
     pub(crate) fn local(&self) -> Local<M> {
         Local {
             shared: self.shared.clone(),
+            converted: None,
         }
     }
 }
@@ -225,6 +290,7 @@ impl Local<()> {
     pub(crate) fn nothing() -> Self {
         Self {
             shared: SharedState::holding(()),
+            converted: None,
         }
     }
 }
@@ -233,8 +299,15 @@ impl<M> Local<M> {
     /// Calls `read` on the current state, blocking commands meanwhile. Returns `None` while a
     /// panicked command is being undone.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Option<T> {
+        if let Some(converted) = self.converted() {
+            return converted.map(|state| read(&state));
+        }
         let slot = self.shared.read();
         (!slot.torn).then(|| read(&slot.state))
+    }
+
+    fn converted(&self) -> Option<Option<Arc<M>>> {
+        self.converted.as_ref()?.get()
     }
 
     /// Gives access to data that is not replicated, even while the state is torn. The closure must
@@ -249,6 +322,9 @@ impl<M> Local<M> {
     where
         M: Default,
     {
+        if let Some(converted) = self.converted() {
+            return look(&converted.unwrap_or_default());
+        }
         let slot = self.shared.read();
         if slot.torn {
             drop(slot);
@@ -318,6 +394,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         numbers: Numbers<'_>,
         mut independent: Option<&mut IndependentCalls>,
     ) -> Result<(), CommandError> {
+        let mut transcoders = std::mem::take(&mut self.transcoders).into_iter();
         let commands = decode::<M>(count, commands, numbers)?;
         let mut slot = self.shared.write();
         let mut command = 0;
@@ -330,6 +407,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
                         break;
                     }
                 }
+                reply.transcoder = transcoders.next().flatten();
                 slot.state.run(&ctx.at(command), next, &mut reply)?;
                 command += 1;
                 if let Some(independent) = &mut independent {
@@ -346,6 +424,10 @@ impl<M: Application> Machine for ErasedMachine<M> {
             slot.torn = true;
             CommandError::Panicked { command, message }
         })
+    }
+
+    fn convert_outputs(&mut self, transcoders: Vec<Option<Arc<Transcoder>>>) {
+        self.transcoders = transcoders;
     }
 
     fn time_source(&self) -> Source {
@@ -424,6 +506,10 @@ impl<M: Application> Machine for ErasedMachine<M> {
         Ok(())
     }
 
+    fn hide(&mut self) {
+        self.shared.write().torn = true;
+    }
+
     fn mark_readable(&mut self) {
         self.shared.write().torn = false;
     }
@@ -488,6 +574,7 @@ impl<M> Clone for ErasedMachine<M> {
             shared: self.shared.clone(),
             rules: self.rules.clone(),
             released: None,
+            transcoders: Vec::new(),
         }
     }
 }
@@ -496,6 +583,7 @@ impl<M> Clone for Local<M> {
     fn clone(&self) -> Self {
         Self {
             shared: self.shared.clone(),
+            converted: self.converted.clone(),
         }
     }
 }
@@ -562,7 +650,7 @@ fn decode<M: Application>(
 }
 
 /// Runs user code and converts a panic into its message.
-fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(super) fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     rt::caught(run).map_err(|panic| {
         let text = panic.downcast_ref::<&str>().copied();
         let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));

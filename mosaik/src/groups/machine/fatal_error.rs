@@ -18,6 +18,9 @@ pub(crate) enum FatalError {
         "entry {index} holds a command that this version does not know; update this member: {reason}"
     )]
     Unknown { index: u64, reason: String },
+    /// The group has switched to types that this program cannot read. Update this member.
+    #[error("this program cannot follow the switch in entry {index}; update this member: {reason}")]
+    Switch { index: u64, reason: String },
     /// A command is not deterministic. For example, it depends on a clock, randomness, `HashMap`
     /// order or the program version. Fix the command, delete this member's data for the group, and
     /// let the member rejoin.

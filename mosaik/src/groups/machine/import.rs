@@ -105,6 +105,11 @@ pub(super) struct ImportContext {
 }
 
 impl Imports {
+    /// Drops the partial import.
+    pub(super) fn abandon(&mut self) {
+        self.incoming = None;
+    }
+
     /// Drops the partial import if it has expired.
     pub(super) fn elapse(&mut self, uptime: u64) {
         self.incoming

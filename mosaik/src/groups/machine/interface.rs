@@ -4,10 +4,13 @@ use std::{any::type_name, collections::BTreeMap, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{StateMachine, stored_types::StoredTypes};
+use super::StateMachine;
 use crate::{
-    declare::{Schema, SchemaError, SchemaSource},
-    groups::proto::versions::{Announced, MAX_METHODS, Methods, Signature},
+    declare::{FullSchema, Schema, SchemaError, SchemaSource},
+    groups::{
+        proto::versions::{Announced, MAX_METHODS, Methods, Signature},
+        schema::{self, Compound, ProgramSchema, Role},
+    },
     wire::{self, Rules},
 };
 
@@ -34,8 +37,8 @@ pub struct Interface {
     fault: Option<InterfaceError>,
     /// The encoding rules for all types of the interface.
     rules: Arc<Rules>,
-    /// The types of the values that are kept on a disk.
-    stored: Arc<StoredTypes>,
+    /// The full schemas, for conversions to other versions of the program.
+    program: ProgramSchema,
 }
 
 /// A command or query.
@@ -72,7 +75,59 @@ impl Interface {
     /// Creates the interface of a program with named commands. `schema` says whether the state's
     /// schema is traced or stated.
     pub fn of<State: Serialize + DeserializeOwned>(schema: SchemaSource) -> Self {
+        let (mut interface, state) = Self::with_layout::<State>(schema);
+        let full = FullSchema::of::<State>(&state, &interface.rules);
+        interface.program.add(schema::STATE, STATE.into(), full);
+        interface
+    }
+
+    /// Creates the interface of a store. The fingerprint covers `Layout`, snapshots have the form of
+    /// `Snapshot`, and `Keys` must not change.
+    pub(crate) fn of_store<Layout, Snapshot, Keys>(schema: SchemaSource) -> Self
+    where
+        Layout: Serialize + DeserializeOwned,
+        Snapshot: Serialize + DeserializeOwned,
+        Keys: DeserializeOwned,
+    {
+        let (mut interface, _) = Self::with_layout::<Layout>(schema);
+        let snapshot = interface.derived(Schema::trace::<Snapshot>);
+        let snapshot = FullSchema::of::<Snapshot>(&snapshot, &interface.rules);
+        interface.program.add(schema::STATE, STATE.into(), snapshot);
+        let keys = FullSchema::bare(&interface.derived(Schema::trace::<Keys>));
+        interface.program.add(
+            (Role::Keys, 0),
+            "the kinds and keys of the collections".into(),
+            keys,
+        );
+        interface
+    }
+
+    /// Traces a type that consists of the layout's types. If that is impossible, the layout's digest
+    /// stands for the type.
+    fn derived(&self, trace: fn() -> Result<Schema, SchemaError>) -> Schema {
+        let traced = self.stated.is_none().then(trace).and_then(Result::ok);
+        traced
+            .unwrap_or_else(|| Schema::stated(STATE, &blake3::Hash::from(self.layout[0]).to_hex()))
+    }
+
+    /// Adds the read set of the collection with this write command.
+    pub(crate) fn reads<T: DeserializeOwned>(&mut self, name: &str) {
+        let full = FullSchema::bare(&self.derived(Schema::trace::<T>));
+        self.program.add_value::<T>(
+            (Role::Reads, number(name)),
+            format!("the reads before `{name}`"),
+            full,
+        );
+    }
+
+    /// Declares that the arguments of a command consist of several types.
+    pub(crate) fn compound(&mut self, name: &str, walk: Compound) {
+        self.program.compound = Some((number(name), walk));
+    }
+
+    fn with_layout<State: Serialize + DeserializeOwned>(schema: SchemaSource) -> (Self, Schema) {
         let mut interface = Self::empty();
+        interface.program.schema_mut().is_named = true;
         if let SchemaSource::Stated(version) = schema {
             interface.stated = Some(version);
         }
@@ -83,19 +138,18 @@ impl Interface {
             SchemaSource::Traced(_) => traced,
         };
         interface.layout.push(digest(&state));
-        Arc::make_mut(&mut interface.stored).add_state(STATE, &state);
-        interface
+        (interface, state)
     }
 
     /// Creates the interface of a hand-written state machine. Its commands have no names, so all
     /// its types must match exactly.
     pub(super) fn of_types<M: StateMachine>() -> Self {
         let mut interface = Self::empty();
-        interface.part::<M::Command>("the commands", true);
-        interface.part::<M::Output>("the outputs", true);
-        interface.part::<M::Query>("the queries", false);
-        interface.part::<M::Answer>("the answers", false);
-        interface.part::<M::Snapshot>("the snapshot", true);
+        interface.part::<M::Command>("the commands", Role::Arguments);
+        interface.part::<M::Output>("the outputs", Role::Output);
+        interface.part::<M::Query>("the queries", Role::Query);
+        interface.part::<M::Answer>("the answers", Role::Answer);
+        interface.part::<M::Snapshot>("the snapshot", Role::State);
         interface
     }
 
@@ -107,24 +161,31 @@ impl Interface {
             stated: None,
             fault: None,
             rules: Arc::default(),
-            stored: Arc::default(),
+            program: ProgramSchema::default(),
         }
     }
 
-    /// Adds a type that must match on all members. `is_stored` says whether its values are written
-    /// to disk.
-    fn part<T: Serialize + DeserializeOwned>(&mut self, what: &str, is_stored: bool) {
+    /// Adds a type of a hand-written state machine.
+    fn part<T: Serialize + DeserializeOwned>(&mut self, what: &str, role: Role) {
         let schema = self.schema::<T>(type_name::<T>(), false, || what.into());
         self.layout.push(digest(&schema));
-        if is_stored {
-            Arc::make_mut(&mut self.stored).add_state(what, &schema);
-        }
+        self.describe::<T>((role, 0), what.into(), &schema);
+    }
+
+    fn describe<T: Serialize + DeserializeOwned>(
+        &mut self,
+        key: (Role, u64),
+        what: String,
+        schema: &Schema,
+    ) {
+        let full = FullSchema::of::<T>(schema, &self.rules);
+        self.program.add_value::<T>(key, what, full);
     }
 
     /// Declares the collections of the state, in order. The library defines their commands, which
     /// hold only keys and values, so the state's schema covers their types.
     pub(crate) fn collections(&mut self, names: &[&str]) {
-        Arc::make_mut(&mut self.stored).set_collections(names);
+        self.program.schema_mut().collections = names.iter().map(|name| (*name).into()).collect();
         let mut hasher = blake3::Hasher::new_derive_key(PARTS_CONTEXT);
         for name in names {
             hasher.update(&(name.len() as u64).to_le_bytes());
@@ -139,8 +200,11 @@ impl Interface {
         Arguments: Serialize + DeserializeOwned,
         Output: Serialize + DeserializeOwned,
     {
-        let (method, schemas) = self.method::<Arguments, Output>(name);
-        Arc::make_mut(&mut self.stored).add_command(name, &schemas);
+        let method = self.method::<Arguments, Output>(name, [Role::Arguments, Role::Output]);
+        self.program
+            .schema_mut()
+            .signatures
+            .insert(number(name), method.signature);
         let other = self.commands.insert(number(name), method);
         self.same_number(other, name);
     }
@@ -151,13 +215,13 @@ impl Interface {
         Arguments: Serialize + DeserializeOwned,
         Answer: Serialize + DeserializeOwned,
     {
-        let (method, _) = self.method::<Arguments, Answer>(name);
+        let method = self.method::<Arguments, Answer>(name, [Role::Query, Role::Answer]);
         let other = self.queries.insert(number(name), method);
         self.same_number(other, name);
     }
 
-    /// Returns a command or query with its argument and return type schemas.
-    fn method<Arguments, Output>(&mut self, name: &'static str) -> (Method, [Schema; 2])
+    /// Traces a command or query.
+    fn method<Arguments, Output>(&mut self, name: &'static str, roles: [Role; 2]) -> Method
     where
         Arguments: Serialize + DeserializeOwned,
         Output: Serialize + DeserializeOwned,
@@ -174,7 +238,10 @@ impl Interface {
         }
         let mut signature = Signature::default();
         hasher.finalize_xof().fill(&mut signature);
-        (Method { name, signature }, schemas)
+        let [takes, returns] = roles.map(|role| (role, number(name)));
+        self.describe::<Arguments>(takes, format!("what `{name}` takes"), &schemas[0]);
+        self.describe::<Output>(returns, format!("what `{name}` returns"), &schemas[1]);
+        Method { name, signature }
     }
 
     /// Traces the schema of a type. If the trace is incomplete, registers a check under `name` that
@@ -228,12 +295,6 @@ impl Interface {
         Ok(self.fingerprint_if(cfg!(debug_assertions)))
     }
 
-    /// Returns the fingerprints without and with overflow checks, because either build may have
-    /// written the disk.
-    pub(super) fn fingerprints(&self) -> [[u8; 32]; 2] {
-        [false, true].map(|checks_overflow| self.fingerprint_if(checks_overflow))
-    }
-
     fn fingerprint_if(&self, checks_overflow: bool) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key(CONTEXT);
         for digest in &self.layout {
@@ -243,9 +304,12 @@ impl Interface {
         *hasher.finalize().as_bytes()
     }
 
-    /// The types of the values that are kept on a disk.
-    pub(super) fn stored(&self) -> &Arc<StoredTypes> {
-        &self.stored
+    /// Returns the full schemas.
+    pub(super) fn program(&self) -> Result<ProgramSchema, InterfaceError> {
+        let mut program = self.program.clone();
+        program.queries = self.announced()?.queries;
+        program.schema_mut().fingerprints = [false, true].map(|checks| self.fingerprint_if(checks));
+        Ok(program)
     }
 
     /// Returns the methods that this member announces to other members.

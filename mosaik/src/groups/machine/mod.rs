@@ -15,6 +15,7 @@
 mod application;
 pub(crate) mod applied_index;
 pub(crate) mod applier;
+mod converted;
 mod ctx;
 mod entry;
 pub(crate) mod erased_machine;
@@ -22,13 +23,15 @@ mod fatal_error;
 mod import;
 mod interface;
 pub(crate) mod local_results;
+mod previous;
 mod program;
 pub(crate) mod replay;
 pub(crate) mod state;
 mod state_machine;
-mod stored_types;
+
 #[cfg(test)]
 pub(super) mod tests;
+mod translating;
 mod used_commands;
 
 pub use application::Application;
@@ -37,7 +40,7 @@ pub use application::{AskError, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, StateImage};
 pub use ctx::Ctx;
 pub(crate) use entry::{
-    Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
+    Batch, Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
 #[doc(hidden)]
 pub use erased_machine::Here;
@@ -48,10 +51,12 @@ pub(crate) use fatal_error::FatalError;
 pub(crate) use import::{ImportId, ImportReply, MAX_IMPORT, Step};
 #[doc(hidden)]
 pub use interface::{Interface, number};
+#[doc(hidden)]
+pub use previous::Previous;
 pub(crate) use program::Program;
 pub(crate) use state::Superseded;
 pub use state_machine::StateMachine;
-pub(crate) use stored_types::StoredTypes;
+pub(crate) use translating::host;
 pub(crate) use used_commands::UsedCommands;
 #[cfg(test)]
 pub(crate) use {applier::ApplyError, entry::MAX_ITEMS, state::DIGEST_EVERY};

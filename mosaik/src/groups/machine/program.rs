@@ -7,16 +7,20 @@ use std::{
 };
 
 use super::{
-    Application, StoredTypes,
+    Application,
     interface::{Interface, InterfaceError},
 };
 use crate::{
     declare::{TypeCache, once},
-    groups::{api::error::Refusal, proto::versions::Announced},
+    groups::{
+        api::error::Refusal,
+        proto::versions::{Announced, MAX_METHODS},
+        schema::{ProgramSchema, Selector},
+    },
     wire::Rules,
 };
 
-/// The methods, encoding rules and stored types of the local program.
+/// The methods, encoding rules and schemas of the local program.
 #[derive(Debug, Default)]
 pub(crate) struct Program {
     /// Whether commands are identified by name. If so, members may support different sets of
@@ -25,9 +29,12 @@ pub(crate) struct Program {
     announced: Arc<Announced>,
     names: BTreeMap<u64, &'static str>,
     rules: Arc<Rules>,
-    stored: Arc<StoredTypes>,
-    fingerprints: [[u8; 32]; 2],
+    previous_rules: Arc<Rules>,
+    schemas: Arc<Selector>,
 }
+
+/// An interface and its schemas, which all groups of one type share.
+type Traced = Arc<(Interface, Result<Arc<ProgramSchema>, InterfaceError>)>;
 
 impl Program {
     /// Returns the program of an application, and the fingerprint that must match on all members.
@@ -35,35 +42,52 @@ impl Program {
     /// # Errors
     /// Fails if the application's interface is invalid.
     pub(crate) fn of<M: Application>() -> Result<(Self, [u8; 32]), InterfaceError> {
-        static TRACED: LazyLock<TypeCache<Interface>> = LazyLock::new(TypeCache::default);
-        let interface = once(&TRACED, TypeId::of::<M>(), M::interface);
-        Self::new(M::NAMED, &interface)
+        let previous =
+            M::previous_type().map(|previous| traced(previous.type_id, previous.interface));
+        Self::new(&traced(TypeId::of::<M>(), M::interface), previous.as_ref())
     }
 
-    fn new(named: bool, interface: &Interface) -> Result<(Self, [u8; 32]), InterfaceError> {
-        let fingerprint = interface.fingerprint()?;
+    fn new(
+        current: &Traced,
+        previous: Option<&Traced>,
+    ) -> Result<(Self, [u8; 32]), InterfaceError> {
+        let (interface, schema) = (&current.0, current.1.clone()?);
+        let old = previous.map(|previous| previous.1.clone()).transpose()?;
+        if let Some(old) = &old {
+            let count = schema
+                .schema
+                .with_commands(&old.schema, |_| true)
+                .signatures
+                .len();
+            if count > MAX_METHODS {
+                return Err(InterfaceError::TooMany {
+                    what: "commands",
+                    count,
+                });
+            }
+        }
         let program = Self {
-            named,
+            named: schema.schema.is_named,
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
             rules: interface.rules().clone(),
-            stored: interface.stored().clone(),
-            fingerprints: interface.fingerprints(),
+            previous_rules: previous.unwrap_or(current).0.rules().clone(),
+            schemas: Arc::new(Selector::new(schema, old)),
         };
-        Ok((program, fingerprint))
+        Ok((program, interface.fingerprint()?))
     }
 
     pub(crate) fn rules(&self) -> &Arc<Rules> {
         &self.rules
     }
 
-    pub(crate) fn stored(&self) -> &Arc<StoredTypes> {
-        &self.stored
+    /// The encoding rules of the `previous` type.
+    pub(super) fn previous_rules(&self) -> &Arc<Rules> {
+        &self.previous_rules
     }
 
-    /// Whether `fingerprint` matches this program, built with or without overflow checks.
-    pub(crate) fn has_fingerprint(&self, fingerprint: &[u8; 32]) -> bool {
-        self.fingerprints.contains(fingerprint)
+    pub(crate) fn schemas(&self) -> &Arc<Selector> {
+        &self.schemas
     }
 
     /// Whether commands are identified by name.
@@ -71,17 +95,17 @@ impl Program {
         self.named
     }
 
-    /// The methods that this member announces to other members.
+    /// The methods of the current types, as a client announces them.
     pub(crate) fn announced(&self) -> &Arc<Announced> {
         &self.announced
     }
 
-    /// Checks that the methods which both programs know have the same signatures.
+    /// Checks that the commands which both nodes know have the same signatures in the base schema.
     ///
     /// # Errors
     /// Names a method whose signatures differ.
     pub(crate) fn compare(&self, other: &Announced) -> Result<(), Refusal> {
-        match self.announced.contradicts(other) {
+        match self.schemas.get().announced.contradicts(other) {
             None => Ok(()),
             Some(number) => Err(Refusal::Signature {
                 method: self.name(number),
@@ -93,6 +117,7 @@ impl Program {
     pub(crate) fn name(&self, number: u64) -> String {
         match self.names.get(&number) {
             Some(name) => (*name).into(),
+            None if number == 0 => "the call".into(),
             None => format!("{number:016x}"),
         }
     }
@@ -100,8 +125,18 @@ impl Program {
     /// If `announced` equals this program's methods, makes both share one allocation. A thousand
     /// identical announcements are then stored once.
     pub(crate) fn share(&self, announced: &mut Arc<Announced>) {
-        if *announced == self.announced {
-            *announced = self.announced.clone();
+        let own = &self.schemas.get().announced;
+        if announced == own {
+            *announced = own.clone();
         }
     }
+}
+
+fn traced(id: TypeId, interface: fn() -> Interface) -> Traced {
+    static TRACED: LazyLock<TypeCache<Traced>> = LazyLock::new(TypeCache::default);
+    once(&TRACED, id, || {
+        let interface = interface();
+        let schema = interface.program().map(Arc::new);
+        Arc::new((interface, schema))
+    })
 }

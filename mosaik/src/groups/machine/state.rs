@@ -6,13 +6,17 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ctx::MAX_TIME, entry::Check, erased_machine::Restore, import::Imports,
+    ctx::MAX_TIME, entry::Check, erased_machine::RestoreIn, import::Imports,
     used_commands::UsedCommands,
 };
-use crate::groups::{
-    machine::FatalError,
-    proto::{founding::charter::Charter, log_id::LogId, session::Sessions},
-    snapshot::format::Header,
+use crate::{
+    groups::{
+        machine::FatalError,
+        proto::{founding::charter::Charter, log_id::LogId, session::Sessions},
+        schema::SchemaState,
+        snapshot::format::Header,
+    },
+    wire::{self, EncodeError},
 };
 
 /// Exclusive upper bound of entry indices. A session id combines an entry index with an item
@@ -22,6 +26,10 @@ pub(crate) const MAX_INDEX: u64 = 1 << 52;
 pub(crate) const DIGEST_EVERY: u64 = 1024;
 /// The number of saved digests. A leader's digest can be checked if it is still among them.
 const DIGESTS: usize = 4;
+
+/// The first byte of a snapshot that begins with a [`SchemaState`]. Other snapshots begin with 0 or
+/// 1, so the first release refuses this one.
+const HAS_SCHEMA: u8 = 2;
 
 /// The metadata that is replicated alongside the user's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +49,9 @@ pub(super) struct State {
     pub(super) superseded: Option<Superseded>,
     pub(super) used: UsedCommands,
     pub(super) imports: Imports,
+    /// A snapshot holds this record in front of the other fields, unless it is the default.
+    #[serde(skip)]
+    pub(super) schema: SchemaState,
 }
 
 /// Records that the charter has ended in favour of another charter, so the state no longer changes.
@@ -81,15 +92,29 @@ impl Digest {
 }
 
 impl State {
+    /// Encodes the part of a snapshot that precedes the user's state.
+    pub(super) fn encode(&self) -> Result<Vec<u8>, EncodeError> {
+        match self.schema == SchemaState::default() {
+            true => wire::encode(self),
+            false => wire::encode(&(HAS_SCHEMA, &self.schema, self)),
+        }
+    }
+
     /// Decodes the content of a snapshot: first the metadata, then the user's state.
-    pub(super) fn restore(content: &[u8], restore: Restore) -> Result<Self, FatalError> {
+    pub(super) fn restore(content: &[u8], restore: RestoreIn) -> Result<Self, FatalError> {
+        let (schema, content) = match content {
+            [HAS_SCHEMA, rest @ ..] => {
+                wire::decode_first(rest).map_err(|error| FatalError::restore(&error))?
+            }
+            _ => (SchemaState::default(), content),
+        };
         let (state, rest): (Self, _) =
             postcard::take_from_bytes(content).map_err(|error| FatalError::restore(&error))?;
         if !state.is_sound() {
             return Err(FatalError::restore(&"the snapshot contradicts itself"));
         }
-        restore(rest).map_err(|error| FatalError::restore(&error))?;
-        Ok(state)
+        restore(&schema, rest).map_err(|error| FatalError::restore(&error))?;
+        Ok(Self { schema, ..state })
     }
 
     pub(super) fn matches_header(&self, header: &Header) -> bool {

@@ -81,14 +81,9 @@ use super::Ctx;
 pub trait StateMachine: Default + Send + Sync + 'static {
     /// A request that changes the state.
     ///
-    /// All members must use the same version of this type. Members compare the full schemas of all
-    /// associated types. If a schema differs, even by an appended variant, the member is refused
-    /// with [`Refusal::Machine`](crate::groups::Refusal::Machine).
-    ///
-    /// A durable group can be stopped on all members and restarted with another version. That
-    /// version must decode the existing log and snapshots correctly, which is true after appending
-    /// variants, for example. The group then admits no new members, because its charter names the
-    /// founding version. To change commands, found a group with a new name instead.
+    /// All associated types may gain variants, and fields with defaults, member by member. The book's
+    /// page "Changing types" has the rules. A member whose types do not fit is refused with
+    /// [`Refusal::Machine`](crate::groups::Refusal::Machine).
     ///
     /// A member that cannot decode a command stops.
     type Command: Serialize + DeserializeOwned + Send + 'static;

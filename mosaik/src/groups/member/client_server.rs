@@ -11,7 +11,9 @@ use crate::{
     groups::{
         api::error::Refusal,
         client::{
-            remote::message::{Answer, Answered, End, Hello, Unanswered, Welcome},
+            remote::message::{
+                Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome,
+            },
             route::LeaderRoute,
             session::ClientSession,
         },
@@ -23,11 +25,13 @@ use crate::{
         },
         machine::{Item, ItemReply, QueryError},
         proto::log_id::LogId,
+        schema::{Selection, Selector},
     },
     id::PeerId,
     rt,
     tickets::NotAdmitted,
     transport::{CloseCode, Halves, Link, LinkError},
+    wire,
 };
 
 /// Maximum number of concurrent clients per member.
@@ -65,17 +69,41 @@ pub(crate) struct Gateway {
     local_member: Arc<LocalMember>,
     replica: Arc<Replica>,
     client: PeerId,
+    /// The schema at the time of the handshake. The client connects again after a switch.
+    selection: Arc<Selection>,
 }
 
 impl Gateway {
-    /// Returns `None` if no replica is running.
+    /// Returns `None` if no replica is running, or if the schema is about to change.
     pub(crate) fn open(local_member: &Arc<LocalMember>, client: PeerId) -> Option<Self> {
         let replica = local_member.serving().borrow().clone()?;
+        let schemas = local_member.shared().program().schemas();
+        let selection = schemas.get();
+        // Until the stored log is applied, the replica may be in an earlier schema.
+        let is_replaying = local_member.shared().progress().get().is_none()
+            && !selection.translation.is_identity();
+        if is_replaying || schemas.upgrade().is_imminent {
+            return None;
+        }
         Some(Self {
             local_member: local_member.clone(),
             replica,
             client,
+            selection,
         })
+    }
+
+    fn schemas(&self) -> &Selector {
+        self.local_member.shared().program().schemas()
+    }
+
+    /// Checks that a client needs no translation.
+    pub(crate) fn compare(&self, client: &Version) -> Result<(), Refusal> {
+        client.compare(self.local_member.shared().program(), &self.selection)
+    }
+
+    pub(crate) fn schema(&self) -> ServedSchema {
+        (self.selection.state.tag, self.selection.served())
     }
 
     pub(crate) fn replica(&self) -> &Arc<Replica> {
@@ -87,12 +115,17 @@ impl Gateway {
         StatusUpdates::new(self.local_member.shared().status().subscribe())
     }
 
-    /// Runs `served` until it completes or the replica is stopped or replaced.
+    /// Runs `served` until it completes, the schema changes, or the replica is stopped or replaced.
     pub(crate) async fn while_served(
         &self,
         served: impl Future<Output = Result<(), LinkError>>,
     ) -> Result<(), LinkError> {
-        self.local_member.while_served(&self.replica, served).await
+        let mut selections = self.schemas().watch();
+        tokio::select! {
+            biased;
+            _ = selections.wait_for(|now| now.state.tag != self.selection.state.tag) => Ok(()),
+            served = self.local_member.while_served(&self.replica, served) => served,
+        }
     }
 
     /// Submits an item to the current leader and waits for the result.
@@ -116,13 +149,12 @@ impl Gateway {
     fn route_for(&self, item: &Item) -> Result<LeaderRoute, SubmitError> {
         let is_sound = match item {
             Item::Open { peer } => *peer == self.client,
-            // An import requires an authenticated admin request.
-            Item::Import(_) => false,
+            // These items require an authenticated admin request.
+            Item::Import(_) | Item::Switch(_) | Item::Hold(_) => false,
             // No member would forward a larger item.
-            Item::Commands { commands, .. } | Item::Calls { commands, .. } => {
-                commands.len() <= MAX_ITEM
-            }
-            _ => true,
+            _ => item
+                .batch()
+                .is_none_or(|batch| batch.commands.len() <= MAX_ITEM),
         };
         if !is_sound {
             return Err(SubmitError::Malformed);
@@ -153,6 +185,9 @@ impl Gateway {
         let version = shared.progress().get().unwrap_or(0);
         let answer = rt::timeout(QUERY_TIMEOUT, self.query_when_restored(query)).await;
         let answer = answer.map_err(|_| later())?;
+        if self.schemas().get().state.tag != self.selection.state.tag {
+            return Err(later());
+        }
         Ok(answer.map(|bytes| Answer {
             version,
             bytes: bytes.into(),
@@ -201,11 +236,13 @@ impl RequestHandler for Gateway {
 }
 
 impl LocalMember {
-    /// Serves a stream that a client opened on the given connection.
+    /// Serves a stream that a client opened on the given connection. A client that `translates`
+    /// receives the schema, and may have any types.
     pub(crate) async fn serve_client(
         self: Arc<Self>,
         conn: PeerConnection,
         halves: Halves,
+        translates: bool,
     ) -> Result<(), LinkError> {
         let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
         let hello = rt::timeout(HELLO_TIMEOUT, link.rx.recv()).await;
@@ -213,7 +250,8 @@ impl LocalMember {
         let hello = hello.ok_or(LinkError::Truncated)?;
         let place = self.clients().place();
         let gateway = Gateway::open(&self, conn.connection.peer());
-        let refusal = self.refuse(&conn, &hello).await;
+        let compared = gateway.as_ref().filter(|_| !translates);
+        let refusal = self.refuse(&conn, &hello, compared).await;
         let (Some(_place), Some(gateway), None) = (place, gateway, &refusal) else {
             let answer = refusal.unwrap_or(Welcome::NotNow);
             link.tx.send(&answer).await?;
@@ -227,18 +265,26 @@ impl LocalMember {
             proof: conn.proof_as(self.key(), End::Member, self.group()),
         };
         link.tx.send(&welcome).await?;
+        let mut link = Link::<ServedSchema, ()>::resume(link.into_halves(), wire::MAX_FRAME);
+        if translates {
+            link.tx.send(&gateway.schema()).await?;
+        }
         let halves = link.into_halves();
         let served = request_server::serve(&gateway, halves, Some(standings));
         gateway.while_served(served).await
     }
 
     /// Returns the response that refuses the client, or `None` if the client is accepted.
-    async fn refuse(&self, conn: &PeerConnection, hello: &Hello) -> Option<Welcome> {
+    async fn refuse(
+        &self,
+        conn: &PeerConnection,
+        hello: &Hello,
+        compared: Option<&Gateway>,
+    ) -> Option<Welcome> {
         if hello.proof != conn.proof_as(self.key(), End::Client, self.group()) {
             return Some(Welcome::Refused(Refusal::Key));
         }
-        let (program, fingerprint) = (self.shared().program(), self.fingerprint());
-        if let Err(why) = hello.version.compare(program, fingerprint) {
+        if let Some(Err(why)) = compared.map(|gateway| gateway.compare(&hello.version)) {
             return Some(Welcome::Refused(why));
         }
         // Check tickets last, so that they are monitored only for valid clients of the group.

@@ -406,6 +406,7 @@ async fn compact(
     machine: &mut RaftMachine,
     compaction: &mut Compaction,
 ) -> io::Result<()> {
+    compaction.drop_through(machine.last_switch());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));
     if log.sizes(|log| compaction.snapshot(log, before, applied)) {

@@ -15,7 +15,7 @@ use std::{
 
 use charters::Claimed;
 use ticket_admission::JoinRequest;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::debug;
 
 use super::{
@@ -33,7 +33,7 @@ use crate::{
         proto::{
             founding::{
                 Founding,
-                charter::{Charter, CharterId, Digest},
+                charter::{Charter, CharterId, Digest, Terms},
                 message::{Config, Input, Message, Output, Record},
                 status,
                 verdict::Claim,
@@ -46,6 +46,7 @@ use crate::{
             versions::Announced,
         },
         raft,
+        schema::GroupSchema,
     },
     id::{GroupId, MemberId, PeerId},
     rt::{self, Instant, lock, watch},
@@ -118,7 +119,15 @@ struct MemberState {
     claim: Option<Claim>,
     /// Incremented whenever a peer announces its methods.
     announcements: u64,
+    /// The peers that were refused only because they have another base schema, each with the value of
+    /// `announcements` at that time.
+    strangers: BTreeMap<PeerId, (u64, Connection)>,
+    /// The operators that wait for a switch. The admin permits limit their number.
+    switch_orders: Vec<SwitchOrder>,
 }
+
+/// Receives the result of an ordered switch.
+pub(crate) type SwitchOrder = oneshot::Sender<Result<(), String>>;
 
 /// An authenticated session with another member of the group.
 #[derive(Clone, Debug)]
@@ -132,6 +141,8 @@ pub(crate) struct PeerSession {
     pub(crate) preference: Preference,
     /// The methods that the member supports.
     pub(crate) announced: Arc<Announced>,
+    /// Distinguishes this session from earlier sessions with the peer.
+    pub(crate) serial: u64,
     /// The member's claim about the charter that it announces.
     pub(crate) claim: Option<Arc<Claimed>>,
     /// The member's last report of a lost quorum, and its arrival time.
@@ -215,6 +226,8 @@ impl LocalMember {
             spoken: BTreeSet::new(),
             claim: None,
             announcements: 0,
+            strangers: BTreeMap::new(),
+            switch_orders: Vec::new(),
         };
         let local_member = Self {
             shared,
@@ -244,7 +257,7 @@ impl LocalMember {
             group: self.group(),
             me,
             founders: self.resolved.founders,
-            terms: self.resolved.terms,
+            terms: self.terms(),
             settle: SETTLE,
             founding_timeout: FOUNDING_TIMEOUT,
             resend: RESEND,
@@ -297,9 +310,42 @@ impl LocalMember {
         &self.resolved.options.tickets
     }
 
-    /// The fingerprint of the local program's types.
+    /// The fingerprint of the state in the schema that the group writes.
     pub(crate) fn fingerprint(&self) -> Digest {
-        self.resolved.terms.fingerprint
+        Digest(self.shared.program().schemas().get().written.fingerprint())
+    }
+
+    /// The terms that members compare, with the fingerprint of the base schema.
+    fn terms(&self) -> Terms {
+        Terms {
+            fingerprint: Digest(self.shared.program().schemas().get().base.fingerprint()),
+            ..self.resolved.terms
+        }
+    }
+
+    /// Replaces the base schema. The caller must compare all peers again.
+    pub(crate) fn set_base(&self, base: Arc<GroupSchema>) {
+        self.shared.program().schemas().set_base(base);
+        if let Some(founding) = &mut self.core().founding {
+            founding.set_terms(self.terms());
+        }
+    }
+
+    /// The peers with another base schema, each with a number that changes with the peer's presence.
+    pub(crate) fn strangers(&self) -> BTreeMap<PeerId, (u64, Connection)> {
+        self.core().strangers.clone()
+    }
+
+    /// Asks the driver to switch the schema now. Dropping the receiver withdraws the order.
+    pub(crate) fn order_switch(&self) -> oneshot::Receiver<Result<(), String>> {
+        let (order, result) = oneshot::channel();
+        self.core().switch_orders.push(order);
+        self.news.notify_one();
+        result
+    }
+
+    pub(crate) fn take_switch_orders(&self) -> Vec<SwitchOrder> {
+        std::mem::take(&mut self.core().switch_orders)
     }
 
     pub(crate) fn clients(&self) -> &Clients {
@@ -318,8 +364,8 @@ impl LocalMember {
             boot: core.me.boot,
             writer: self.writer,
             preference: self.resolved.preference(),
-            terms: self.resolved.terms,
-            announced: self.shared.program().announced().clone(),
+            terms: self.terms(),
+            announced: self.shared.program().schemas().get().announced.clone(),
             found: core.found,
             rolled_back: core.rolled_back,
             proof: prove(core.me.boot),
@@ -656,10 +702,14 @@ impl LocalMember {
             })
         };
         let running = rt::timeout(START_TIMEOUT, serving.wait_for(runs)).await;
-        match running {
-            Ok(Ok(replica)) => replica.clone().ok_or(CloseCode::NotFound),
-            _ => Err(CloseCode::TimedOut),
-        }
+        let replica = match running {
+            Ok(Ok(replica)) => replica.clone(),
+            _ => return Err(CloseCode::TimedOut),
+        };
+        // This member may have taken another base schema during the wait.
+        replica
+            .filter(|_| self.peer_session(&from).is_some())
+            .ok_or(CloseCode::NotFound)
     }
 
     fn core(&self) -> MutexGuard<'_, MemberState> {

@@ -9,3 +9,4 @@ pub(crate) mod follow;
 pub(crate) mod local_member;
 pub(crate) mod peers;
 pub(crate) mod replica;
+pub(crate) mod schema_status;

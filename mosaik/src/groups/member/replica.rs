@@ -21,11 +21,12 @@ use crate::{
         },
         proto::{founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
+        schema::Switch,
         snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
     id::MemberId,
-    rt::Tasks,
+    rt::{self, Tasks},
 };
 
 /// A no-op item. Session 0 never exists, because the first log entry opens no session.
@@ -160,7 +161,11 @@ impl Replica {
     /// Validates and proposes an item from another member or a client.
     pub(crate) fn submit_for(&self, item: Item, reply_to: ReplyTo) -> Work {
         let admitted = match &item {
-            Item::Verdict { .. } | Item::End { .. } | Item::Resume => Err(SubmitError::Malformed),
+            Item::Verdict { .. }
+            | Item::End { .. }
+            | Item::Resume
+            | Item::Switch(_)
+            | Item::Hold(_) => Err(SubmitError::Malformed),
             _ => self.admit(item, SupportedCommands::admit),
         };
         match admitted {
@@ -210,6 +215,14 @@ impl Replica {
     /// Checks that `bytes` decodes as a state of the local program.
     pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         self.checker.check_state(bytes)
+    }
+
+    /// Tries a switch on a copy of the state.
+    pub(crate) async fn check_switch(&self, switch: Switch) -> Result<(), String> {
+        let checker = self.checker.clone();
+        rt::blocking(move || checker.check_switch(&switch))
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Answers a query from the current local state.

@@ -58,6 +58,10 @@ pub(crate) struct Compaction {
     requested: u64,
     /// Index of the first entry that the last purge request kept.
     kept: u64,
+    /// The entries below this index are dropped regardless of the limits.
+    floor: u64,
+    /// The floor and the covered entries when a snapshot was last requested for a floor.
+    forced: Option<(u64, u64)>,
 }
 
 impl Compaction {
@@ -66,7 +70,14 @@ impl Compaction {
             limits,
             requested: 0,
             kept: 0,
+            floor: 0,
+            forced: None,
         }
+    }
+
+    /// Asks to drop the log up to and including `index`, regardless of the limits.
+    pub(crate) fn drop_through(&mut self, index: Option<u64>) {
+        self.floor = index.map_or(0, |index| index.saturating_add(1));
     }
 
     /// Returns whether to take a snapshot now. `covered` is one past the last snapshot's last
@@ -76,6 +87,12 @@ impl Compaction {
         let every = self.limits.every;
         let is_due = applied > from
             && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes);
+        // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
+        let request = (self.floor, covered);
+        let is_forced = covered < self.floor
+            && self.floor <= applied
+            && self.forced.replace(request) != Some(request);
+        let is_due = is_due || is_forced;
         if is_due {
             self.requested = applied;
         }
@@ -88,6 +105,7 @@ impl Compaction {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
+        let kept = kept.max(self.floor.min(covered));
         if kept <= self.kept.max(log.first()) {
             return None;
         }

@@ -12,4 +12,5 @@ pub(crate) mod quiesce;
 pub(crate) mod rollback;
 pub(crate) mod session;
 pub(crate) mod timing;
+pub(crate) mod upgrade;
 pub(crate) mod versions;

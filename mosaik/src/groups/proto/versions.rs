@@ -1,9 +1,9 @@
 //! Mixed-version groups: which commands each member supports, and which commands a leader may
 //! propose.
 //!
-//! A member [announces](Announced) its program's commands and queries, each as a wire number and a
-//! digest of its types. A number keeps its signature forever: members with different signatures for
-//! one number refuse each other.
+//! A member [announces](Announced) its program's commands, each as a wire number and a
+//! digest of its types. A number keeps the signature that it has in the group's base schema. Members
+//! with different signatures for one number refuse each other.
 //!
 //! A command is proposed only if every voter has announced it, so no voter finds an unknown command
 //! in its log. For an unreachable voter, its [last announcement](MemberVersions) counts. [`Gaps`]
@@ -256,6 +256,11 @@ impl Gaps {
             }
         }
         Self { lacking }
+    }
+
+    /// Blocks a command, unless a voter blocks it already.
+    pub(crate) fn block(&mut self, command: u64, member: MemberId) {
+        self.lacking.entry(command).or_insert(member);
     }
 
     /// Whether all voters support all commands.

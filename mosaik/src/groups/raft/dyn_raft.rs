@@ -38,6 +38,11 @@ pub(super) type Members = ChangeMembers<MemberId, EmptyNode>;
 pub(crate) trait SnapshotSource {
     /// Returns the current state, or `None` if no entry has been applied.
     fn image(&self) -> Option<Image>;
+
+    /// Returns a function that reads the index of the last attempt to switch the schema.
+    fn switched_at(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
+        Box::new(|| None)
+    }
 }
 
 /// The openraft operations that this crate uses.

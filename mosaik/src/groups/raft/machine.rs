@@ -112,6 +112,8 @@ pub(crate) struct Progress {
     pub(crate) uptime: Duration,
     /// Which commands were ever applied.
     pub(crate) used: Arc<UsedCommands>,
+    /// The index of the last attempt to switch the schema.
+    pub(crate) switched_at: Option<u64>,
     /// Set if another charter has replaced this charter.
     pub(crate) superseded: Option<Superseded>,
     /// The reason why a snapshot is delayed, and the consequence. Either the disk is full or the
@@ -282,6 +284,11 @@ impl RaftMachine {
         }
     }
 
+    /// The index of the last attempt to switch the schema.
+    pub(crate) fn last_switch(&self) -> Option<u64> {
+        self.applier.switched_at()
+    }
+
     /// The last entry that was applied.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.applier.last()
@@ -446,6 +453,11 @@ impl SnapshotSource for RaftMachine {
     fn image(&self) -> Option<Image> {
         self.applier.image()
     }
+
+    fn switched_at(&self) -> Box<dyn Fn() -> Option<u64> + Send> {
+        let progress = self.applied.watch();
+        Box::new(move || progress.borrow().switched_at)
+    }
 }
 
 /// Builds a snapshot of the state as it was when the builder was created.
@@ -584,6 +596,7 @@ impl Applied {
             if *progress.used != *applier.used() {
                 progress.used = Arc::new(applier.used().clone());
             }
+            progress.switched_at = applier.switched_at();
             progress.commands = applier.has_commands();
             progress.uptime = applier.uptime();
             let before = std::mem::replace(&mut progress.applied, applier.last());

@@ -163,6 +163,7 @@ impl Node {
             slots,
             heartbeat: heartbeat.clone(),
         });
+        let switched_at = machine.switched_at();
         let raft = Raft::new(me, raft_config, network, log.clone(), machine).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
@@ -189,7 +190,8 @@ impl Node {
             run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
         tasks.spawn(backoff);
         let compaction = Compaction::new(limits);
-        tasks.spawn(compact::compact(server.clone(), compaction, status.clone()));
+        let compacting = compact::compact(server.clone(), compaction, status.clone(), switched_at);
+        tasks.spawn(compacting);
         let inner = Inner {
             server,
             status,

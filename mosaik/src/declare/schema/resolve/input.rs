@@ -1,12 +1,14 @@
 //! The unread bytes of a value, with the limits that a peer's schema must respect.
 
+use std::ops::Range;
+
 use serde::{
     Deserialize,
     de::{Error as _, value::Error},
 };
 
 use crate::{
-    declare::schema::model::{Ref, Table, Type},
+    declare::schema::model::{Body, Ref, Table, Type},
     wire,
 };
 
@@ -18,22 +20,66 @@ const MIN_VALUES: usize = 64 * 1024;
 /// The number of further values that each byte allows.
 const VALUES_PER_BYTE: usize = 16;
 
+/// The maximum nesting for walks that call no `Deserialize`, and so have small stack frames.
+const MAX_WALK_DEPTH: usize = 1024;
+
+/// A struct or a struct variant: the position of its type, and the index of the variant or 0.
+pub(super) type Owner = (Ref, usize);
+
+/// A named field: its owner and its index.
+pub(super) type FieldId = (Owner, usize);
+
+/// The named fields of a value with their byte ranges, each before its nested fields.
+pub(super) type Spans = Vec<(FieldId, Range<usize>)>;
+
+/// Finds the named fields in one encoded value.
+pub(super) fn spans(table: &Table, bytes: &[u8]) -> Result<Spans, Error> {
+    let mut input = Input::for_walk(bytes);
+    input.spans = Some(Vec::new());
+    input.skip(table, [Table::ROOT])?;
+    Ok(input.spans.unwrap_or_default())
+}
+
 pub(super) struct Input<'de> {
     bytes: &'de [u8],
-    depth: usize,
+    total: usize,
+    depth_left: usize,
     values_left: usize,
+    /// The fields that were skipped, if they are recorded.
+    spans: Option<Spans>,
 }
 
 impl<'de> Input<'de> {
     pub(super) fn new(bytes: &'de [u8]) -> Self {
         Self {
             bytes,
-            depth: 0,
+            total: bytes.len(),
+            depth_left: MAX_DEPTH,
+            spans: None,
             values_left: bytes
                 .len()
                 .saturating_mul(VALUES_PER_BYTE)
                 .saturating_add(MIN_VALUES),
         }
+    }
+
+    /// Creates an input for a walk that calls no `Deserialize`.
+    pub(super) fn for_walk(bytes: &'de [u8]) -> Self {
+        Self {
+            depth_left: MAX_WALK_DEPTH,
+            ..Self::new(bytes)
+        }
+    }
+
+    pub(super) fn rest(&self) -> &'de [u8] {
+        self.bytes
+    }
+
+    /// Skips one value, and returns its bytes.
+    pub(super) fn split_off(&mut self, table: &Table, at: Ref) -> Result<&'de [u8], Error> {
+        let before = self.bytes;
+        self.skip_one(table, at)?;
+        Ok(&before[..before.len() - self.len()])
     }
 
     pub(super) fn len(&self) -> usize {
@@ -77,15 +123,15 @@ impl<'de> Input<'de> {
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        if self.depth == MAX_DEPTH || self.values_left == 0 {
+        if self.depth_left == 0 || self.values_left == 0 {
             return Err(Error::custom(
                 "the value nests too deeply, or has too many empty items",
             ));
         }
         self.values_left -= 1;
-        self.depth += 1;
+        self.depth_left -= 1;
         let value = read(self);
-        self.depth -= 1;
+        self.depth_left += 1;
         value
     }
 
@@ -120,11 +166,31 @@ impl<'de> Input<'de> {
             }
             Type::Tuple(items) => self.skip(table, items.iter().copied()),
             Type::Array { item, len } => (0..*len).try_for_each(|_| self.skip(table, [*item])),
-            Type::Struct { body, .. } => self.skip(table, body.types()),
+            Type::Struct { body, .. } => self.skip_body(table, (at, 0), body),
             Type::Enum { variants, .. } => {
+                let (index, _) = wire::decode_first(self.bytes).map_err(Error::custom)?;
                 let variant = self.variant(variants)?;
-                self.skip(table, variant.body.types())
+                self.skip_body(table, (at, index), &variant.body)
             }
         }
+    }
+
+    fn skip_body(&mut self, table: &Table, owner: Owner, body: &Body) -> Result<(), Error> {
+        for (index, ty) in body.types().enumerate() {
+            let start = self.total - self.len();
+            let spans = self
+                .spans
+                .as_mut()
+                .filter(|_| matches!(body, Body::Struct(_)));
+            let place = spans.map(|spans| {
+                spans.push(((owner, index), start..start));
+                spans.len() - 1
+            });
+            self.skip(table, [ty])?;
+            if let (Some(spans), Some(place)) = (&mut self.spans, place) {
+                spans[place].1.end = self.total - self.bytes.len();
+            }
+        }
+        Ok(())
     }
 }

@@ -3,18 +3,28 @@
 //! [`plan`] pairs the reader's types with the writer's types, once per schema. A schema does not
 //! show which fields have defaults, so the tracer then tries each changed struct with the writer's
 //! fields. [`deserializer`] follows the plan for each value.
+//!
+//! Groups also write the older version. [`probe`] adds a type's defaults to its schema, and a
+//! [`Transcoder`] converts bytes between two such schemas without either type.
 
 mod deserializer;
+mod full;
 mod input;
 mod plan;
+mod probe;
 #[cfg(test)]
 mod tests;
+mod transcode;
 
 use std::{fmt, marker::PhantomData};
 
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::plan::Plan;
+pub(crate) use self::{
+    full::FullSchema,
+    plan::Plan,
+    transcode::{Dropped, Transcoder},
+};
 use super::{Kind, Schema, SchemaError, trace};
 
 /// Reads a `T` from the bytes of another version of `T`, as a consumer does.

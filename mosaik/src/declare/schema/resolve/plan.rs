@@ -9,7 +9,7 @@ use crate::declare::schema::{
 };
 
 /// The maximum number of types and members to pair. A peer's schema can cause quadratically many.
-const MAX_WORK: usize = 64 * 1024;
+pub(super) const MAX_WORK: usize = 64 * 1024;
 /// The maximum number of nested newtypes. A peer's schema can nest them in a circle.
 const MAX_NEWTYPES: usize = 32;
 
@@ -136,6 +136,7 @@ impl Planner<'_> {
         };
         let read = without_newtypes(reader, pair.read).ok_or_else(mismatch)?;
         let written = without_newtypes(writer, pair.written).ok_or_else(mismatch)?;
+        let (read, written) = (reader.get(read), writer.get(written));
         Ok(match (read, written) {
             (Type::Option(r), Type::Option(w)) => Step::Option(self.pair(label, *r, *w)),
             (Type::Seq(r), Type::Seq(w)) => Step::Seq(self.pair(label, *r, *w)),
@@ -249,8 +250,7 @@ impl Planner<'_> {
         Ok(Step::Enum(steps))
     }
 
-    /// Finds each written member among the reader's members. Also returns whether both sides have
-    /// the same members in the same order.
+    /// Like [`match_names`], and refuses changes inside a map key.
     fn match_names<'n>(
         &mut self,
         owner: &str,
@@ -258,30 +258,7 @@ impl Planner<'_> {
         written: &[&'n str],
     ) -> Result<(Vec<Match<'n>>, bool), String> {
         self.work += read.len() + written.len();
-        if is_numbered(read) || is_numbered(written) {
-            return Err(format!(
-                "`{owner}` has aliases, and one of the schemas lacks their names"
-            ));
-        }
-        let known = read.iter().enumerate();
-        let known: HashMap<_, _> = known
-            .flat_map(|(at, names)| names.split(OR).map(move |name| (name, at)))
-            .collect();
-        let mut matches = Vec::new();
-        for names in written {
-            let mut found = names
-                .split(OR)
-                .filter_map(|name| Some((*known.get(name)?, name)));
-            let first = found.next();
-            if first.is_some_and(|(first, _)| found.any(|(at, _)| at != first)) {
-                return Err(format!("`{names}` matches two members of `{owner}`"));
-            }
-            matches.push(first);
-        }
-        // Without this check, a struct of optional fields would read any other struct.
-        if !read.is_empty() && !written.is_empty() && matches.iter().all(Option::is_none) {
-            return Err(format!("`{owner}` shares no name with the written type"));
-        }
+        let matches = match_names(owner, read, written)?;
         let positions = matches.iter().map(|found| found.map(|(at, _)| at));
         let is_unchanged = positions.eq((0..read.len()).map(Some));
         if self.in_key && !is_unchanged {
@@ -291,6 +268,39 @@ impl Planner<'_> {
         }
         Ok((matches, is_unchanged))
     }
+}
+
+/// Finds each written member among the reader's members.
+pub(super) fn match_names<'n>(
+    owner: &str,
+    read: &[&str],
+    written: &[&'n str],
+) -> Result<Vec<Match<'n>>, String> {
+    if is_numbered(read) || is_numbered(written) {
+        return Err(format!(
+            "`{owner}` has aliases, and one of the schemas lacks their names"
+        ));
+    }
+    let known = read.iter().enumerate();
+    let known: HashMap<_, _> = known
+        .flat_map(|(at, names)| names.split(OR).map(move |name| (name, at)))
+        .collect();
+    let mut matches = Vec::new();
+    for names in written {
+        let mut found = names
+            .split(OR)
+            .filter_map(|name| Some((*known.get(name)?, name)));
+        let first = found.next();
+        if first.is_some_and(|(first, _)| found.any(|(at, _)| at != first)) {
+            return Err(format!("`{names}` matches two members of `{owner}`"));
+        }
+        matches.push(first);
+    }
+    // Without this check, a struct of optional fields would read any other struct.
+    if !read.is_empty() && !written.is_empty() && matches.iter().all(Option::is_none) {
+        return Err(format!("`{owner}` shares no name with the written type"));
+    }
+    Ok(matches)
 }
 
 /// The reader's index of a written member, and the name that both sides share.
@@ -303,21 +313,21 @@ fn is_numbered(names: &[&str]) -> bool {
 }
 
 /// Looks through newtypes, which have no bytes of their own.
-fn without_newtypes(table: &Table, mut at: Ref) -> Option<&Type> {
+pub(super) fn without_newtypes(table: &Table, mut at: Ref) -> Option<Ref> {
     for _ in 0..MAX_NEWTYPES {
         match table.get(at) {
             Type::Struct {
                 body: Body::NewType(inner),
                 ..
             } => at = *inner,
-            ty => return Some(ty),
+            _ => return Some(at),
         }
     }
     None
 }
 
 /// The items of a tuple or an array. A long tuple of one type is traced as an array.
-fn items(ty: &Type) -> Option<Vec<Ref>> {
+pub(super) fn items(ty: &Type) -> Option<Vec<Ref>> {
     match ty {
         Type::Tuple(items) => Some(items.clone()),
         Type::Array { item, len } if *len as usize <= MAX_WORK => Some(vec![*item; *len as usize]),
@@ -326,7 +336,7 @@ fn items(ty: &Type) -> Option<Vec<Ref>> {
 }
 
 /// Whether `to` is a wider integer type that holds every value of `from`.
-fn widens(from: &Type, to: &Type) -> bool {
+pub(super) fn widens(from: &Type, to: &Type) -> bool {
     use Type::{I8, I16, I32, I64, I128, U8, U16, U32, U64, U128};
     let signed = |ty| {
         [I8, I16, I32, I64, I128]

@@ -84,6 +84,16 @@ pub(super) fn trace<T: DeserializeOwned>(most_values: usize) -> Result<Traced, T
     Tracer::new(most_values).schema::<T>()
 }
 
+/// Calls `each` with samples of `T` that together hold every struct and variant, as far as `T`
+/// accepts them.
+pub(super) fn for_each_sample<T: DeserializeOwned>(each: &mut dyn FnMut(&T)) {
+    let mut tracer = Tracer::comparing(Choice::First, usize::MAX);
+    // If `T` rejects a later sample or panics, the earlier samples remain valid.
+    drop(rt::caught(|| {
+        tracer.run::<T>(&mut |sample, _| each(sample))
+    }));
+}
+
 #[derive(Debug)]
 pub(super) enum TraceError {
     /// The type needs a self-describing format, for example because it calls `deserialize_any`.

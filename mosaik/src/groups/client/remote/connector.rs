@@ -7,7 +7,7 @@ use tracing::{debug, info};
 
 use super::{
     member_selection::{Current, Decision, MemberSelection, ordered},
-    message::{End, GroupStatusUpdate, Hello, Version, Welcome},
+    message::{End, GroupStatusUpdate, Hello, ServedSchema, Version, Welcome},
     pinned_charter::PinnedCharter,
     via_member::{MemberRoute, ViaMember},
 };
@@ -24,11 +24,13 @@ use crate::{
             peers::{Header, PeerConnection, PeerTable},
         },
         proto::{founding::charter::CharterId, membership::quorum},
+        schema::Translation,
     },
     id::{MemberId, PeerId},
     rt::{self, Instant, Tasks, watch},
     tickets::{NotAdmitted, RequiredTickets},
-    transport::Link,
+    transport::{CloseCode, Halves, Link, LinkError},
+    wire,
 };
 
 /// Time limit for connecting to a member, including the handshake.
@@ -321,26 +323,55 @@ impl Connector {
         if peer == self.shared.peer() {
             let gateway = own.and_then(|local_member| Gateway::open(local_member, peer));
             let gateway = gateway.ok_or(Unserved::Away("it holds no state now".into()))?;
-            let refusal = own.and_then(|local_member| self.refuse(local_member));
-            return match refusal {
-                Some(why) => Err(Unserved::Refused(why)),
-                None => Ok(self.connect_local(gateway)),
-            };
+            return self.connect_local(gateway, own);
         }
         let connected = rt::timeout(CONNECT_TIMEOUT, self.connect_peer(peer)).await;
         connected.unwrap_or_else(|_| Err(Unserved::Away("it does not answer".into())))
     }
 
-    /// The reason why the local member refuses the client, if any.
-    fn refuse(&self, local_member: &LocalMember) -> Option<Refusal> {
-        if *local_member.key() != self.key {
-            return Some(Refusal::Key);
+    /// Plans the conversions for a member that has refused the client's own types.
+    ///
+    /// Around a switch, only the calls that do not fit fail. Otherwise a method that does not fit
+    /// suggests another application, and the refusal stands.
+    fn translation(
+        &self,
+        (tag, schema): &ServedSchema,
+        refusal: Refusal,
+    ) -> Result<Arc<Translation>, Unserved> {
+        let schemas = self.shared.program().schemas();
+        let translation = Translation::new(schemas.current(), schema, *tag);
+        let is_related = tag.number > 0
+            || schemas
+                .previous()
+                .is_some_and(|old| !old.differs_from(schema));
+        let why = translation
+            .unusable_methods()
+            .next()
+            .filter(|_| !is_related);
+        if why.is_some() || schema.is_named != self.version.named {
+            info!(why, "the types of a member do not fit this client");
+            return Err(Unserved::Refused(refusal));
         }
-        let (program, fingerprint) = (local_member.shared().program(), local_member.fingerprint());
-        self.version.compare(program, fingerprint).err()
+        Ok(Arc::new(translation))
     }
 
-    fn connect_local(&self, gateway: Gateway) -> Served {
+    /// The translation for a member that serves the client's own types.
+    fn identity(&self) -> Arc<Translation> {
+        self.shared.program().schemas().get().translation.clone()
+    }
+
+    fn connect_local(
+        &self,
+        gateway: Gateway,
+        own: Option<&Arc<LocalMember>>,
+    ) -> Result<Served, Unserved> {
+        if own.is_some_and(|local_member| *local_member.key() != self.key) {
+            return Err(Unserved::Refused(Refusal::Key));
+        }
+        let translation = match gateway.compare(&self.version) {
+            Ok(()) => self.identity(),
+            Err(refusal) => self.translation(&gateway.schema(), refusal)?,
+        };
         let tasks = self.tasks.child();
         let (mut standings, gateway) = (gateway.standings(), Arc::new(gateway));
         let (status_tx, standing) = watch::channel(None);
@@ -356,21 +387,52 @@ impl Connector {
             drop(serving.while_served(forward_status).await);
         });
         let (charter_id, member) = (gateway.replica().charter_id(), gateway.replica().me());
-        self.served(
+        Ok(self.served(
             (charter_id, member),
-            MemberRoute::Local(gateway),
+            (MemberRoute::Local(gateway), translation),
             standing,
             now,
             tasks,
-        )
+        ))
     }
 
+    /// Offers the client's own types first, which is all that the first release understands.
     async fn connect_peer(&self, peer: PeerId) -> Result<Served, Unserved> {
+        match self.greet(peer, None).await {
+            Err(Unserved::Refused(why @ (Refusal::Machine | Refusal::Signature { .. }))) => {
+                self.greet(peer, Some(why)).await
+            }
+            served => served,
+        }
+    }
+
+    /// Receives the member's schema if the member has refused the client's own types.
+    async fn receive_schema(
+        &self,
+        halves: Halves,
+        refusal: Option<Refusal>,
+    ) -> Result<(Halves, Arc<Translation>), Unserved> {
+        let Some(refusal) = refusal else {
+            return Ok((halves, self.identity()));
+        };
+        let mut link = Link::<(), ServedSchema>::resume(halves, wire::MAX_FRAME);
+        let schema = link
+            .rx
+            .recv()
+            .await
+            .map_err(|error| Unserved::away(&error))?;
+        let schema = schema.ok_or_else(|| Unserved::away(&"it sends no schema"))?;
+        Ok((link.into_halves(), self.translation(&schema, refusal)?))
+    }
+
+    /// Runs the handshake. After a `refusal` of its own types, the client offers to translate.
+    async fn greet(&self, peer: PeerId, refusal: Option<Refusal>) -> Result<Served, Unserved> {
         let group = self.shared.id();
-        let opened = self
-            .peer_table
-            .open_to(peer, &Header::Client { group })
-            .await;
+        let header = match refusal {
+            Some(_) => Header::TranslatingClient { group },
+            None => Header::Client { group },
+        };
+        let opened = self.peer_table.open_to(peer, &header).await;
         let (peer_connection, halves) = opened.map_err(|error| Unserved::away(&error))?;
         let admitted = peer_connection.admissions.admit(group, &self.tickets);
         admitted.map_err(|why| match why {
@@ -382,10 +444,14 @@ impl Connector {
             version: self.version.clone(),
             proof: peer_connection.proof_as(&self.key, End::Client, group),
         };
-        let sent = link.tx.send(&hello).await;
-        sent.map_err(|error| Unserved::away(&error))?;
-        let welcome = link.rx.recv().await;
-        let welcome = welcome.map_err(|error| Unserved::away(&error))?;
+        let failed = |error| match (error, &refusal) {
+            (error @ (LinkError::Connection(_) | LinkError::Stream(CloseCode::NotFound)), _)
+            | (error, None) => Unserved::away(&error),
+            // The first release drops a stream with an unknown header.
+            (_, Some(refusal)) => Unserved::Refused(refusal.clone()),
+        };
+        link.tx.send(&hello).await.map_err(failed)?;
+        let welcome = link.rx.recv().await.map_err(failed)?;
         let (charter_id, member, now) = match welcome {
             Some(Welcome::Served {
                 charter_id,
@@ -405,22 +471,23 @@ impl Connector {
                 return Err(Unserved::Away("it serves nobody now".into()));
             }
         };
+        let (halves, translation) = self.receive_schema(link.into_halves(), refusal).await?;
         let tasks = self.tasks.child();
         let (status_tx, standing) = watch::channel(None);
-        let forwarding = LeaderClient::start(link.into_halves(), status_tx, &tasks);
+        let forwarding = LeaderClient::start(halves, status_tx, &tasks);
         tasks.spawn(detect_silence(
             forwarding.clone(),
             peer_connection,
             tasks.clone(),
         ));
-        let route = MemberRoute::Peer(forwarding);
+        let route = (MemberRoute::Peer(forwarding), translation);
         Ok(self.served((charter_id, member), route, standing, now, tasks))
     }
 
     fn served(
         &self,
         (charter_id, member): (CharterId, MemberId),
-        route: MemberRoute,
+        (route, translation): (MemberRoute, Arc<Translation>),
         standing: watch::Receiver<Option<GroupStatusUpdate>>,
         now: GroupStatusUpdate,
         tasks: Tasks,
@@ -429,6 +496,7 @@ impl Connector {
             charter_id,
             member,
             route,
+            translation,
             progress: self.shared.progress().clone(),
         };
         Served {

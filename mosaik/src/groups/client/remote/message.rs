@@ -15,6 +15,7 @@ use crate::{
             membership::Membership,
             versions::Announced,
         },
+        schema::{GroupSchema, SchemaTag, Selection},
     },
     id::{GroupId, MemberId, PeerId},
 };
@@ -48,14 +49,27 @@ impl Version {
         }
     }
 
-    /// Checks that the client is compatible with a member's program. The state layout does not
-    /// matter to a client.
-    pub(crate) fn compare(&self, program: &Program, fingerprint: Digest) -> Result<(), Refusal> {
-        if self.named && program.is_named() {
-            return program.compare(&self.announced);
+    /// Checks that the client has exactly the types that a member serves, in the base schema. The
+    /// state layout does not matter to a client.
+    pub(crate) fn compare(&self, program: &Program, selection: &Selection) -> Result<(), Refusal> {
+        if selection.state.tag != SchemaTag::default() || self.named != program.is_named() {
+            return Err(Refusal::Machine);
         }
-        let same = self.named == program.is_named() && self.fingerprint == fingerprint;
-        same.then_some(()).ok_or(Refusal::Machine)
+        if !self.named {
+            let same = selection.translation.is_identity()
+                && self.fingerprint.0 == selection.running.schema.fingerprint();
+            return same.then_some(()).ok_or(Refusal::Machine);
+        }
+        let served = Announced {
+            commands: selection.announced.commands.clone(),
+            queries: selection.running.queries.clone(),
+        };
+        match served.contradicts(&self.announced) {
+            Some(number) => Err(Refusal::Signature {
+                method: program.name(number),
+            }),
+            None => Ok(()),
+        }
     }
 }
 
@@ -76,6 +90,9 @@ pub(crate) enum Welcome {
     /// The member refuses the client with its current configuration.
     Refused(Refusal),
 }
+
+/// The schema in which a member serves a translating client. Follows `Welcome::Served`.
+pub(crate) type ServedSchema = (SchemaTag, GroupSchema);
 
 /// The part of the group's status that a member sends to its clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,6 +145,8 @@ pub(crate) enum End {
     Importer,
     /// An operator that ends or resumes a charter.
     Charter,
+    /// An operator that orders or holds a switch.
+    Upgrade,
 }
 
 /// Proves knowledge of a group's key with a MAC over the role, the session and the group.
@@ -144,6 +163,7 @@ pub(crate) fn proof(key: &[u8; 32], session: &[u8; 32], end: End, group: GroupId
         End::Exporter => b"mosaik/group/exporter/1",
         End::Import => b"mosaik/group/import/1",
         End::Importer => b"mosaik/group/importer/1",
+        End::Upgrade => b"mosaik/group/upgrade/1",
         End::Charter => b"mosaik/group/charter/1",
     });
     hasher.update(session);

@@ -13,6 +13,7 @@ use crate::{
         machine::{Item, applied_index::AppliedIndex},
         member::client_server::Gateway,
         proto::founding::charter::CharterId,
+        schema::Translation,
     },
     id::MemberId,
 };
@@ -23,6 +24,8 @@ pub(crate) struct ViaMember {
     pub(super) member: MemberId,
     pub(super) route: MemberRoute,
     pub(super) progress: Arc<AppliedIndex>,
+    /// The member closes the route when the schema changes.
+    pub(crate) translation: Arc<Translation>,
 }
 
 pub(super) enum MemberRoute {

@@ -109,9 +109,10 @@ fn versions_share_layout_and_announce_methods() {
         **tally.announced(),
         crate::groups::proto::versions::Announced::default()
     );
-    let mut same = std::sync::Arc::new((**two.announced()).clone());
+    let announced = &two.schemas().get().announced;
+    let mut same = std::sync::Arc::new((**announced).clone());
     two.share(&mut same);
-    assert!(std::sync::Arc::ptr_eq(&same, two.announced()));
+    assert!(std::sync::Arc::ptr_eq(&same, announced));
 }
 
 #[test]

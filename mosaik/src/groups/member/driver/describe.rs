@@ -41,9 +41,6 @@ impl Driver {
         let mut refusals = self.local_member.refusals();
         let refused = self.membership_changes.refused.clone();
         refusals.extend(refused.map(|why| (me.peer, why)));
-        let reasons = self.membership_changes.reasons.iter();
-        let reasons = reasons.map(ToString::to_string);
-        let membership_notes = reasons.chain(self.version_trouble()).collect();
         let status = GroupStatus {
             me: Some(me),
             phase: self.phase(membership.as_ref()),
@@ -58,7 +55,7 @@ impl Driver {
             },
             joining: self.running.is_some() && !is_caught_up && !superseded,
             membership,
-            membership_notes,
+            membership_notes: self.notes(),
             refusals,
             conflicts: self.conflicts.others(),
             development: self.parts.resolved.founders == 1,
@@ -87,6 +84,15 @@ impl Driver {
             self.kept = Some(running.charter().charter_id);
         }
         self.parts.shared.set_status(status);
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let reasons = self.membership_changes.reasons.iter();
+        reasons
+            .map(ToString::to_string)
+            .chain(self.version_trouble())
+            .chain(self.schema_notes())
+            .collect()
     }
 
     /// The charter that a node outside the membership follows although it has ended.

@@ -64,6 +64,15 @@ impl MembershipChanges {
         }
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        self.change.is_some()
+    }
+
+    /// Runs `change` in place of a membership change.
+    pub(super) fn occupy(&mut self, change: Change) {
+        self.change = Some(change);
+    }
+
     /// The members that the change in flight promotes to voters.
     pub(crate) fn promoted(&self) -> &BTreeSet<MemberId> {
         &self.promoted

@@ -5,6 +5,7 @@
 //! [membership](crate::groups::proto::membership) changes. It also publishes the group's status to
 //! the handles.
 
+mod base_schema;
 mod catch_up;
 mod charter_request;
 mod clock;
@@ -17,9 +18,12 @@ mod recover;
 mod replica_events;
 mod run;
 mod running;
+mod schema_survey;
 mod split_brain;
 mod timing;
 mod types;
+mod upgrade;
+mod upgrade_state;
 mod versions;
 
 pub(crate) use run::{Driver, DriverExit, DriverParts, MakeMachine, Stop};

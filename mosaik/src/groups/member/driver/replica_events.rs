@@ -129,6 +129,7 @@ fn machine_changed(before: &MachineStatus, now: &MachineStatus) -> bool {
         || before.membership != now.membership
         || !(Arc::ptr_eq(&before.used, &now.used) || before.used == now.used)
         || before.superseded != now.superseded
+        || before.switched_at != now.switched_at
         || before.full != now.full
         || before.halted != now.halted
 }

@@ -11,7 +11,8 @@ use tracing::{info, warn};
 
 use super::{
     catch_up::CatchUp, membership::MembershipChanges, quiesce::QuiesceState, recover::Recovery,
-    running::Running, split_brain::SplitBrain, timing::Measured, types, versions::Versions,
+    running::Running, schema_survey::Survey, split_brain::SplitBrain, timing::Measured, types,
+    upgrade_state::Upgrading, versions::Versions,
 };
 use crate::{
     groups::{
@@ -21,6 +22,7 @@ use crate::{
         member::{
             local_member::{LocalMember, Notice},
             peers::{Control, LeaveReason, PeerTable},
+            schema_status::StoredSchemas,
         },
         proto::{
             founding::{
@@ -149,6 +151,13 @@ pub(crate) struct Driver {
     pub(super) catch_up: CatchUp,
     pub(super) membership_changes: MembershipChanges,
     pub(super) versions: Versions,
+    /// The schemas in the group's file.
+    pub(super) stored: StoredSchemas,
+    /// The schemas of the peers that have another base.
+    pub(super) strangers: Survey,
+    /// Why this program cannot read the types of such a peer.
+    pub(super) misfits: BTreeMap<PeerId, String>,
+    pub(super) upgrading: Upgrading,
     pub(super) conflicts: SplitBrain,
     /// The charter that this node prefers: the last charter under which it was online, unless that
     /// charter is gone.
@@ -204,7 +213,7 @@ impl Driver {
             (log, _) = parts.open().await?;
         }
         let state = log.state();
-        types::check(&parts, &log, record.as_ref()).await?;
+        let stored = types::open(&parts, &log, record.as_ref()).await?;
         let me = MemberId {
             peer: parts.shared.peer(),
             boot: state.boot,
@@ -222,6 +231,10 @@ impl Driver {
             catch_up: CatchUp::default(),
             membership_changes: MembershipChanges::default(),
             versions: Versions::restore(&state),
+            stored,
+            strangers: Survey::default(),
+            misfits: BTreeMap::new(),
+            upgrading: Upgrading::default(),
             conflicts: SplitBrain::default(),
             kept: None,
             recovery: Recovery::restore(&state),
@@ -272,7 +285,9 @@ impl Driver {
         while let Some(notice) = self.local_member.next_notice() {
             self.notice(notice).await?;
         }
+        self.agree_on_base().await?;
         self.answer_awaited();
+        self.upgrade();
         // This must run before the handles learn of the leader.
         self.compare_versions().await?;
         self.refresh().await?;
@@ -294,7 +309,9 @@ impl Driver {
     /// Waits for the next event or timer.
     async fn wait(&mut self) -> Result<(), DriverExit> {
         let timer = self.timers.first_key_value().map(|(at, _)| at.0);
-        let hurry = self.leaving.is_some() || !self.awaited.is_empty();
+        let is_due = self.parts.shared.is_led()
+            && self.parts.shared.program().schemas().upgrade().is_imminent;
+        let hurry = self.leaving.is_some() || !self.awaited.is_empty() || is_due;
         let rest = self.running.as_ref().map(Running::quiescence);
         let tick = match rest {
             _ if hurry => FAST_TICK,
@@ -313,6 +330,8 @@ impl Driver {
             conflicts,
             parts,
             asked,
+            strangers,
+            upgrading,
             ..
         } = self;
         tokio::select! {
@@ -326,6 +345,8 @@ impl Driver {
             // Poll these before the replica events, which would starve them in a busy group.
             () = membership_changes.completed() => rt::sleep(PACE).await,
             () = conflicts.completed() => rt::sleep(PACE).await,
+            () = strangers.answered() => {}
+            () = upgrading.survey.answered() => {}
             () = catch_up.changed() => {}
             () = local_member.news() => {}
             () = parts.shared.charter_requests().news() => {}
@@ -542,7 +563,8 @@ impl Driver {
         }
         let (peer_table, local_member) = (&self.parts.peer_table, &self.local_member);
         let catalog = peer_table.catalog();
-        let refused = local_member.refusals();
+        let mut refused = local_member.refusals();
+        refused.retain(|(peer, _)| !self.is_examining(peer));
         let answered = |awaited: &Awaited| match awaited {
             Awaited::Peer(peer) => {
                 let elsewhere = catalog

@@ -339,7 +339,7 @@ impl Driver {
         let store = parts.store.clone();
         let slots = self.parts.slots.clone();
         let started = Node::start(config, log, machine, store, lines, slots, tasks);
-        let node = tasks.scope(started).await;
+        let node = Box::pin(tasks.scope(started)).await;
         node.map_err(|error| DriverExit::Halted(error.to_string()))
     }
 

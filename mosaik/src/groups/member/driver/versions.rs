@@ -22,6 +22,7 @@ use crate::{
             versions::{Gaps, MemberVersions, StoredVersions},
         },
         raft::ChangeError,
+        schema::{SchemaTag, Selection},
         storage::{GroupState, Op, log_metadata},
     },
     id::{MemberId, PeerId},
@@ -58,6 +59,7 @@ struct GateInputs {
     /// The members that are being promoted to voters.
     promoted: BTreeSet<MemberId>,
     used: Arc<UsedCommands>,
+    schema: SchemaTag,
 }
 
 impl Versions {
@@ -109,6 +111,27 @@ fn judge(used: &UsedCommands, knows: Option<&Arc<[u64]>>) -> Program {
     }
 }
 
+/// Finds the commands that a voter lacks, or that wait for a switch.
+fn gaps(
+    selection: &Selection,
+    me: MemberId,
+    voters: &BTreeSet<MemberId>,
+    versions: &MemberVersions,
+    used: &UsedCommands,
+) -> Gaps {
+    let own = selection.announced.commands.numbers();
+    // A voter that lacks a command of the last switch cannot return anyway.
+    let needs_all = |number: &u64| !selection.state.has_command(*number);
+    let checked: Vec<u64> = own.iter().copied().filter(needs_all).collect();
+    let mut gaps = Gaps::find(&checked, voters, versions, |number| used.has(number));
+    for &number in own.iter() {
+        if selection.is_early(number) && !used.has(number) {
+            gaps.block(number, me);
+        }
+    }
+    gaps
+}
+
 /// Whether a member has announced support for all of `commands`.
 fn covers(knows: Option<&Arc<[u64]>>, commands: &[u64]) -> bool {
     let known = |number| knows.is_some_and(|knows| knows.binary_search(number).is_ok());
@@ -156,10 +179,12 @@ impl Driver {
         let Some((running, status)) = &running else {
             return;
         };
+        let selection = program.schemas().get();
         let seen = GateInputs {
             membership: status.membership.as_ref().map(|known| known.log_id),
             promoted: self.membership_changes.promoted().clone(),
             used: running.machine().used,
+            schema: selection.state.tag,
         };
         if versions.seen.as_ref() == Some(&seen) {
             return;
@@ -183,10 +208,7 @@ impl Driver {
             }
         };
         voters.remove(&me);
-        let own = program.announced().commands.numbers();
-        let gaps = Gaps::find(own, &voters, &versions.by_member, |number| {
-            seen.used.has(number)
-        });
+        let gaps = gaps(&selection, me, &voters, &versions.by_member, &seen.used);
         if gaps != versions.gaps {
             let commands: Vec<String> = gaps.iter().map(|(n, _)| program.name(n)).collect();
             info!(?commands, "commands that not every voter knows");
@@ -243,7 +265,8 @@ impl Driver {
     /// began. The promotion then waits until all admitted items are applied. It fails if the member
     /// lacks a command used by then.
     pub(super) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
-        let own = self.parts.shared.program().announced().commands.numbers();
+        let selection = self.parts.shared.program().schemas().get();
+        let own = selection.announced.commands.numbers();
         let by_member = |member| self.versions.by_member.commands(member).cloned();
         let promoted = self.membership_changes.promoted().iter().map(by_member);
         let promoted: Vec<_> = promoted
@@ -272,7 +295,12 @@ impl Driver {
             return Vec::new();
         }
         let program = self.parts.shared.program();
-        let gaps = self.versions.gaps.iter().map(|(command, member)| {
+        let gaps = self
+            .versions
+            .gaps
+            .iter()
+            .filter(|(_, member)| *member != self.local_member.me());
+        let gaps = gaps.map(|(command, member)| {
             let command = program.name(command);
             format!("`{command}` is not known to {member} yet: update it")
         });

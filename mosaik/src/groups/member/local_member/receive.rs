@@ -62,8 +62,21 @@ impl LocalMember {
     /// Handles a peer's announcement that it participates in the group.
     pub(crate) fn present(&self, conn: &PeerConnection, presence: &Presence) {
         let peer = conn.connection.peer();
+        self.core().strangers.remove(&peer);
         if let Err(why) = self.compare(conn, presence) {
-            self.core().remember_refusal(peer, why.clone());
+            // A session exists if one side has changed its base schema.
+            self.lost(&conn.connection);
+            let mut core = self.core();
+            core.remember_refusal(peer, why.clone());
+            if matches!(why, Refusal::Machine | Refusal::Signature { .. })
+                && self.compare_settings(conn, presence).is_ok()
+                && core.strangers.len() < MAX_REMEMBERED
+            {
+                core.announcements += 1;
+                let stranger = (core.announcements, conn.connection.clone());
+                core.strangers.insert(peer, stranger);
+            }
+            drop(core);
             conn.send(Control::Refused {
                 group: self.group(),
                 why,
@@ -111,6 +124,7 @@ impl LocalMember {
             durable: presence.terms.durable,
             preference: presence.preference,
             announced: presence.announced.clone(),
+            serial: core.announcements,
             claim: None,
             report: None,
             conn: conn.clone(),
@@ -132,11 +146,20 @@ impl LocalMember {
 
     /// Checks the peer's terms, key proof and method signatures.
     fn compare(&self, conn: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
-        self.resolved.compare(&presence.terms)?;
-        if conn.expected_proof(self.key(), self.group(), presence.boot) != presence.proof {
-            return Err(Refusal::Key);
+        let settings = self.compare_settings(conn, presence);
+        if settings != Err(Refusal::Key) && presence.terms.fingerprint != self.terms().fingerprint {
+            return Err(Refusal::Machine);
         }
-        self.shared.program().compare(&presence.announced)
+        settings.and_then(|()| self.shared.program().compare(&presence.announced))
+    }
+
+    /// Checks everything except the types.
+    fn compare_settings(&self, conn: &PeerConnection, presence: &Presence) -> Result<(), Refusal> {
+        self.resolved.joins(&presence.terms)?;
+        match conn.expected_proof(self.key(), self.group(), presence.boot) == presence.proof {
+            true => Ok(()),
+            false => Err(Refusal::Key),
+        }
     }
 
     /// Handles a peer's announcement that it no longer participates.
@@ -149,6 +172,7 @@ impl LocalMember {
     ) {
         let member = MemberId { peer, boot };
         let mut core = self.core();
+        core.strangers.remove(&peer);
         core.remove_join_request(peer, boot);
         let disk_rollback = core.rolled_back_peers.get(&peer);
         if disk_rollback.is_some_and(|(known, _)| *known == member) {
@@ -187,6 +211,10 @@ impl LocalMember {
     /// Records that a peer refused this member.
     fn refused(&self, peer: PeerId, why: Refusal) {
         let mut core = self.core();
+        // Types are compared on both sides alike. The local result covers the latest base schemas.
+        if matches!(why, Refusal::Machine | Refusal::Signature { .. }) {
+            return;
+        }
         core.refused_by(peer, why);
         core.notices.push_back(Notice::PeersChanged);
         drop(core);
@@ -198,6 +226,8 @@ impl LocalMember {
         let mut core = self.core();
         let peer = connection.peer();
         let on = |conn: &PeerConnection| conn.is_on(connection);
+        core.strangers
+            .retain(|_, (_, known)| known.stable_id() != connection.stable_id());
         if core
             .rolled_back_peers
             .get(&peer)

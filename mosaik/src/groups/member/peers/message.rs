@@ -37,6 +37,10 @@ pub(crate) enum Header {
     Report { group: GroupId },
     /// An admin request from an operator that knows the group's key.
     Order { group: GroupId },
+    /// Like `Client`, for a client that converts its calls to the member's schema.
+    TranslatingClient { group: GroupId },
+    /// A request for the status of a group's schema, and for the schema itself if `is_full`.
+    Schema { group: GroupId, is_full: bool },
 }
 
 /// The header of a group stream. The receiver refuses the stream unless it is exactly `to` and

@@ -90,7 +90,11 @@ async fn stream(
     };
     let group = match &header {
         Header::Group(header) => header.group,
-        Header::Client { group } | Header::Report { group } | Header::Order { group } => *group,
+        Header::Client { group }
+        | Header::Report { group }
+        | Header::Order { group }
+        | Header::TranslatingClient { group }
+        | Header::Schema { group, .. } => *group,
         Header::Control => {
             refuse(&mut halves, CloseCode::Malformed);
             return Ok(());
@@ -107,7 +111,13 @@ async fn stream(
                 return local_member.serve(header, halves).await;
             }
             Header::Client { .. } if let Some(conn) = conn.clone() => {
-                return local_member.serve_client(conn, halves).await;
+                return local_member.serve_client(conn, halves, false).await;
+            }
+            Header::TranslatingClient { .. } if let Some(conn) = conn.clone() => {
+                return local_member.serve_client(conn, halves, true).await;
+            }
+            Header::Schema { is_full, .. } => {
+                return local_member.serve_schema(is_full, halves).await;
             }
             Header::Order { .. } if let Some(conn) = conn.clone() => {
                 return admin::serve_request(&local_member, &conn, halves).await;

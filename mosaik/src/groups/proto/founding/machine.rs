@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     accepted_charter::{AcceptedCharter, Release},
-    charter::{Charter, CharterId, MAX_FOUNDERS},
+    charter::{Charter, CharterId, MAX_FOUNDERS, Terms},
     message::{AnnouncedCharter, Awaited, Config, Input, Message, Output, Peer, Record, Timer},
     verdict::Claim,
 };
@@ -180,6 +180,11 @@ impl Founding {
         self.bound.as_ref().is_some_and(runs)
             || self.announced.as_ref().is_some_and(joins)
             || self.established.as_ref().is_some_and(holds)
+    }
+
+    /// Sets the terms of the charters that this member proposes from now on.
+    pub(crate) fn set_terms(&mut self, terms: Terms) {
+        self.config.terms = terms;
     }
 
     /// Whether the established charter has ended.

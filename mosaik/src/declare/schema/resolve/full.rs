@@ -1,0 +1,149 @@
+//! A schema together with the facts that only its type knows, such as the defaults of fields.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use super::input::{FieldId, Owner, Spans, spans};
+use crate::declare::schema::{
+    Kind, Schema,
+    model::{Body, Field, OR, Table, Type},
+};
+
+/// Everything that a node needs to convert the values of a type that it does not have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FullSchema {
+    /// The schema, with the names of all aliases.
+    #[serde(serialize_with = "encode", deserialize_with = "decode")]
+    pub(crate) schema: Schema,
+    /// The encoded value that each field gets if a writer lacks the field.
+    pub(super) defaults: BTreeMap<FieldId, Vec<u8>>,
+    /// The structs that deny unknown fields.
+    pub(super) closed: BTreeSet<Owner>,
+    /// The fields that plain postcard omits when they are empty.
+    pub(super) omitted: BTreeSet<FieldId>,
+    /// Whether plain postcard differs in more than `omitted`, as it does after a skipped variant.
+    pub(crate) is_irregular: bool,
+}
+
+impl FullSchema {
+    /// Creates a schema in which no field has a default.
+    pub(crate) fn bare(schema: &Schema) -> Self {
+        Self {
+            schema: schema.with_aliases(),
+            defaults: BTreeMap::new(),
+            closed: BTreeSet::new(),
+            omitted: BTreeSet::new(),
+            is_irregular: false,
+        }
+    }
+
+    pub(super) fn table(&self) -> Option<&Table> {
+        match &self.schema.kind {
+            Kind::Traced(table) => Some(table),
+            Kind::Stated { .. } => None,
+        }
+    }
+
+    /// Converts an encoded value to the bytes that `wire::write_released` gives for the value.
+    pub(crate) fn released(&self, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        let Some(table) = self.table().filter(|_| !self.omitted.is_empty()) else {
+            return Ok(bytes.to_vec());
+        };
+        let spans = spans(table, bytes).map_err(|error| error.to_string())?;
+        let omitted = outermost(&spans, |field, range| {
+            self.omitted.contains(&field) && bytes[range] == [0]
+        });
+        Ok(without(bytes, &omitted))
+    }
+
+    /// Lists all named fields and variants, as `Type.field`, `Type::Variant` and `Type::Variant.field`.
+    pub(crate) fn members(&self) -> Vec<String> {
+        let mut members = Vec::new();
+        for (_, name, variant, fields) in self.table().into_iter().flat_map(owners) {
+            let owners = match variant {
+                "" => vec![name.to_owned()],
+                variant => paths(&[name.to_owned()], "::", variant),
+            };
+            members.extend(
+                fields
+                    .iter()
+                    .flat_map(|field| paths(&owners, ".", &field.name)),
+            );
+            members.extend(owners.into_iter().filter(|_| !variant.is_empty()));
+        }
+        members
+    }
+}
+
+/// Joins each name of an owner with each name of its member.
+pub(super) fn paths(owners: &[String], separator: &str, member: &str) -> Vec<String> {
+    let owners = owners.iter();
+    owners
+        .flat_map(|owner| {
+            member
+                .split(OR)
+                .map(move |name| format!("{owner}{separator}{name}"))
+        })
+        .collect()
+}
+
+/// Lists all structs and variants, each with its type name, variant name and named fields.
+pub(super) fn owners(table: &Table) -> Vec<(Owner, &str, &str, &[Field])> {
+    fn fields(body: &Body) -> &[Field] {
+        match body {
+            Body::Struct(fields) => fields,
+            _ => &[],
+        }
+    }
+    let mut owners = Vec::new();
+    for (at, ty) in (0..).zip(table.iter()) {
+        match ty {
+            Type::Struct { name, body } => owners.push(((at, 0), &**name, "", fields(body))),
+            Type::Enum { name, variants } => {
+                for (index, variant) in variants.iter().enumerate() {
+                    owners.push(((at, index), name, &variant.name, fields(&variant.body)));
+                }
+            }
+            _ => {}
+        }
+    }
+    owners
+}
+
+/// Returns the wanted ranges that are not inside another wanted range.
+pub(super) fn outermost(
+    spans: &Spans,
+    wanted: impl Fn(FieldId, Range<usize>) -> bool,
+) -> Vec<Range<usize>> {
+    let mut ranges: Vec<Range<usize>> = Vec::new();
+    for (field, range) in spans {
+        if ranges.last().is_none_or(|last| last.end <= range.start) && wanted(*field, range.clone())
+        {
+            ranges.push(range.clone());
+        }
+    }
+    ranges
+}
+
+/// Copies the bytes outside `ranges`, which must ascend.
+pub(super) fn without(bytes: &[u8], ranges: &[Range<usize>]) -> Vec<u8> {
+    let (mut kept, mut next) = (Vec::new(), 0);
+    for range in ranges {
+        kept.extend_from_slice(&bytes[next..range.start]);
+        next = range.end;
+    }
+    kept.extend_from_slice(&bytes[next..]);
+    kept
+}
+
+fn encode<S: Serializer>(schema: &Schema, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(&schema.encode())
+}
+
+fn decode<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Schema, D::Error> {
+    Schema::decode(<&[u8]>::deserialize(deserializer)?).map_err(D::Error::custom)
+}

@@ -1,0 +1,217 @@
+//! Finds the defaults of a type's fields by reading samples that lack one field each.
+
+use std::collections::BTreeMap;
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    full::{FullSchema, outermost, owners, without},
+    input::{FieldId, Owner, Spans, spans},
+    plan::{Plan, Step, StepId, VariantId, items, without_newtypes},
+};
+use crate::{
+    declare::schema::{
+        Schema,
+        model::{Body, Field, OR, Ref, Table, Type},
+        trace,
+    },
+    rt,
+    wire::{self, Rules},
+};
+
+/// A field name that no type has.
+const UNKNOWN_FIELD: &str = "\0";
+
+/// Decodes a value by a plan, and encodes the value again.
+type Rewrite<'a> = &'a dyn Fn(&Plan, &[u8]) -> Option<Vec<u8>>;
+
+impl FullSchema {
+    /// Probes `T`, which has the given schema and is written with `rules`.
+    pub(crate) fn of<T: Serialize + DeserializeOwned>(schema: &Schema, rules: &Rules) -> Self {
+        let mut full = Self::bare(schema);
+        if full.table().is_none_or(|table| owners(table).is_empty()) {
+            return full;
+        }
+        let mut samples = Vec::new();
+        trace::for_each_sample::<T>(&mut |sample| {
+            let (mut bytes, mut released) = (Vec::new(), Vec::new());
+            if wire::write(sample, rules, &mut bytes).is_ok()
+                && wire::write_released(sample, &mut released).is_ok()
+            {
+                samples.push((bytes, released));
+            }
+        });
+        full.probe(rules, &samples, &|plan, bytes| {
+            let mut again = Vec::new();
+            wire::write(&plan.decode::<T>(bytes).ok()?, rules, &mut again).ok()?;
+            Some(again)
+        });
+        full
+    }
+
+    /// Each sample is given in this version's encoding and in plain postcard.
+    fn probe(&mut self, rules: &Rules, samples: &[(Vec<u8>, Vec<u8>)], rewrite: Rewrite<'_>) {
+        let Some(table) = self.table().cloned() else {
+            return;
+        };
+        let mut unprobed = BTreeMap::new();
+        for (owner, name, variant, fields) in owners(&table) {
+            unprobed.insert(owner, fields);
+            for (index, field) in fields.iter().enumerate() {
+                let mut omitted = rules.omitted().filter(|(known, _)| {
+                    known.0 == name
+                        && variant.split(OR).any(|name| name == known.1)
+                        && field.name.split(OR).any(|name| name == known.2)
+                });
+                if let Some((_, is_exact)) = omitted.next() {
+                    self.omitted.insert((owner, index));
+                    self.is_irregular |= !is_exact;
+                }
+            }
+        }
+        let mut prober = Prober::new(&table, rewrite);
+        for (sample, released) in samples {
+            self.is_irregular |= self.released(sample).as_ref() != Ok(released);
+            // A sample that contradicts the schema shows no defaults.
+            let spans = spans(&table, sample).unwrap_or_default();
+            for &((owner, _), _) in &spans {
+                let Some(fields) = unprobed.remove(&owner) else {
+                    continue;
+                };
+                if prober.is_closed(owner, fields, sample) {
+                    self.closed.insert(owner);
+                }
+                for field in (0..fields.len()).map(|index| (owner, index)) {
+                    let default = prober.default(field, fields, sample, &spans);
+                    self.defaults
+                        .extend(default.map(|default| (field, default)));
+                }
+            }
+        }
+    }
+}
+
+/// Reads a schema as itself, except for one struct at a time.
+struct Prober<'a> {
+    /// The step of each type has the type's position.
+    plan: Plan,
+    /// The steps that read each struct and variant. Each newtype around a struct adds one.
+    steps: BTreeMap<Owner, Vec<StepId>>,
+    /// A step that reads nothing.
+    nothing: StepId,
+    rewrite: Rewrite<'a>,
+}
+
+impl<'a> Prober<'a> {
+    fn new(table: &Table, rewrite: Rewrite<'a>) -> Self {
+        let nothing = table.iter().count();
+        let steps = (0..=nothing).map(|_| Step::Skip(Vec::new())).collect();
+        let plan = Plan {
+            steps,
+            writer: table.clone(),
+        };
+        let mut prober = Self {
+            plan,
+            steps: BTreeMap::new(),
+            nothing,
+            rewrite,
+        };
+        for id in 0..nothing {
+            if let Some(at) = without_newtypes(table, id as Ref) {
+                prober.plan.steps[id] = prober.step(id, at, table.get(at));
+            }
+        }
+        prober
+    }
+
+    fn step(&mut self, id: StepId, at: Ref, ty: &Type) -> Step {
+        match ty {
+            Type::Option(item) => Step::Option(*item as StepId),
+            Type::Seq(item) => Step::Seq(*item as StepId),
+            Type::Map { key, value } => Step::Map([*key as StepId, *value as StepId]),
+            Type::Tuple(_) | Type::Array { .. } => by_position(items(ty).unwrap_or_default()),
+            Type::Struct { body, .. } => self.body(id, (at, 0), body),
+            Type::Enum { variants, .. } => {
+                let variants = variants.iter().enumerate().map(|(index, variant)| {
+                    let known = VariantId::Known(index as u32);
+                    if let Body::NewType(inner) = variant.body {
+                        return (known, inner as StepId);
+                    }
+                    let id = self.plan.steps.len();
+                    let step = self.body(id, (at, index), &variant.body);
+                    self.plan.steps.push(step);
+                    (known, id)
+                });
+                Step::Enum(variants.collect())
+            }
+            primitive => Step::Primitive(primitive.clone()),
+        }
+    }
+
+    fn body(&mut self, id: StepId, owner: Owner, body: &Body) -> Step {
+        self.steps.entry(owner).or_default().push(id);
+        match body {
+            Body::Unit => Step::Primitive(Type::Unit),
+            body => by_position(body.types()),
+        }
+    }
+
+    fn is_closed(&mut self, owner: Owner, fields: &[Field], sample: &[u8]) -> bool {
+        let mut named = by_name(fields);
+        named.push((UNKNOWN_FIELD.into(), self.nothing));
+        self.read_with(owner, fields, &named, sample).is_none()
+    }
+
+    /// Returns the field's default, if two reads give the same value at every place in the sample.
+    fn default(
+        &mut self,
+        field: FieldId,
+        fields: &[Field],
+        sample: &[u8],
+        found: &Spans,
+    ) -> Option<Vec<u8>> {
+        let places = |spans: &Spans| outermost(spans, |other, _| other == field);
+        let lacking = without(sample, &places(found));
+        let mut named = by_name(fields);
+        named.remove(field.1);
+        let mut values = Vec::new();
+        for _ in 0..2 {
+            let filled = self.read_with(field.0, fields, &named, &lacking)?;
+            let places = places(&spans(&self.plan.writer, &filled).ok()?);
+            values.extend(places.into_iter().map(|range| filled[range].to_vec()));
+        }
+        values.dedup();
+        values.pop().filter(|_| values.is_empty())
+    }
+
+    /// Rewrites a value in which `owner` has the `named` fields.
+    fn read_with(
+        &mut self,
+        owner: Owner,
+        fields: &[Field],
+        named: &[(String, StepId)],
+        bytes: &[u8],
+    ) -> Option<Vec<u8>> {
+        let ids = self.steps.get(&owner)?;
+        for id in ids {
+            self.plan.steps[*id] = Step::ByName(named.to_vec());
+        }
+        let rewritten = rt::caught(|| (self.rewrite)(&self.plan, bytes));
+        for id in ids {
+            self.plan.steps[*id] = by_position(fields.iter().map(|field| field.ty));
+        }
+        rewritten.ok().flatten()
+    }
+}
+
+fn by_position(types: impl IntoIterator<Item = Ref>) -> Step {
+    Step::ByPosition(types.into_iter().map(|at| at as StepId).collect())
+}
+
+fn by_name(fields: &[Field]) -> Vec<(String, StepId)> {
+    let name = |field: &Field| field.name.split(OR).next().unwrap_or_default().to_owned();
+    fields
+        .iter()
+        .map(|field| (name(field), field.ty as StepId))
+        .collect()
+}

@@ -1,0 +1,192 @@
+//! The operator's side of a group's schema: a report, and orders about the next switch.
+
+use std::fmt;
+
+use data_encoding::HEXLOWER;
+use futures::future::join_all;
+
+use super::{
+    ask::{self, Unanswered},
+    message::{AdminAction, AdminResponse},
+    report::{GroupReport, ReportError},
+    upgrade_order::{ORDER_TIMEOUT, Upgrade},
+};
+use crate::{
+    groups::{
+        Groups,
+        api::{error::Refusal, options},
+        member::{peers::Header, schema_status::SchemaStatus},
+        proto::upgrade::Wait,
+    },
+    id::{GroupId, PeerId},
+    rt,
+};
+
+/// The schema that a group writes, and the state of the switch to the next schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SchemaReport {
+    /// The number of switches so far.
+    pub number: u32,
+    /// A short digest of the types.
+    pub id: String,
+    /// The types of the state and the commands, in the syntax of Rust.
+    pub types: String,
+    /// Whether an operator holds the next switch back.
+    pub is_held: bool,
+    /// Describes what the switch waits for. `None` if no member has newer types.
+    pub next: Option<String>,
+    /// The members and readers that keep the group from switching.
+    pub waits_for: Vec<PeerId>,
+}
+
+impl fmt::Display for SchemaReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "schema {} ({})", self.number, self.id)?;
+        if self.is_held {
+            f.write_str(", held")?;
+        }
+        self.next.iter().try_for_each(|next| write!(f, "; {next}"))
+    }
+}
+
+/// Why a request about a group's schema failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UpgradeError {
+    /// No member is known. Check the group's name.
+    #[error(transparent)]
+    Report(#[from] ReportError),
+    /// No leader answers. Try again when the group is online.
+    #[error("no leader of the group answers")]
+    NoLeader,
+    /// The member did not answer. An order may still take effect.
+    #[error("the member does not answer: {0}")]
+    Unanswered(#[from] Unanswered),
+    /// The leader refused the order. Pass the key that the members use.
+    #[error("the leader refuses: {0}")]
+    Refused(Refusal),
+    /// The leader could not carry out the order. The text has the cause.
+    #[error("the leader reports: {}", .0.replace(char::is_control, " "))]
+    Failed(String),
+}
+
+impl Groups {
+    /// Reports which schema the named group writes, and what keeps it from the next schema.
+    ///
+    /// This node need not take part in the group, and needs no key.
+    ///
+    /// # Errors
+    /// If no member answers.
+    pub async fn schema(&self, name: impl Into<String>) -> Result<SchemaReport, UpgradeError> {
+        self.schema_of(&self.report(name).await?).await
+    }
+
+    pub(crate) async fn schema_of(
+        &self,
+        report: &GroupReport,
+    ) -> Result<SchemaReport, UpgradeError> {
+        let best = report.best().ok_or(UpgradeError::NoLeader)?;
+        let mut status = self.schema_status(report.id, best.peer, true).await?;
+        if status.wait.is_none() {
+            // A leader with the older program does not know of a switch.
+            let others = report
+                .answers()
+                .filter(|other| other.charter == best.charter && other.peer != best.peer);
+            let others =
+                join_all(others.map(|other| self.schema_status(report.id, other.peer, false)))
+                    .await;
+            status.wait = others
+                .into_iter()
+                .flatten()
+                .find_map(|other| other.wait.filter(|_| other.number == status.number));
+        }
+        let schemas = status
+            .schemas
+            .ok_or_else(|| Unanswered::Malformed("the schema is missing".into()))?;
+        let written = schemas
+            .state
+            .over(&schemas.base)
+            .with_queries(&Default::default());
+        Ok(SchemaReport {
+            number: status.number,
+            id: HEXLOWER.encode(&written.id()[..5]),
+            types: written.to_string(),
+            is_held: status.is_held,
+            next: status.wait.as_ref().map(Wait::to_string),
+            waits_for: match status.wait {
+                Some(Wait::Peers(peers)) => peers,
+                _ => Vec::new(),
+            },
+        })
+    }
+
+    async fn schema_status(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+        is_full: bool,
+    ) -> Result<SchemaStatus, Unanswered> {
+        let local = self.peer_table().local_member(&group);
+        if let Some(local) = local.filter(|local| local.me().peer == peer) {
+            return Ok(local.schema_status(is_full));
+        }
+        let asked = rt::timeout(ask::TIMEOUT, async {
+            let (_connection, halves) = self
+                .peer_table()
+                .open_to(peer, &Header::Schema { group, is_full })
+                .await?;
+            SchemaStatus::receive(halves)
+                .await
+                .map_err(|error| Unanswered::link(&error))
+        });
+        asked.await.unwrap_or(Err(Unanswered::TimedOut))
+    }
+
+    /// Switches the named group to the newer types of its members, or holds that switch back. Returns
+    /// the number of the schema that the group writes afterwards.
+    ///
+    /// **After the switch, the older program cannot return.** If no member has newer types,
+    /// [`Upgrade::Now`] changes nothing.
+    ///
+    /// # Errors
+    /// See [`UpgradeError`].
+    pub async fn upgrade(
+        &self,
+        name: impl Into<String>,
+        order: Upgrade,
+        key: Option<&str>,
+    ) -> Result<u32, UpgradeError> {
+        let report = self.report(name).await?;
+        let leader = report
+            .best()
+            .filter(|best| best.leads())
+            .ok_or(UpgradeError::NoLeader)?
+            .peer;
+        let key = options::derived(key);
+        let local = self.peer_table().local_member(&report.id);
+        let response = match local.filter(|local| local.me().peer == leader) {
+            Some(local) if *local.key() != key => AdminResponse::Refused(Refusal::Key),
+            Some(local) => AdminResponse::Upgraded(order.execute(&local).await),
+            None => {
+                let sent = ask::order(
+                    self.peer_table(),
+                    leader,
+                    AdminAction::Upgrade(order),
+                    &key,
+                    report.id,
+                );
+                let (_connection, mut link) = rt::timeout(ask::TIMEOUT, sent)
+                    .await
+                    .map_err(|_| Unanswered::TimedOut)??;
+                ask::answer(&mut link, ORDER_TIMEOUT + ask::TIMEOUT).await?
+            }
+        };
+        match response {
+            AdminResponse::Upgraded(result) => result.map_err(UpgradeError::Failed),
+            AdminResponse::Refused(why) => Err(UpgradeError::Refused(why)),
+            AdminResponse::Busy => Err(UpgradeError::Failed("it is busy; try again".into())),
+            _ => Err(Unanswered::Malformed("it answers something else".into()).into()),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The leader's side of an order to switch a group's schema, or to hold the switch back.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    groups::{
+        machine::Item,
+        member::{local_member::LocalMember, schema_status::SchemaStatus},
+        proto::upgrade::Wait,
+    },
+    rt,
+};
+
+/// Time limit for an order. The switch converts the whole state twice.
+pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An order to [`Groups::upgrade`](crate::groups::Groups::upgrade).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Upgrade {
+    /// Switch now, despite a hold. All connected members and readers must run the same program. A
+    /// member that is away can return only with the new types.
+    Now,
+    /// Do not switch until the next `Now` or `Release`. The hold is in the log, so it survives
+    /// restarts.
+    Hold,
+    /// End a hold. The switch then comes by itself.
+    Release,
+}
+
+impl Upgrade {
+    /// Returns the number of the schema afterwards.
+    pub(super) async fn execute(self, local_member: &LocalMember) -> Result<u32, String> {
+        let executed = rt::timeout(ORDER_TIMEOUT, self.run(local_member)).await;
+        executed.map_err(|_| "the order timed out, and may still take effect")??;
+        Ok(local_member.schema_status(false).number)
+    }
+
+    async fn run(self, local_member: &LocalMember) -> Result<(), String> {
+        let replica = local_member
+            .serving()
+            .borrow()
+            .clone()
+            .ok_or("it has no replica")?;
+        let deposed = "it no longer leads; try again";
+        let index = replica.read_index().await.map_err(|_| deposed)?;
+        replica.progress().wait_for(index.unwrap_or(0)).await;
+        let asked = local_member
+            .peer_sessions()
+            .into_iter()
+            .map(|session| async move {
+                let peer = session.member.peer;
+                let status =
+                    SchemaStatus::fetch(session.conn.connection, local_member.group(), false).await;
+                status.map(|status| (peer, status)).map_err(|error| {
+                    format!(
+                        "{} does not answer, or runs version 0.1.0: {error}",
+                        peer.short()
+                    )
+                })
+            });
+        let mut all = join_all(asked)
+            .await
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?;
+        if self != Self::Now {
+            replica
+                .submit(Item::Hold(self == Self::Hold))
+                .await
+                .map_err(|_| deposed)?;
+            return Ok(());
+        }
+        let own = local_member.schema_status(false);
+        let number = own.number;
+        all.insert(0, (replica.me().peer, own));
+        let Some((_, newer)) = all
+            .iter()
+            .find(|(_, status)| status.wait.is_some() && status.number == number)
+        else {
+            return Ok(());
+        };
+        let others = all
+            .iter()
+            .filter(|(_, status)| status.program != newer.program);
+        let others: Vec<_> = others.map(|(peer, _)| *peer).collect();
+        if !others.is_empty() {
+            return Err(Wait::Peers(others).to_string());
+        }
+        let mut status = local_member.shared().status().subscribe();
+        tokio::select! {
+            biased;
+            result = local_member.order_switch() => result.map_err(|_| deposed)?,
+            _ = status.wait_for(|now| now.leader != Some(replica.me())) => Err(deposed.into()),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Shows the state of a `previous` type to readers of the current type.
+
+use std::sync::{Arc, Mutex};
+
+use crate::{
+    groups::schema::{Runs, Selector},
+    rt::lock,
+};
+
+/// Converts the previous state. Returns `None` if that state cannot be read now.
+type Convert<M> = Box<dyn Fn() -> Option<M> + Send>;
+
+/// A converted copy of the previous state. The first read after each change makes a new copy.
+pub(super) struct Converted<M>(Mutex<Cache<M>>);
+
+struct Cache<M> {
+    schemas: Arc<Selector>,
+    convert: Convert<M>,
+    copy: Option<Arc<M>>,
+}
+
+impl<M> Converted<M> {
+    pub(super) fn new(schemas: Arc<Selector>, convert: Convert<M>) -> Self {
+        Self(Mutex::new(Cache {
+            schemas,
+            convert,
+            copy: None,
+        }))
+    }
+
+    /// Returns `None` if the current type runs, and `Some(None)` if the state cannot be read now.
+    pub(super) fn get(&self) -> Option<Option<Arc<M>>> {
+        let mut cache = lock(&self.0);
+        if cache.schemas.get().runs != Ok(Runs::Previous) {
+            return None;
+        }
+        if cache.copy.is_none() {
+            cache.copy = (cache.convert)().map(Arc::new);
+        }
+        Some(cache.copy.clone())
+    }
+
+    /// Drops the copy. Waits for a conversion that is in progress.
+    pub(super) fn invalidate(&self) {
+        lock(&self.0).copy = None;
+    }
+}

@@ -1,0 +1,84 @@
+//! The older type of a group, which applies the commands until `From` converts its state.
+
+use std::{any::TypeId, sync::Arc};
+
+use super::{
+    Application, Interface,
+    converted::Converted,
+    erased_machine::{Encode, ErasedMachine, Machine, guarded},
+};
+use crate::{groups::schema::Selector, wire::Rules};
+
+/// The type that `#[mosaik::group(previous = …)]` names.
+#[derive(Debug)]
+pub struct Previous<M> {
+    pub(super) type_id: TypeId,
+    pub(super) interface: fn() -> Interface,
+    pub(super) start: Start<M>,
+}
+
+/// Creates the previous state. Takes the rules of the previous type and of the current type.
+type Start<M> = fn([Arc<Rules>; 2], Arc<Selector>) -> (Arc<dyn PreviousState>, Arc<Converted<M>>);
+
+impl<M: Application> Previous<M> {
+    /// Declares `Old` as the previous type.
+    pub fn of<Old: Application + Clone + Into<M>>() -> Self {
+        Self {
+            type_id: TypeId::of::<Old>(),
+            interface: Old::interface,
+            start: |[old_rules, rules], schemas| {
+                let old = ErasedMachine::<Old>::with(old_rules);
+                let local = old.local();
+                let convert = move || {
+                    guarded(|| local.read(Old::clone).map(Old::into)).unwrap_or_else(|why| {
+                        tracing::error!(why, "converting the previous state panicked");
+                        None
+                    })
+                };
+                let converted = Arc::new(Converted::new(schemas, Box::new(convert)));
+                (
+                    Arc::new(Pair {
+                        old,
+                        rules,
+                        converted: converted.clone(),
+                    }),
+                    converted,
+                )
+            },
+        }
+    }
+}
+
+/// The state of the previous type, without either type.
+pub(super) trait PreviousState: Send + Sync {
+    /// Returns a machine that shares the state.
+    fn machine(&self) -> Box<dyn Machine>;
+
+    /// Converts a copy of the state to the current type. An error is the message of a panic.
+    fn convert(&self) -> Result<Encode, String>;
+
+    /// Notifies readers of the current type that the state has changed.
+    fn changed(&self);
+}
+
+struct Pair<Old, New> {
+    old: ErasedMachine<Old>,
+    rules: Arc<Rules>,
+    converted: Arc<Converted<New>>,
+}
+
+impl<Old: Application + Clone + Into<New>, New: Application> PreviousState for Pair<Old, New> {
+    fn machine(&self) -> Box<dyn Machine> {
+        Box::new(self.old.clone())
+    }
+
+    fn convert(&self) -> Result<Encode, String> {
+        // During a replay the state is hidden from readers, but complete.
+        let new: New = guarded(|| self.old.local().beside(Old::clone).into())?;
+        Ok(ErasedMachine::holding(new, self.rules.clone()).snapshot())
+    }
+
+    fn changed(&self) {
+        self.converted.invalidate();
+    }
+}

@@ -1,0 +1,358 @@
+//! A machine that reads and writes the group's schema, whichever types the program has.
+
+use std::{borrow::Cow, fmt, io, sync::Arc};
+
+use super::{
+    Application, Ctx, MAX_COMMANDS, Program,
+    application::{Released, Unencodable},
+    erased_machine::{
+        CheckError, CommandError, Encode, ErasedMachine, IndependentCalls, Local, Machine, Numbers,
+        QueryError, Restore, RestoreError, RestoreIn, SwitchError,
+    },
+    previous::PreviousState,
+};
+use crate::{
+    declare::{Dropped, Transcoder},
+    groups::{
+        proto::group_time::Source,
+        schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
+    },
+};
+
+/// Creates the state of a replica. Returns read access, and a function that makes machines which
+/// share the state.
+pub(crate) fn host<M: Application>(
+    program: &Program,
+) -> (
+    Local<M>,
+    impl Fn() -> Box<dyn Machine> + Send + Sync + use<M>,
+) {
+    let current = ErasedMachine::<M>::with(program.rules().clone());
+    let (mut local, schemas) = (current.local(), program.schemas().clone());
+    let previous = M::previous_type().map(|previous| {
+        let rules = [program.previous_rules().clone(), program.rules().clone()];
+        let (state, converted) = (previous.start)(rules, schemas.clone());
+        local.converted = Some(converted);
+        state
+    });
+    (local, move || {
+        Translating::boxed(&schemas, Box::new(current.clone()), previous.clone())
+    })
+}
+
+struct Translating {
+    schemas: Arc<Selector>,
+    current: Box<dyn Machine>,
+    previous: Option<(Box<dyn Machine>, Arc<dyn PreviousState>)>,
+}
+
+/// Commands in the program's types, and their method numbers if they were converted.
+type Commands<'a> = (Cow<'a, [u8]>, Vec<u64>);
+
+impl Translating {
+    fn boxed(
+        schemas: &Arc<Selector>,
+        current: Box<dyn Machine>,
+        previous: Option<Arc<dyn PreviousState>>,
+    ) -> Box<dyn Machine> {
+        Box::new(Self {
+            schemas: schemas.clone(),
+            current,
+            previous: previous.map(|state| (state.machine(), state)),
+        })
+    }
+
+    fn machine(&self, selection: &Selection) -> &dyn Machine {
+        match &self.previous {
+            Some((machine, _)) if selection.runs == Ok(Runs::Previous) => &**machine,
+            _ => &*self.current,
+        }
+    }
+
+    fn running(&mut self) -> &mut dyn Machine {
+        match &mut self.previous {
+            Some((machine, _)) if self.schemas.get().runs == Ok(Runs::Previous) => &mut **machine,
+            _ => &mut *self.current,
+        }
+    }
+
+    fn all(&mut self) -> impl Iterator<Item = &mut Box<dyn Machine>> {
+        self.previous
+            .iter_mut()
+            .map(|(machine, _)| machine)
+            .chain([&mut self.current])
+    }
+
+    fn changed(&self) {
+        if let Some((_, state)) = &self.previous {
+            state.changed();
+        }
+    }
+
+    /// Returns a closure that restores a state in the schema of any selection.
+    fn restorer(
+        &mut self,
+    ) -> impl FnOnce(&Selection, &[u8]) -> Result<(), RestoreError> + Send + use<> {
+        let current = self.current.restore();
+        let previous = self.previous.as_mut().map(|(machine, _)| machine.restore());
+        move |selection, bytes| {
+            let previous = previous.filter(|_| selection.runs == Ok(Runs::Previous));
+            previous.unwrap_or(current)(
+                &read_state(selection, bytes).map_err(RestoreError::Schema)?,
+            )
+        }
+    }
+
+    /// Returns the selection after a switch, and the state in the new schema if the state must be
+    /// replaced.
+    fn prepare(&self, switch: &Switch) -> Result<(Arc<Selection>, Option<Vec<u8>>), SwitchError> {
+        let now = self.schemas.get();
+        let next = self.schemas.preview(&now.base, &now.state.after(switch));
+        let runs = next
+            .runs
+            .clone()
+            .and(now.runs.clone())
+            .map_err(SwitchError::Unfit)?;
+        let is_target = next.translation.is_identity();
+        if switch.converts {
+            let previous = self
+                .previous
+                .as_ref()
+                .filter(|_| runs == Runs::Previous && is_target);
+            let (_, previous) = previous.ok_or_else(|| {
+                SwitchError::Unfit("it lacks the conversion from the previous type".into())
+            })?;
+            let state = previous
+                .convert()
+                .map_err(|message| SwitchError::Failed(format!("`From` panicked: {message}")))?;
+            return Ok((next, Some(encoded(&state)?)));
+        }
+        let changed = now
+            .written
+            .state()
+            .zip(switch.schema.state())
+            .filter(|(old, new)| old.schema != new.schema);
+        let forward = changed
+            .map(|(old, new)| Transcoder::new(old, new))
+            .transpose()
+            .map_err(SwitchError::Unfit)?;
+        // A command may have filled a new field early, but not on a replica that was restored since.
+        // The way through the old schema resets such fields. A store computes no values.
+        let is_uniform = forward
+            .as_ref()
+            .is_none_or(|forward| !forward.changes().rewrites)
+            || (switch.schema.is_store() && switch.schema.state() == next.running.schema.state());
+        if runs == Runs::Current && is_target && is_uniform {
+            return Ok((next, None));
+        }
+        let mut state = encoded(&self.snapshot())?;
+        if let Some(forward) = forward {
+            state = forward
+                .convert(&state, Dropped::MustBeDefault)
+                .map_err(SwitchError::Failed)?;
+        }
+        Ok((next, Some(state)))
+    }
+}
+
+/// Returns the translation if the running type needs it. An error says why no type can run.
+fn translation(selection: &Selection) -> Result<Option<&Translation>, String> {
+    let translates = selection.runs.clone()? == Runs::Current && selection.is_pending();
+    Ok(translates.then_some(&selection.translation))
+}
+
+fn read_commands<'a>(
+    selection: &Selection,
+    count: u32,
+    bytes: &'a [u8],
+) -> Result<Commands<'a>, CheckError> {
+    let Some(translation) = translation(selection).map_err(CheckError::Schema)? else {
+        return Ok((bytes.into(), Vec::new()));
+    };
+    if count > MAX_COMMANDS {
+        return Err(CheckError::TooMany { count });
+    }
+    let read = translation
+        .read_commands(count, bytes)
+        .map_err(|error| CheckError::Schema(error.why))?;
+    Ok((read.bytes.into(), read.methods))
+}
+
+fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, String> {
+    let reader = translation(selection)?.map_or(Ok(None), Translation::state_reader)?;
+    Ok(match reader {
+        Some(reader) => reader.convert(bytes, Dropped::MustBeDefault)?.into(),
+        None => bytes.into(),
+    })
+}
+
+fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
+    let mut bytes = Vec::new();
+    state(&mut bytes).map_err(|error| SwitchError::Failed(error.to_string()))?;
+    Ok(bytes)
+}
+
+impl Machine for Translating {
+    fn apply(
+        &mut self,
+        ctx: &Ctx,
+        count: u32,
+        commands: &[u8],
+        out: &mut Vec<u8>,
+        numbers: Numbers<'_>,
+        independent: Option<&mut IndependentCalls>,
+    ) -> Result<(), CommandError> {
+        let selection = self.schemas.get();
+        let (commands, methods) = read_commands(&selection, count, commands)?;
+        let ctx = Ctx {
+            members: Some(selection.members.clone()),
+            ..ctx.at(0)
+        };
+        let machine = self.running();
+        machine.convert_outputs(
+            methods
+                .into_iter()
+                .map(|method| selection.translation.output(method))
+                .collect(),
+        );
+        machine.apply(&ctx, count, &commands, out, numbers, independent)
+    }
+
+    fn check(&self, count: u32, commands: &[u8], numbers: Numbers<'_>) -> Result<(), CheckError> {
+        let selection = self.schemas.get();
+        let (commands, _) = read_commands(&selection, count, commands)?;
+        self.machine(&selection).check(count, &commands, numbers)
+    }
+
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
+        self.machine(&self.schemas.get()).query(query)
+    }
+
+    fn time_source(&self) -> Source {
+        self.current.time_source()
+    }
+
+    fn snapshot(&self) -> Encode {
+        let selection = self.schemas.get();
+        let encode = self.machine(&selection).snapshot();
+        Box::new(move |write| {
+            let failed = |why| {
+                let text = format!("the state does not fit the group's schema: {why}");
+                io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
+            };
+            let translation = translation(&selection).map_err(failed)?;
+            let Some(writer) = translation
+                .map_or(Ok(None), Translation::state_writer)
+                .map_err(failed)?
+            else {
+                return encode(write);
+            };
+            let mut bytes = Vec::new();
+            encode(&mut bytes)?;
+            write.write_all(&writer.convert(&bytes, Dropped::Ignored).map_err(failed)?)
+        })
+    }
+
+    fn restore(&mut self) -> Restore {
+        let (restore, selection) = (self.restorer(), self.schemas.get());
+        Box::new(move |bytes| restore(&selection, bytes))
+    }
+
+    fn restore_in(&mut self) -> RestoreIn {
+        let (restore, schemas) = (self.restorer(), self.schemas.clone());
+        Box::new(move |state, bytes| {
+            restore(&schemas.preview(&schemas.get().base, state), bytes)?;
+            schemas.set_state(state);
+            Ok(())
+        })
+    }
+
+    fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
+        let selection = self.schemas.get();
+        self.machine(&selection)
+            .check_state(&read_state(&selection, bytes).map_err(RestoreError::Schema)?)
+    }
+
+    fn imported(&mut self, charter_id: [u8; 16], index: u64) {
+        self.running().imported(charter_id, index);
+    }
+
+    fn reset(&mut self) -> Result<(), RestoreError> {
+        self.all().try_for_each(|machine| machine.reset())?;
+        self.set_schema(&SchemaState::default());
+        Ok(())
+    }
+
+    fn mark_readable(&mut self) {
+        self.all().for_each(|machine| machine.mark_readable());
+    }
+
+    fn hide(&mut self) {
+        self.all().for_each(|machine| machine.hide());
+        self.changed();
+    }
+
+    fn mark(&self) -> Option<u64> {
+        self.current.mark()
+    }
+
+    fn released(&mut self) -> Option<Released> {
+        self.running().released()
+    }
+
+    fn publish(&mut self, applied: u64) {
+        self.current.publish(applied);
+        self.changed();
+    }
+
+    fn keep(&mut self) -> bool {
+        self.running().keep()
+    }
+
+    fn roll_back(&mut self) -> bool {
+        self.running().roll_back()
+    }
+
+    fn forget(&mut self) {
+        self.all().for_each(|machine| machine.forget());
+    }
+
+    fn schema(&self) -> SchemaTag {
+        self.schemas.get().state.tag
+    }
+
+    fn set_schema(&mut self, schema: &SchemaState) {
+        let ran = self.schemas.get().runs.clone();
+        self.schemas.set_state(schema);
+        self.changed();
+        if let Some((machine, _)) = &mut self.previous
+            && ran == Ok(Runs::Previous)
+            && self.schemas.get().runs != ran
+            && let Err(error) = machine.reset()
+        {
+            tracing::warn!(%error, "the previous state stays in memory");
+        }
+    }
+
+    fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
+        let (_, Some(state)) = self.prepare(switch)? else {
+            return Ok(());
+        };
+        self.current
+            .check_state(&state)
+            .map_err(|error| SwitchError::Failed(error.to_string()))
+    }
+
+    fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
+        let (next, Some(state)) = self.prepare(switch)? else {
+            return Ok(());
+        };
+        self.restorer()(&next, &state).map_err(|error| SwitchError::Failed(error.to_string()))
+    }
+}
+
+impl fmt::Debug for Translating {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Translating").finish_non_exhaustive()
+    }
+}

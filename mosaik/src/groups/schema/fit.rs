@@ -1,0 +1,155 @@
+//! Decides whether a program can hold a replica of a group that writes another schema.
+//!
+//! A replica must give the same answers as the older replicas, and must lose nothing that they
+//! wrote. So these rules are stricter than the rules for a client or a consumer.
+
+use super::model::{GroupSchema, Part, Role};
+use crate::declare::Transcoder;
+
+/// The type that applies the commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Runs {
+    Current,
+    /// The type that the declaration names as `previous`.
+    Previous,
+}
+
+/// Chooses the type for a group that writes `written`. An error says why neither type fits.
+pub(crate) fn runs(
+    current: &GroupSchema,
+    previous: Option<&GroupSchema>,
+    written: &GroupSchema,
+) -> Result<Runs, String> {
+    if (current.is_named, &current.collections) != (written.is_named, &written.collections) {
+        return Err(format!(
+            "this program has {}, and the group {}",
+            kind(current),
+            kind(written)
+        ));
+    }
+    if current.differs_from(written) && previous.is_some_and(|old| !old.differs_from(written)) {
+        return Ok(Runs::Previous);
+    }
+    for ((role, _), new, old) in current.replicated_differences(written) {
+        check(written, role, old, new).map_err(|why| format!("{}: {why}", new.what))?;
+    }
+    Ok(Runs::Current)
+}
+
+fn check(written: &GroupSchema, role: Role, old: &Part, new: &Part) -> Result<(), String> {
+    if role == Role::Keys {
+        let difference = new.full.schema.difference_for_reading(&old.full.schema);
+        return difference.map_or(Ok(()), |why| Err(format!("they cannot change, and {why}")));
+    }
+    let forward = Transcoder::new(&old.full, &new.full)?;
+    let changes = forward.changes();
+    if let Some(lost) = changes
+        .lost_fields
+        .first()
+        .or(changes.lost_variants.first())
+    {
+        return Err(format!(
+            "this program lacks `{lost}`, so it would lose values"
+        ));
+    }
+    if let Some(narrowed) = &changes.narrowed {
+        return Err(narrowed.clone());
+    }
+    let is_computed = role != Role::Arguments && !written.is_store();
+    if let Some(widened) = changes.widened.as_ref().filter(|_| is_computed) {
+        return Err(format!(
+            "{widened}, so only the older members would overflow"
+        ));
+    }
+    if changes.rewrites
+        && written
+            .state()
+            .is_some_and(|state| state.schema.is_stated())
+    {
+        return Err("it has changed, and the state's schema is stated by hand".into());
+    }
+    if changes.rewrites && role == Role::Output && old.full.is_irregular {
+        return Err("it has changed, and the older type skips a variant or a value".into());
+    }
+    Transcoder::new(&new.full, &old.full).map(drop)
+}
+
+fn kind(schema: &GroupSchema) -> String {
+    let name =
+        |command: &String| format!("`{}`", command.trim_end_matches(".write").escape_debug());
+    let names: Vec<_> = schema.collections.iter().map(name).collect();
+    match (schema.is_store(), schema.is_named) {
+        (true, _) => format!("the collections {}", names.join(", ")),
+        (false, true) => "named commands".into(),
+        (false, false) => "a hand-written state machine".into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+    use super::*;
+    use crate::{
+        declare::{FullSchema, Schema},
+        groups::schema::ProgramSchema,
+    };
+
+    macro_rules! types {
+        ($($item:item)+) => {$(
+            #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)] $item
+        )+};
+    }
+
+    types! {
+        struct Order { id: u8, size: u8 }
+        struct Swapped { size: u8, id: u8 }
+        struct Memo { id: u8, size: u8, memo: Option<u8> }
+        struct Unaliased { id: u8, #[serde(default)] amount: u8 }
+        enum Side { Buy }
+        #[serde(rename = "Side")]
+        enum Sides { Buy, Sell }
+    }
+
+    fn schema<T: Serialize + DeserializeOwned>(role: Role) -> GroupSchema {
+        let (schema, rules) = Schema::trace_written::<T>(false);
+        let mut program = ProgramSchema::default();
+        program.add(
+            (role, 0),
+            "it".into(),
+            FullSchema::of::<T>(&schema.unwrap(), &rules),
+        );
+        program.schema_mut().clone()
+    }
+
+    #[track_caller]
+    fn check<Old: Serialize + DeserializeOwned, New: Serialize + DeserializeOwned>(
+        role: Role,
+        words: &str,
+    ) {
+        let (old, new) = (schema::<Old>(role), schema::<New>(role));
+        let verdict = runs(&new, None, &old).err().unwrap_or("fits".into());
+        assert!(verdict.contains(words), "{verdict}");
+        assert_eq!(runs(&new, Some(&old), &old), Ok(Runs::Previous));
+        assert_eq!(runs(&new, Some(&old), &new), Ok(Runs::Current));
+    }
+
+    #[test]
+    fn replica_fits_only_if_it_loses_nothing() {
+        check::<Order, Memo>(Role::State, "fits");
+        check::<Order, Swapped>(Role::State, "fits");
+        check::<Side, Sides>(Role::Keys, "fits");
+        check::<u32, u64>(Role::Arguments, "fits");
+        check::<u32, u64>(Role::State, "overflow");
+        check::<u32, u64>(Role::Output, "overflow");
+        check::<u64, u32>(Role::Arguments, "changes from");
+        check::<Memo, Order>(Role::State, "lacks `Memo.memo`");
+        check::<Order, Unaliased>(Role::State, "lacks `Order.size`");
+        check::<Sides, Side>(Role::Arguments, "lacks `Side::Sell`");
+        check::<Order, Swapped>(Role::Keys, "cannot change");
+        check::<BTreeMap<Order, u8>, BTreeMap<Memo, u8>>(Role::State, "map key");
+        check::<(u8,), (u8, Option<u8>)>(Role::Arguments, "changes from");
+    }
+}

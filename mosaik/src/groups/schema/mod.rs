@@ -1,0 +1,28 @@
+//! Lets the members and clients of a group run different versions of its types.
+//!
+//! A group writes one [`GroupSchema`] at a time: in its log, its cached replies and its snapshots.
+//! A node with other types converts at its own edge, with a [`Translation`]. So all replicas see
+//! the same bytes, and the older program can return.
+//!
+//! The first schema is the *base*. It is not in the log, because the first release could not apply
+//! such an entry. Members keep the base in a file, and announce its digests in place of their own.
+//! A [`Switch`] entry replaces the schema. Each batch names the schema that it is written in. A
+//! batch in a replaced schema is not applied, and its sender writes it again.
+//!
+//! Queries are not in the log. A client converts them to the types of the member that it asks.
+
+mod deployment;
+mod fit;
+mod model;
+mod program;
+mod selector;
+mod switch;
+mod translation;
+
+pub(crate) use deployment::GroupTypes;
+pub(crate) use fit::{Runs, runs};
+pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
+pub(crate) use program::{Compound, Cursor, Members, ProgramSchema};
+pub(crate) use selector::{Selection, Selector};
+pub(crate) use switch::{SchemaState, SchemaTag, Switch};
+pub(crate) use translation::{Translation, Untranslatable};

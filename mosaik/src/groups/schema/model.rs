@@ -1,0 +1,179 @@
+//! The schemas of all types that a group writes.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{declare::FullSchema, groups::proto::versions::Signature};
+
+/// The use of a type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Role {
+    /// The kinds of a store's collections, and the types that order their contents.
+    Keys,
+    State,
+    Arguments,
+    Output,
+    /// The read set of a transaction, for one collection.
+    Reads,
+    Query,
+    Answer,
+}
+
+impl Role {
+    /// Whether all replicas must agree on the type.
+    pub(super) fn is_replicated(self) -> bool {
+        !matches!(self, Self::Query | Self::Answer)
+    }
+}
+
+/// A role and a method number. The number is 0 if there is no method name.
+pub(super) type Key = (Role, u64);
+
+pub(crate) const STATE: Key = (Role::State, 0);
+
+/// A digest of one or more types. It does not cover defaults.
+pub(crate) type SchemaId = [u8; 16];
+
+/// The schemas of a group's state and methods. The encoding is part of the disk format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GroupSchema {
+    /// Whether each command begins with its method number.
+    pub(crate) is_named: bool,
+    /// The state's fingerprint without and with overflow checks.
+    pub(crate) fingerprints: [[u8; 32]; 2],
+    /// The write commands of a store's collections, in order.
+    pub(crate) collections: Vec<String>,
+    /// The signature of each named command.
+    pub(crate) signatures: BTreeMap<u64, Signature>,
+    pub(super) parts: BTreeMap<Key, Part>,
+}
+
+/// One type of a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Part {
+    /// The use of the type, in words.
+    pub(super) what: String,
+    pub(super) full: Arc<FullSchema>,
+}
+
+impl GroupSchema {
+    /// The fingerprint for this build profile.
+    pub(crate) fn fingerprint(&self) -> [u8; 32] {
+        self.fingerprints[usize::from(cfg!(debug_assertions))]
+    }
+
+    pub(crate) fn is_store(&self) -> bool {
+        !self.collections.is_empty()
+    }
+
+    pub(crate) fn state(&self) -> Option<&Arc<FullSchema>> {
+        self.parts.get(&STATE).map(|part| &part.full)
+    }
+
+    /// The digest of all replicated types.
+    pub(crate) fn id(&self) -> SchemaId {
+        digest(self.parts.iter().filter(|(key, _)| key.0.is_replicated()))
+    }
+
+    /// Lists the types that both schemas have in different versions.
+    pub(super) fn differences<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (Key, &'a Part, &'a Part)> {
+        let both = self
+            .parts
+            .iter()
+            .filter_map(|(key, part)| Some((*key, part, other.parts.get(key)?)));
+        both.filter(|(_, a, b)| !Arc::ptr_eq(&a.full, &b.full) && a.full.schema != b.full.schema)
+    }
+
+    /// Like `differences`, without queries.
+    pub(super) fn replicated_differences<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (Key, &'a Part, &'a Part)> {
+        self.differences(other)
+            .filter(|(key, ..)| key.0.is_replicated())
+    }
+
+    /// Whether a replicated type has different versions in the two schemas.
+    pub(crate) fn differs_from(&self, other: &Self) -> bool {
+        self.replicated_differences(other).next().is_some()
+    }
+
+    /// Adds the wanted commands that only `other` has. Returns the same allocation if there are none.
+    pub(crate) fn with_commands(
+        self: &Arc<Self>,
+        other: &Self,
+        wanted: impl Fn(u64) -> bool,
+    ) -> Arc<Self> {
+        let mut extended = self.clone();
+        for (&number, signature) in &other.signatures {
+            if self.signatures.contains_key(&number) || !wanted(number) {
+                continue;
+            }
+            let extended = Arc::make_mut(&mut extended);
+            extended.signatures.insert(number, *signature);
+            for key in [(Role::Arguments, number), (Role::Output, number)] {
+                extended
+                    .parts
+                    .extend(other.parts.get(&key).map(|part| (key, part.clone())));
+            }
+        }
+        extended
+    }
+
+    /// Replaces the queries with the queries of `other`.
+    pub(crate) fn with_queries(&self, other: &Self) -> Self {
+        let mut schema = self.clone();
+        schema.parts.retain(|key, _| key.0.is_replicated());
+        let queries = other.parts.iter().filter(|(key, _)| !key.0.is_replicated());
+        schema
+            .parts
+            .extend(queries.map(|(key, part)| (*key, part.clone())));
+        schema
+    }
+
+    /// Names the commands that only this schema has.
+    pub(super) fn commands_missing_in<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a str> {
+        let missing = self
+            .parts
+            .iter()
+            .filter(|(key, _)| key.0 == Role::Arguments && !other.parts.contains_key(key));
+        missing.map(|(_, part)| part.what.split('`').nth(1).unwrap_or(&part.what))
+    }
+}
+
+pub(super) fn digest<'a>(parts: impl IntoIterator<Item = (&'a Key, &'a Part)>) -> SchemaId {
+    let mut hasher = blake3::Hasher::new_derive_key("mosaik/group/schema/1");
+    for ((role, number), part) in parts {
+        hasher.update(&[*role as u8]).update(&number.to_le_bytes());
+        hasher.update(part.full.schema.fingerprint().as_bytes());
+    }
+    let mut id = SchemaId::default();
+    hasher.finalize_xof().fill(&mut id);
+    id
+}
+
+impl fmt::Display for GroupSchema {
+    /// For a store, shows only the state. The library defines the commands.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts: Vec<_> = self.parts.iter().collect();
+        parts.retain(|(key, _)| !self.is_store() || **key == STATE);
+        parts.sort_by_key(|((role, number), _)| (!role.is_replicated(), *number, *role));
+        for (at, (_, part)) in parts.into_iter().enumerate() {
+            let gap = if at == 0 { "" } else { "\n\n" };
+            write!(
+                f,
+                "{gap}// {}\n{}",
+                part.what.escape_debug(),
+                part.full.schema
+            )?;
+        }
+        Ok(())
+    }
+}

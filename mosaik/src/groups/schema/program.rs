@@ -1,0 +1,80 @@
+//! The schema of the local program, with the code that only this program has.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::de::DeserializeOwned;
+
+use super::model::{GroupSchema, Key, Part, Role};
+use crate::{
+    declare::FullSchema,
+    groups::proto::versions::Methods,
+    wire::{self, DecodeError},
+};
+
+/// The paths of a program's fields and variants, and whether the group's schema has each of them.
+pub(crate) type Members = BTreeMap<String, bool>;
+
+/// Returns the bytes after the first value.
+pub(super) type Skip = fn(&[u8]) -> Result<&[u8], DecodeError>;
+
+/// Walks the arguments of a command that consists of several types, one after another.
+pub(crate) type Compound = fn(&mut dyn Cursor) -> Result<(), String>;
+
+/// A position in commands that are being converted.
+pub(crate) trait Cursor {
+    /// The bytes that are not converted yet.
+    fn rest(&self) -> &[u8];
+
+    /// Copies bytes that mean the same in both schemas.
+    fn copy(&mut self, len: usize);
+
+    /// Converts one value.
+    fn convert(&mut self, role: Role, number: u64) -> Result<(), String>;
+}
+
+impl dyn Cursor + '_ {
+    /// Copies and returns a value of one of the library's own types.
+    pub(crate) fn pass<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+        let (value, rest) = wire::decode_first(self.rest()).map_err(|error| error.to_string())?;
+        self.copy(self.rest().len() - rest.len());
+        Ok(value)
+    }
+}
+
+/// The schema of the local program.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProgramSchema {
+    pub(crate) schema: Arc<GroupSchema>,
+    pub(crate) queries: Methods,
+    /// The number and the walk of the transaction command.
+    pub(crate) compound: Option<(u64, Compound)>,
+    pub(super) members: Arc<Members>,
+    /// Finds the end of each unchanged value. A stated schema cannot do that.
+    pub(super) skips: BTreeMap<Key, Skip>,
+}
+
+impl ProgramSchema {
+    /// Adds a type whose values stand alone.
+    pub(crate) fn add(&mut self, key: Key, what: String, full: FullSchema) {
+        let members = full.members().into_iter().map(|path| (path, true));
+        Arc::make_mut(&mut self.members).extend(members);
+        let full = Arc::new(full);
+        self.schema_mut().parts.insert(key, Part { what, full });
+    }
+
+    /// Adds a type whose values may be followed by other values.
+    pub(crate) fn add_value<T: DeserializeOwned>(
+        &mut self,
+        key: Key,
+        what: String,
+        full: FullSchema,
+    ) {
+        self.skips
+            .insert(key, |bytes| Ok(wire::decode_first::<T>(bytes)?.1));
+        self.add(key, what, full);
+    }
+
+    pub(crate) fn schema_mut(&mut self) -> &mut GroupSchema {
+        Arc::make_mut(&mut self.schema)
+    }
+}

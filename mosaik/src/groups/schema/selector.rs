@@ -1,0 +1,217 @@
+//! Publishes the schema that the local replica has reached, with the conversions for it.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use super::{
+    fit::{Runs, runs},
+    model::{GroupSchema, SchemaId},
+    program::{Members, ProgramSchema},
+    switch::{SchemaState, Switch},
+    translation::Translation,
+};
+use crate::{
+    groups::proto::{
+        upgrade::Wait,
+        versions::{Announced, Methods},
+    },
+    rt::{lock, watch},
+};
+
+/// Holds the current [`Selection`]. The driver sets the base, and the replica sets the state.
+#[derive(Debug)]
+pub(crate) struct Selector {
+    versions: Versions,
+    selection: watch::Sender<Arc<Selection>>,
+    upgrade: Mutex<UpgradeState>,
+}
+
+/// The versions of a group's types that the local program has.
+#[derive(Debug)]
+struct Versions {
+    current: Arc<ProgramSchema>,
+    previous: Option<Arc<ProgramSchema>>,
+}
+
+/// A group's schema, and how the local program works with it.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) base: Arc<GroupSchema>,
+    pub(crate) state: SchemaState,
+    /// The schema that the group writes.
+    pub(crate) written: Arc<GroupSchema>,
+    /// The type that applies commands, or the reason why the program cannot hold a replica.
+    pub(crate) runs: Result<Runs, String>,
+    /// The schema of that type.
+    pub(crate) running: Arc<ProgramSchema>,
+    pub(crate) members: Arc<Members>,
+    /// Converts between `written` and the current types.
+    pub(crate) translation: Arc<Translation>,
+    /// The program's commands with their signatures in the base, which members compare.
+    pub(crate) announced: Arc<Announced>,
+}
+
+/// The driver's view of the next switch.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UpgradeState {
+    /// `None` if the group writes this program's types.
+    pub(crate) wait: Option<Wait>,
+    /// Whether the switch comes within moments, so that calls should wait for it.
+    pub(crate) is_imminent: bool,
+    /// Whether another program has taken part since this member or one of its peers started.
+    pub(crate) is_rolling: bool,
+    /// Whether the local log is known to hold values of the group's types.
+    pub(crate) has_values: bool,
+}
+
+impl Selector {
+    /// Starts with the program's own types as the base.
+    pub(crate) fn new(current: Arc<ProgramSchema>, previous: Option<Arc<ProgramSchema>>) -> Self {
+        let versions = Versions { current, previous };
+        let selection = versions.select(versions.current.schema.clone(), SchemaState::default());
+        Self {
+            versions,
+            selection: watch::Sender::new(selection),
+            upgrade: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn current(&self) -> &Arc<ProgramSchema> {
+        &self.versions.current
+    }
+
+    pub(crate) fn previous(&self) -> Option<&Arc<GroupSchema>> {
+        self.versions
+            .previous
+            .as_ref()
+            .map(|previous| &previous.schema)
+    }
+
+    /// The ids of the current types and of the previous types.
+    pub(crate) fn ids(&self) -> (SchemaId, Option<SchemaId>) {
+        (
+            self.current().schema.id(),
+            self.previous().map(|schema| schema.id()),
+        )
+    }
+
+    pub(crate) fn get(&self) -> Arc<Selection> {
+        self.selection.borrow().clone()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Selection>> {
+        self.selection.subscribe()
+    }
+
+    /// Computes a selection without publishing it.
+    pub(crate) fn preview(&self, base: &Arc<GroupSchema>, state: &SchemaState) -> Arc<Selection> {
+        self.versions.select(base.clone(), state.clone())
+    }
+
+    pub(crate) fn set_base(&self, base: Arc<GroupSchema>) {
+        self.selection
+            .send_modify(|now| *now = self.versions.select(base, now.state.clone()));
+    }
+
+    pub(crate) fn set_state(&self, state: &SchemaState) {
+        self.selection.send_if_modified(|now| {
+            let is_new = now.state != *state;
+            if is_new {
+                *now = self.preview(&now.base, state);
+            }
+            is_new
+        });
+    }
+
+    /// The switch to the current types, if the group writes older types.
+    pub(crate) fn switch(&self) -> Option<Switch> {
+        let now = self.get();
+        let converts = now.runs == Ok(Runs::Previous);
+        now.is_pending().then(|| {
+            Switch::new(
+                now.state.tag,
+                &now.written,
+                &self.current().schema,
+                converts,
+            )
+        })
+    }
+
+    pub(crate) fn upgrade(&self) -> MutexGuard<'_, UpgradeState> {
+        lock(&self.upgrade)
+    }
+}
+
+impl Default for Selector {
+    fn default() -> Self {
+        Self::new(Arc::default(), None)
+    }
+}
+
+impl Versions {
+    fn select(&self, base: Arc<GroupSchema>, state: SchemaState) -> Arc<Selection> {
+        let (current, previous) = (&self.current, self.previous.as_ref());
+        let written = state.over(&base);
+        let mut runs = runs(&current.schema, previous.map(|old| &*old.schema), &written);
+        if runs != Ok(Runs::Previous) && state.has_retired(&current.schema, &written) {
+            runs = Err(format!(
+                "the group has switched to schema {}, and this program has older types",
+                state.tag.number
+            ));
+        }
+        let translation =
+            Translation::new(current, &written.with_queries(&current.schema), state.tag);
+        let (running, members) = match (&runs, previous) {
+            (Ok(Runs::Previous), Some(previous)) => (previous.clone(), previous.members.clone()),
+            _ => (current.clone(), translation.members()),
+        };
+        let programs = previous.into_iter().chain([current, &running]);
+        let commands = programs.flat_map(|program| &program.schema.signatures);
+        let commands =
+            commands.map(|(number, own)| (*number, *base.signatures.get(number).unwrap_or(own)));
+        // `Program::of` has checked the number of commands.
+        let commands = Methods::new(&commands.collect()).unwrap_or_default();
+        let announced = Arc::new(Announced {
+            commands,
+            queries: Methods::default(),
+        });
+        Arc::new(Selection {
+            base,
+            state,
+            written,
+            runs,
+            running,
+            members,
+            translation: Arc::new(translation),
+            announced,
+        })
+    }
+}
+
+impl Selection {
+    /// Whether the program has newer types, and waits for a switch.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.runs.is_ok() && !self.translation.is_identity()
+    }
+
+    /// Whether a command came with the newer types. Such a command must wait for the switch, which
+    /// resets all new fields.
+    pub(crate) fn is_early(&self, command: u64) -> bool {
+        self.is_pending() && !self.written.signatures.contains_key(&command)
+    }
+
+    /// Adds the program's new commands to the base. A command that waits for a switch is added only if
+    /// another program has used it, because a rollback may still change its types.
+    pub(crate) fn extended_base(&self, is_used: impl Fn(u64) -> bool) -> Arc<GroupSchema> {
+        self.base.with_commands(&self.running.schema, |number| {
+            self.translation.is_identity() || (self.is_early(number) && is_used(number))
+        })
+    }
+
+    /// The schema in which this member serves clients.
+    pub(crate) fn served(&self) -> GroupSchema {
+        let running = &self.running.schema;
+        self.written
+            .with_commands(running, |_| true)
+            .with_queries(running)
+    }
+}

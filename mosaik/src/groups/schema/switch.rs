@@ -1,0 +1,113 @@
+//! The replicated record of a group's schema, and the log item that replaces the schema.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::model::{GroupSchema, SchemaId, digest};
+
+/// Maximum number of replaced types that a group remembers.
+const MAX_RETIRED: usize = 1024;
+
+/// Names the schema that a batch is written in. The default names the base.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SchemaTag {
+    /// The number of switches so far.
+    pub(crate) number: u32,
+    /// The start of the schema's id. Two charters can give one number to different schemas.
+    check: [u8; 4],
+}
+
+/// The replicated record of a group's schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SchemaState {
+    pub(crate) tag: SchemaTag,
+    /// The schema of the last switch.
+    schema: Option<Arc<GroupSchema>>,
+    /// The types that switches have replaced, oldest first. They identify an older program.
+    retired: Vec<SchemaId>,
+    /// Whether an operator holds the next switch back.
+    pub(crate) is_held: bool,
+    /// The index of the last attempt to switch. The log up to that index is dropped, because a later
+    /// program might replay it differently.
+    pub(crate) switched_at: Option<u64>,
+}
+
+/// Replaces a group's schema.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Switch {
+    /// If the group has another schema by now, the item has no effect.
+    pub(crate) from: SchemaTag,
+    pub(crate) schema: Arc<GroupSchema>,
+    retired: Vec<SchemaId>,
+    /// Whether the program converts the state with `From`.
+    pub(crate) converts: bool,
+    /// Whether the switch overrides a hold.
+    pub(crate) is_ordered: bool,
+}
+
+impl Switch {
+    pub(super) fn new(
+        from: SchemaTag,
+        old: &GroupSchema,
+        new: &Arc<GroupSchema>,
+        converts: bool,
+    ) -> Self {
+        let retired = old
+            .replicated_differences(new)
+            .map(|(key, part, _)| digest([(&key, part)]));
+        Self {
+            from,
+            schema: new.clone(),
+            retired: retired.collect(),
+            converts,
+            is_ordered: false,
+        }
+    }
+}
+
+impl SchemaState {
+    /// The schema that the group writes. A command that was added after the switch is in the base.
+    pub(crate) fn over(&self, base: &Arc<GroupSchema>) -> Arc<GroupSchema> {
+        self.schema
+            .as_ref()
+            .unwrap_or(base)
+            .with_commands(base, |_| true)
+    }
+
+    /// Whether the program of the last switch has this command.
+    pub(crate) fn has_command(&self, number: u64) -> bool {
+        self.schema
+            .as_ref()
+            .is_some_and(|schema| schema.signatures.contains_key(&number))
+    }
+
+    /// Whether `switch` takes effect in this state.
+    pub(crate) fn allows(&self, switch: &Switch) -> bool {
+        switch.from == self.tag && (switch.is_ordered || !self.is_held)
+    }
+
+    /// The state after `switch`.
+    pub(crate) fn after(&self, switch: &Switch) -> Self {
+        let [a, b, c, d, ..] = switch.schema.id();
+        let mut retired = [&self.retired[..], &switch.retired].concat();
+        retired.drain(..retired.len().saturating_sub(MAX_RETIRED));
+        Self {
+            tag: SchemaTag {
+                number: self.tag.number.saturating_add(1),
+                check: [a, b, c, d],
+            },
+            schema: Some(switch.schema.clone()),
+            retired,
+            is_held: false,
+            switched_at: self.switched_at,
+        }
+    }
+
+    /// Whether a program has a type that a switch has replaced. `written` is the current schema.
+    pub(crate) fn has_retired(&self, program: &GroupSchema, written: &GroupSchema) -> bool {
+        program
+            .replicated_differences(written)
+            .any(|(key, part, _)| self.retired.contains(&digest([(&key, part)])))
+    }
+}

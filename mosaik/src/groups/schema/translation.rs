@@ -1,0 +1,252 @@
+//! Converts commands, queries and their results between a program's types and a group's schema.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    model::{GroupSchema, Key, Role, STATE},
+    program::{Cursor, Members, ProgramSchema},
+    switch::SchemaTag,
+};
+use crate::{
+    declare::{Dropped, Transcoder},
+    rt,
+};
+
+/// The conversion of each changed type in one direction, or the reason why there is none.
+type Transcoders = BTreeMap<Key, Result<Arc<Transcoder>, String>>;
+
+/// The conversions between the local program and one schema of a group.
+#[derive(Debug)]
+pub(crate) struct Translation {
+    tag: SchemaTag,
+    program: Arc<ProgramSchema>,
+    inbound: Transcoders,
+    outbound: Transcoders,
+}
+
+/// Converted calls.
+#[derive(Debug)]
+pub(crate) struct Translated {
+    pub(crate) bytes: Vec<u8>,
+    /// The method number of each call.
+    pub(crate) methods: Vec<u64>,
+}
+
+/// A call that cannot be converted.
+#[derive(Debug)]
+pub(crate) struct Untranslatable {
+    pub(crate) method: u64,
+    pub(crate) why: String,
+}
+
+impl Translation {
+    pub(crate) fn new(program: &Arc<ProgramSchema>, group: &GroupSchema, tag: SchemaTag) -> Self {
+        let (mut inbound, mut outbound) = (BTreeMap::new(), BTreeMap::new());
+        for (key, own, written) in program.schema.differences(group) {
+            let plan = |from, to| {
+                Transcoder::new(from, to)
+                    .map(Arc::new)
+                    .map_err(|why| format!("{}: {why}", own.what))
+            };
+            inbound.insert(key, plan(&written.full, &own.full));
+            outbound.insert(key, plan(&own.full, &written.full));
+        }
+        Self {
+            tag,
+            program: program.clone(),
+            inbound,
+            outbound,
+        }
+    }
+
+    pub(crate) fn tag(&self) -> SchemaTag {
+        self.tag
+    }
+
+    /// Whether no type differs.
+    pub(crate) fn is_identity(&self) -> bool {
+        self.inbound.is_empty()
+    }
+
+    /// Whether every value of the group has the same bytes in the program, as after appending variants.
+    pub(crate) fn keeps_bytes(&self) -> bool {
+        self.inbound
+            .values()
+            .all(|plan| plan.as_ref().is_ok_and(|plan| !plan.changes().rewrites))
+    }
+
+    /// Lists the reasons why a client cannot call methods.
+    pub(crate) fn unusable_methods(&self) -> impl Iterator<Item = &String> {
+        let calls = self
+            .outbound
+            .iter()
+            .filter(|(key, _)| matches!(key.0, Role::Arguments | Role::Query));
+        let results = self
+            .inbound
+            .iter()
+            .filter(|(key, _)| matches!(key.0, Role::Output | Role::Answer));
+        calls
+            .chain(results)
+            .filter_map(|(_, plan)| plan.as_ref().err())
+    }
+
+    /// The program's fields and variants, and whether the group has them.
+    pub(super) fn members(&self) -> Arc<Members> {
+        let mut members = self.program.members.clone();
+        for changes in self.outbound.values().flatten().map(|plan| plan.changes()) {
+            let new = changes.lost_fields.iter().chain(&changes.lost_variants);
+            Arc::make_mut(&mut members).extend(new.map(|path| (path.clone(), false)));
+        }
+        members
+    }
+
+    /// Converts commands or queries for the group. Fails if a value would be lost, or if the result
+    /// could not be read.
+    pub(crate) fn send(
+        &self,
+        [call, result]: [Role; 2],
+        count: u32,
+        bytes: &[u8],
+    ) -> Result<Translated, Untranslatable> {
+        let sent = self
+            .walk(&self.outbound, Dropped::MustBeDefault, bytes)
+            .calls(call, count)?;
+        for &method in &sent.methods {
+            find(&self.inbound, (result, method)).map_err(|why| Untranslatable { method, why })?;
+        }
+        Ok(sent)
+    }
+
+    /// Converts the results of the given methods for the program.
+    pub(crate) fn receive(
+        &self,
+        role: Role,
+        methods: &[u64],
+        bytes: &[u8],
+    ) -> Result<Vec<u8>, String> {
+        let mut walk = self.walk(&self.inbound, Dropped::Ignored, bytes);
+        for method in methods {
+            walk.convert(role, *method)?;
+        }
+        Ok(walk.finish())
+    }
+
+    /// Converts commands from the log for the program.
+    pub(crate) fn read_commands(
+        &self,
+        count: u32,
+        bytes: &[u8],
+    ) -> Result<Translated, Untranslatable> {
+        self.walk(&self.inbound, Dropped::MustBeDefault, bytes)
+            .calls(Role::Arguments, count)
+    }
+
+    /// The conversion of a command's output for the group, if the output needs one.
+    pub(crate) fn output(&self, method: u64) -> Option<Arc<Transcoder>> {
+        let plan = self.outbound.get(&(Role::Output, method))?.as_ref().ok()?;
+        // An irregular type fits only if its bytes stay the same.
+        (!plan.target().is_irregular).then(|| plan.clone())
+    }
+
+    /// The conversion of the state for the program, if the state needs one.
+    pub(crate) fn state_reader(&self) -> Result<Option<&Arc<Transcoder>>, String> {
+        find(&self.inbound, STATE)
+    }
+
+    /// The conversion of the state for the group, if the state needs one.
+    pub(crate) fn state_writer(&self) -> Result<Option<&Arc<Transcoder>>, String> {
+        find(&self.outbound, STATE)
+    }
+
+    fn walk<'a>(
+        &'a self,
+        transcoders: &'a Transcoders,
+        dropped: Dropped,
+        rest: &'a [u8],
+    ) -> Walk<'a> {
+        Walk {
+            program: &self.program,
+            transcoders,
+            dropped,
+            rest,
+            out: Vec::with_capacity(rest.len()),
+        }
+    }
+}
+
+fn find(transcoders: &Transcoders, key: Key) -> Result<Option<&Arc<Transcoder>>, String> {
+    transcoders
+        .get(&key)
+        .map(Result::as_ref)
+        .transpose()
+        .map_err(String::clone)
+}
+
+struct Walk<'a> {
+    program: &'a ProgramSchema,
+    transcoders: &'a Transcoders,
+    dropped: Dropped,
+    rest: &'a [u8],
+    out: Vec<u8>,
+}
+
+impl Walk<'_> {
+    fn calls(mut self, role: Role, count: u32) -> Result<Translated, Untranslatable> {
+        let mut methods = Vec::new();
+        for _ in 0..count {
+            let mut method = 0;
+            if self.program.schema.is_named {
+                let number = self.rest.first_chunk().copied().map(u64::from_le_bytes);
+                // The program's decoder reports an unknown method.
+                let Some(number) = number.filter(|n| self.program.skips.contains_key(&(role, *n)))
+                else {
+                    break;
+                };
+                method = number;
+                self.copy(size_of_val(&number));
+            }
+            let converted = match self.program.compound {
+                Some((number, walk)) if number == method => walk(&mut self),
+                _ => self.convert(role, method),
+            };
+            converted.map_err(|why| Untranslatable { method, why })?;
+            methods.push(method);
+        }
+        Ok(Translated {
+            bytes: self.finish(),
+            methods,
+        })
+    }
+
+    /// Keeps any trailing bytes, so that the decoder reports them.
+    fn finish(mut self) -> Vec<u8> {
+        self.copy(self.rest.len());
+        self.out
+    }
+}
+
+impl Cursor for Walk<'_> {
+    fn rest(&self) -> &[u8] {
+        self.rest
+    }
+
+    fn copy(&mut self, len: usize) {
+        self.out.extend_from_slice(&self.rest[..len]);
+        self.rest = &self.rest[len..];
+    }
+
+    fn convert(&mut self, role: Role, number: u64) -> Result<(), String> {
+        if let Some(transcoder) = find(self.transcoders, (role, number))? {
+            self.rest = transcoder.convert_first(self.rest, self.dropped, &mut self.out)?;
+            return Ok(());
+        }
+        let skip = self
+            .program
+            .skips
+            .get(&(role, number))
+            .ok_or("the method is unknown")?;
+        let rest = rt::caught(|| skip(self.rest)).map_err(|_| "decoding a value panicked")?;
+        self.copy(self.rest.len() - rest.map_err(|error| error.to_string())?.len());
+        Ok(())
+    }
+}
