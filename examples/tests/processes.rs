@@ -84,3 +84,26 @@ fn three_order_books_converge() {
     assert!(books[0].contains(" trades of ") && books[0].contains("  -- the last at "));
     assert!(books.iter().all(|book| *book == books[0]), "{books:#?}");
 }
+
+/// Runs an example without arguments, and checks that it prints all `words`.
+fn check(name: &str, words: &[&str]) {
+    let output = Running::start(&mut example(name)).output();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && words.iter().all(|word| text.contains(word)),
+        "{text}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+#[test]
+fn order_desk_deploys_new_field_without_failed_call() {
+    check(
+        "order_desk",
+        &[
+            "`desk` writes schema 1",
+            "`book` writes schema 1",
+            "no call failed",
+        ],
+    );
+}

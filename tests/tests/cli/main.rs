@@ -6,6 +6,7 @@ mod encodings;
 mod importing;
 mod names;
 mod operating;
+mod schemas;
 mod terminal;
 mod tickets;
 mod waiting;

@@ -5,6 +5,7 @@ mod changed_types;
 mod charters;
 mod clocks;
 mod delivery;
+mod deployment;
 mod discovery;
 mod distance;
 mod elections;

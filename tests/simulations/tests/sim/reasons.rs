@@ -55,6 +55,8 @@ impl<'a> MakeWriter<'a> for Log {
 /// Runs a scenario in a new world and captures its log output.
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Arc<World>, Log) -> F) {
     let (world, log) = (Arc::new(World::new(1)), Log::default());
+    // With only one subscriber, `tracing` lets a thread without a subscriber disable a call site for all.
+    let _second = tracing_subscriber::registry().set_default();
     let subscriber = tracing_subscriber::fmt().with_writer(log.clone());
     let _logging = subscriber.with_ansi(false).finish().set_default();
     world.run(scenario(world.clone(), log));

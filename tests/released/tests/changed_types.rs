@@ -1,0 +1,112 @@
+//! Takes the data folder of the released version through a switch to newer types.
+
+use std::{path::Path, process::Command, time::Duration};
+
+use mosaik::{Network, collections::Map, groups::Upgrade};
+use mosaik_released::{Bank, Order};
+
+#[mosaik::group(name = "released.bank", founders = 3, previous = Bank)]
+#[derive(Debug, Default)]
+struct Archive {
+    orders: Vec<(Order, Option<String>)>,
+}
+
+impl From<Bank> for Archive {
+    fn from(bank: Bank) -> Self {
+        Self {
+            orders: bank
+                .orders()
+                .into_iter()
+                .map(|order| (order, None))
+                .collect(),
+        }
+    }
+}
+
+#[mosaik::group]
+impl Archive {
+    #[command]
+    fn annotate(&mut self, memo: String) {
+        self.orders[0].1 = Some(memo);
+    }
+
+    #[query]
+    fn entries(&self) -> Vec<(Order, Option<String>)> {
+        self.orders.clone()
+    }
+}
+
+async fn start(dir: &Path) -> anyhow::Result<Vec<Network>> {
+    let mut nodes: Vec<Network> = Vec::new();
+    for number in 0..3 {
+        let builder = Network::builder("released")
+            .offline()
+            .local_rendezvous(false)
+            .bind("127.0.0.1:0".parse()?)
+            .founders(3)
+            .data_dir(dir.join(number.to_string()))
+            .bootstrap(nodes.iter().map(|node| node.local().addr()));
+        nodes.push(builder.build().await?);
+    }
+    Ok(nodes)
+}
+
+/// Orders the switch as soon as the node has discovered the leader.
+async fn switch(node: &Network, name: &str) {
+    while let Err(error) = node.groups().upgrade(name, Upgrade::Now, None).await {
+        eprintln!("{error}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn upgrade(dir: &Path) -> anyhow::Result<()> {
+    // `previous` works at the first start. The store starts once with unchanged types.
+    let nodes = start(dir).await?;
+    let banks: Vec<_> = nodes.iter().map(Archive::join).collect();
+    let stores: Vec<_> = nodes.iter().map(mosaik_released::Symbols::writer).collect();
+    let mut entries: Vec<_> = (0..55).map(|n| (Order::numbered(n), None)).collect();
+    for (bank, store) in banks.iter().zip(&stores) {
+        bank.when().online().await;
+        store.when().online().await;
+        assert_eq!(bank.entries().await?, entries);
+        store.refresh().await?;
+    }
+    switch(&nodes[0], "released.bank").await;
+    banks[0].annotate("first".into()).await?;
+    entries[0].1 = Some("first".into());
+    for node in nodes {
+        node.shutdown().await;
+    }
+
+    let nodes = start(dir).await?;
+    let banks: Vec<_> = nodes.iter().map(Archive::join).collect();
+    let stores: Vec<_> = nodes
+        .iter()
+        .map(|node| Map::<String, i128>::writer(node, "released.symbols"))
+        .collect();
+    for (bank, store) in banks.iter().zip(&stores) {
+        bank.when().online().await;
+        store.when().online().await;
+        assert_eq!(bank.entries().await?, entries);
+        store.refresh().await?;
+        assert!((0..40).all(|n| store.get(&format!("symbol {n}")) == Some(n)));
+    }
+    switch(&nodes[0], "released.symbols").await;
+    assert_eq!(stores[1].insert("symbol 7".into(), -7).await?, Some(7));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_data_switches_to_newer_types() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/b5d5191.tar.gz");
+    assert!(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(&dir)
+            .status()?
+            .success()
+    );
+    tokio::time::timeout(Duration::from_secs(90), upgrade(dir.path())).await?
+}

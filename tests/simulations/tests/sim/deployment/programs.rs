@@ -1,0 +1,239 @@
+//! Three versions of an order desk, behind one interface.
+
+use futures::{FutureExt as _, future::BoxFuture};
+use mosaik::{GroupError, Network};
+
+pub(super) type Reply<T> = BoxFuture<'static, Result<T, GroupError>>;
+
+/// The id and the memo of each order.
+pub(super) type Orders = Vec<(u64, Option<String>)>;
+
+/// A member or a client of any version.
+pub(super) trait Desk: Send + Sync {
+    /// Places an order, and returns the id in the output.
+    fn place(&self, id: u64, memo: Option<&str>) -> Reply<u64>;
+    fn orders(&self) -> Reply<Orders>;
+}
+
+macro_rules! desks {
+    ($($handle:ty),+) => {$(
+        impl super::Desk for $handle {
+            fn place(&self, id: u64, memo: Option<&str>) -> Reply<u64> {
+                let (desk, order) = (self.clone(), Order::new(id, memo));
+                async move { Ok(desk.place(order).await?.id) }.boxed()
+            }
+
+            fn orders(&self) -> Reply<Orders> {
+                let desk = self.clone();
+                async move { Ok(desk.orders().await?.iter().map(Order::parts).collect()) }.boxed()
+            }
+        }
+    )+};
+}
+
+/// Declares a store with every kind of collection.
+macro_rules! book {
+    ($name:literal) => {
+        use mosaik::collections as c;
+
+        #[mosaik::replicated(name = $name, founders = 3, voters = 3)]
+        struct Book {
+            open: c::Map<u64, Order>,
+            queue: c::PriorityQueue<u8, u64, Order>,
+            ids: c::Set<u64>,
+            count: c::Counter,
+            lock: c::Lock,
+            first: c::Once<Order>,
+            last: c::Cell<Order>,
+            log: c::Vec<Order>,
+        }
+
+        pub(crate) fn book(network: &Network) -> impl super::Desk + use<> {
+            Book::builder(network)
+                .named("desk")
+                .command_timeout(PATIENCE)
+                .writer()
+        }
+
+        impl super::Desk for BookWriter {
+            fn place(&self, id: u64, memo: Option<&str>) -> Reply<u64> {
+                let (book, order) = (self.clone(), Order::new(id, memo));
+                async move {
+                    book.open.insert(id, order.clone()).await?;
+                    book.queue.insert(1, id, order.clone()).await?;
+                    book.ids.insert(id).await?;
+                    book.count.add(1).await?;
+                    book.last.set(order.clone()).await?;
+                    drop(book.first.set(order).await?);
+                    book.transaction(|book| book.open.get(&id).map(|o| book.log.push_back(o)))
+                        .await?;
+                    Ok(book.open.remove(id).await?.unwrap().id)
+                }
+                .boxed()
+            }
+
+            fn orders(&self) -> Reply<Orders> {
+                let book = self.clone();
+                async move {
+                    book.refresh().await?;
+                    Ok(book.view().log.iter().map(Order::parts).collect())
+                }
+                .boxed()
+            }
+        }
+    };
+}
+
+/// Longer than any fault in these tests.
+pub(super) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
+
+pub(super) mod v1 {
+    use super::*;
+
+    #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+    pub(crate) struct Order {
+        id: u64,
+        /// Makes the compared form of an output differ from the sent form.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit: Option<u64>,
+    }
+
+    impl Order {
+        fn new(id: u64, _: Option<&str>) -> Self {
+            Self {
+                id,
+                limit: id.is_multiple_of(2).then_some(id),
+            }
+        }
+
+        fn parts(&self) -> (u64, Option<String>) {
+            (self.id, None)
+        }
+    }
+
+    #[mosaik::group(name = "desk 1", founders = 3, voters = 3)]
+    #[derive(Debug, Default)]
+    pub(crate) struct State {
+        orders: Vec<Order>,
+    }
+
+    #[mosaik::group]
+    impl State {
+        #[command]
+        pub(crate) fn place(&mut self, order: Order) -> Order {
+            self.orders.push(order.clone());
+            order
+        }
+
+        #[query]
+        pub(crate) fn orders(&self) -> Vec<Order> {
+            self.orders.clone()
+        }
+    }
+
+    desks!(StateGroup, StateClient);
+    book!("book 1");
+}
+
+/// Adds fields and a command.
+pub(super) mod v2 {
+    use super::*;
+
+    #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+    pub(crate) struct Order {
+        memo: Option<String>,
+        limit: Option<u64>,
+        pub(super) id: u64,
+    }
+
+    impl Order {
+        pub(super) fn new(id: u64, memo: Option<&str>) -> Self {
+            Self {
+                id,
+                limit: id.is_multiple_of(2).then_some(id),
+                memo: memo.map(Into::into),
+            }
+        }
+
+        pub(super) fn parts(&self) -> (u64, Option<String>) {
+            (self.id, self.memo.clone())
+        }
+    }
+
+    #[mosaik::group(name = "desk 2", founders = 3, voters = 3)]
+    #[derive(Debug, Default)]
+    pub(crate) struct State {
+        /// Counts all orders, and the orders since the switch. The switch resets both counts.
+        #[serde(default)]
+        counts: (u64, u64),
+        pub(super) orders: Vec<Order>,
+    }
+
+    #[mosaik::group]
+    impl State {
+        #[command]
+        pub(crate) fn place(&mut self, ctx: &mosaik::Ctx, order: Order) -> Order {
+            self.counts.0 += 1;
+            self.counts.1 += u64::from(ctx.schema_has("State.counts"));
+            self.orders.push(order.clone());
+            order
+        }
+
+        #[command]
+        pub(crate) fn take_counts(&mut self) -> (u64, u64) {
+            std::mem::take(&mut self.counts)
+        }
+
+        #[query]
+        pub(crate) fn counts(&self) -> (u64, u64) {
+            self.counts
+        }
+
+        #[query]
+        pub(crate) fn orders(&self) -> Vec<Order> {
+            self.orders.clone()
+        }
+    }
+
+    desks!(StateGroup, StateClient);
+    book!("book 2");
+}
+
+/// Changes the list to a map, which needs `From`.
+pub(super) mod v3 {
+    use super::{v2::Order, *};
+
+    #[mosaik::group(name = "desk 2", founders = 3, voters = 3, previous = v2::State)]
+    #[derive(Debug, Default)]
+    pub(crate) struct State {
+        orders: std::collections::BTreeMap<u64, Order>,
+    }
+
+    impl From<v2::State> for State {
+        fn from(old: v2::State) -> Self {
+            assert!(
+                old.orders.iter().all(|order| order.id != 0),
+                "an order has no id"
+            );
+            Self {
+                orders: (0..).zip(old.orders).collect(),
+            }
+        }
+    }
+
+    #[mosaik::group]
+    impl State {
+        #[command]
+        pub(crate) fn place(&mut self, order: Order) -> Order {
+            self.orders.insert(self.orders.len() as u64, order.clone());
+            order
+        }
+
+        #[query]
+        pub(crate) fn orders(&self) -> Vec<Order> {
+            self.orders.values().cloned().collect()
+        }
+    }
+
+    desks!(StateGroup);
+}

@@ -1,0 +1,95 @@
+//! `mosaik schema`, `mosaik schema diff` and `mosaik group upgrade` in one deployment.
+
+use mosaik::{
+    Network, ProgramSchemas,
+    collections::{Map, Value},
+};
+use mosaik_tests::{loopback, within};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    operating::run,
+    terminal::{Mosaik, World},
+};
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Old {
+    size: u32,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct New {
+    size: u32,
+    memo: Option<String>,
+}
+
+/// Starts a version of the program. Also returns the path of its schemas.
+async fn start<T: Value + Default>(world: &World, version: &str) -> (Network, String) {
+    let dir = world.runtime.path();
+    let network = loopback(&world.network)
+        .data_dir(dir.join("data"))
+        .build()
+        .await
+        .unwrap();
+    let book = Map::<u8, T>::builder(&network, "book")
+        .key("sesame")
+        .writer();
+    within(book.insert(1, T::default())).await.unwrap();
+    let schemas = ProgramSchemas::of(&network)
+        .with_topic::<T>("orders")
+        .unwrap();
+    std::fs::write(dir.join(version), schemas.encode()).unwrap();
+    (network, dir.join(version).display().to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operator_checks_holds_and_orders_switch() {
+    let world = World::new("schemas");
+    let (network, old) = start::<Old>(&world, "old").await;
+    network.shutdown().await;
+    let (network, new) = start::<New>(&world, "new").await;
+    let _producer = network.streams().topic::<New>("orders").produce();
+    let check = async |args: &[&str], expected, words: &str| {
+        let (lines, code, notes) = run(match args[1] {
+            "diff" => Mosaik::start(&world, args),
+            _ => world.start(args),
+        })
+        .await;
+        let text = format!("{lines:#?} {notes:#?}");
+        assert!(
+            code == expected && text.contains(words),
+            "{args:?} gave {code}: {text}"
+        );
+    };
+    check(
+        &["schema", "diff", &old, &new],
+        0,
+        "`book` fits: translated",
+    )
+    .await;
+    check(&["schema", "diff", &new, &old], 1, "lacks `New.memo`").await;
+    check(
+        &["schema", "diff", &old, "Cargo.toml"],
+        1,
+        "cannot read Cargo.toml",
+    )
+    .await;
+    let ticket = network.local().ticket().to_string();
+    for (args, code, words) in [
+        ("schema orders", 0, "memo"),
+        ("schema book", 0, "struct Old"),
+        ("schema nothing", 1, "no live peer"),
+        ("group upgrade book", 1, "keys differ"),
+        (
+            "group upgrade book --key sesame --hold",
+            0,
+            "holds the next switch",
+        ),
+        ("group show book", 0, "is held back"),
+        ("group upgrade book --key sesame", 0, "writes schema 1"),
+        ("schema book", 0, "memo"),
+    ] {
+        let args: Vec<_> = args.split(' ').chain(["--bootstrap", &ticket]).collect();
+        check(&args, code, words).await;
+    }
+}
