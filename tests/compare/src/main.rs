@@ -14,6 +14,8 @@
 //! etcd is a separate server (Debian package `etcd-server`), and building its client needs
 //! `protobuf-compiler`. An unavailable system is reported and skipped. To build without etcd, pass
 //! `--no-default-features --features hiqlite`.
+//!
+//! Streams are compared by a separate program: see `bin/streams/main.rs`.
 
 mod child;
 mod cluster;

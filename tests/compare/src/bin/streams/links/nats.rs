@@ -1,0 +1,81 @@
+//! Core NATS: one server process, and clients that connect to it with TLS.
+//!
+//! Core NATS has no flow control from end to end. If a subscriber is slow, its client drops
+//! messages or the server disconnects it. Both limits are raised here to hold a whole load.
+
+use std::{fs, process::Stdio, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use async_nats::{Client, ConnectOptions, Subject, Subscriber};
+use futures::StreamExt as _;
+use serde_json::json;
+use tokio::{
+    net::TcpStream,
+    process::{Child, Command},
+};
+
+use super::Link;
+use crate::{datum::Datum, setup::Setup};
+
+/// Bytes that the server buffers per client. The default is 64 MiB.
+const MAX_PENDING: usize = 1 << 30;
+/// Messages that a client buffers per subscription. The default is 65,536.
+const SUBSCRIPTION_CAPACITY: usize = 1 << 24;
+
+/// Returns when the server accepts connections.
+pub(crate) async fn start_server(setup: &Setup) -> anyhow::Result<Child> {
+    let config = json!({
+        "listen": setup.addr,
+        "max_pending": MAX_PENDING,
+        "tls": { "cert_file": setup.certificate(), "key_file": setup.key() },
+    });
+    let path = setup.dir.join("nats.conf");
+    fs::write(&path, serde_json::to_string_pretty(&config)?)?;
+    let mut server = Command::new("nats-server")
+        .arg("--config")
+        .arg(path)
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()?;
+    while TcpStream::connect(setup.addr).await.is_err() {
+        ensure!(server.try_wait()?.is_none(), "nats-server exited");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    Ok(server)
+}
+
+pub(crate) async fn open(setup: &Setup) -> anyhow::Result<impl Link> {
+    let client = ConnectOptions::new()
+        .require_tls(true)
+        .add_root_certificates(setup.certificate())
+        .subscription_capacity(SUBSCRIPTION_CAPACITY)
+        .connect(format!("tls://{}", setup.addr))
+        .await?;
+    let (outgoing, incoming) = setup.topics();
+    let subscriber = client.subscribe(incoming).await?;
+    client.flush().await?;
+    setup.report_listening();
+    Ok(Nats {
+        client,
+        subject: Subject::from_static(outgoing),
+        subscriber,
+    })
+}
+
+struct Nats {
+    client: Client,
+    subject: Subject,
+    subscriber: Subscriber,
+}
+
+impl Link for Nats {
+    async fn send(&mut self, datum: Datum) -> anyhow::Result<()> {
+        let payload = datum.encode()?.into();
+        Ok(self.client.publish(self.subject.clone(), payload).await?)
+    }
+
+    async fn recv(&mut self) -> anyhow::Result<Datum> {
+        let message = self.subscriber.next().await.context("unsubscribed")?;
+        Ok(postcard::from_bytes(&message.payload)?)
+    }
+}
