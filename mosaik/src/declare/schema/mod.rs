@@ -23,7 +23,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::wire::{self, Rules};
 use difference::Purpose;
 use model::Table;
-#[cfg(any(feature = "cli", test))]
 use model::Type;
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Plan, Transcoder};

@@ -122,6 +122,9 @@ struct MemberState {
     /// The peers that were refused only because they have another base schema, each with the value of
     /// `announcements` at that time.
     strangers: BTreeMap<PeerId, (u64, Connection)>,
+
+    /// The peers whose digests match but prove nothing, and whether their bases are known to be equal.
+    doubted: BTreeMap<PeerId, (Connection, bool)>,
     /// The operators that wait for a switch. The admin permits limit their number.
     switch_orders: Vec<SwitchOrder>,
 }
@@ -227,6 +230,7 @@ impl LocalMember {
             claim: None,
             announcements: 0,
             strangers: BTreeMap::new(),
+            doubted: BTreeMap::new(),
             switch_orders: Vec::new(),
         };
         let local_member = Self {
@@ -326,6 +330,7 @@ impl LocalMember {
     /// Replaces the base schema. The caller must compare all peers again.
     pub(crate) fn set_base(&self, base: Arc<GroupSchema>) {
         self.shared.program().schemas().set_base(base);
+        self.core().doubted.clear();
         if let Some(founding) = &mut self.core().founding {
             founding.set_terms(self.terms());
         }
@@ -334,6 +339,14 @@ impl LocalMember {
     /// The peers with another base schema, each with a number that changes with the peer's presence.
     pub(crate) fn strangers(&self) -> BTreeMap<PeerId, (u64, Connection)> {
         self.core().strangers.clone()
+    }
+
+    /// Accepts the base of a peer whose digests match. Returns whether the peer was held back.
+    pub(crate) fn end_doubt(&self, peer: &PeerId) -> bool {
+        let mut core = self.core();
+        core.doubted
+            .get_mut(peer)
+            .is_some_and(|(_, is_equal)| !std::mem::replace(is_equal, true))
     }
 
     /// Asks the driver to switch the schema now. Dropping the receiver withdraws the order.

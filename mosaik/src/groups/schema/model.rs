@@ -124,6 +124,23 @@ impl GroupSchema {
         extended
     }
 
+    /// Removes the unwanted commands. Returns the same allocation if there are none.
+    pub(crate) fn without_commands(self: &Arc<Self>, unwanted: impl Fn(u64) -> bool) -> Arc<Self> {
+        let mut reduced = self.clone();
+        for &number in self.signatures.keys().filter(|number| unwanted(**number)) {
+            let reduced = Arc::make_mut(&mut reduced);
+            reduced.signatures.remove(&number);
+            reduced.parts.remove(&(Role::Arguments, number));
+            reduced.parts.remove(&(Role::Output, number));
+        }
+        reduced
+    }
+
+    /// Whether a type has an alias. Digests do not cover the order of the members of such a type.
+    pub(crate) fn has_aliases(&self) -> bool {
+        self.parts.values().any(|part| part.full.has_aliases())
+    }
+
     /// Replaces the queries with the queries of `other`.
     pub(crate) fn with_queries(&self, other: &Self) -> Self {
         let mut schema = self.clone();

@@ -56,8 +56,10 @@ pub(crate) struct ProgramSchema {
 impl ProgramSchema {
     /// Adds a type whose values stand alone.
     pub(crate) fn add(&mut self, key: Key, what: String, full: FullSchema) {
-        let members = full.members().into_iter().map(|path| (path, true));
-        Arc::make_mut(&mut self.members).extend(members);
+        if key.0.is_replicated() {
+            let members = full.members().into_iter().map(|path| (path, true));
+            Arc::make_mut(&mut self.members).extend(members);
+        }
         let full = Arc::new(full);
         self.schema_mut().parts.insert(key, Part { what, full });
     }

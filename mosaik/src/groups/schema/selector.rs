@@ -94,6 +94,12 @@ impl Selector {
         )
     }
 
+    /// Whether the current or the previous type has a command.
+    pub(crate) fn has_command(&self, number: u64) -> bool {
+        let mut schemas = self.previous().into_iter().chain([&self.current().schema]);
+        schemas.any(|schema| schema.signatures.contains_key(&number))
+    }
+
     pub(crate) fn get(&self) -> Arc<Selection> {
         self.selection.borrow().clone()
     }
@@ -162,7 +168,7 @@ impl Versions {
             Translation::new(current, &written.with_queries(&current.schema), state.tag);
         let (running, members) = match (&runs, previous) {
             (Ok(Runs::Previous), Some(previous)) => (previous.clone(), previous.members.clone()),
-            _ => (current.clone(), translation.members()),
+            _ => (current.clone(), translation.members(&written)),
         };
         let programs = previous.into_iter().chain([current, &running]);
         let commands = programs.flat_map(|program| &program.schema.signatures);
@@ -213,5 +219,51 @@ impl Selection {
         self.written
             .with_commands(running, |_| true)
             .with_queries(running)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+    use super::*;
+    use crate::{
+        declare::{FullSchema, Schema},
+        groups::schema::model::STATE,
+    };
+
+    fn program<T: Serialize + DeserializeOwned>() -> ProgramSchema {
+        let (schema, rules) = Schema::trace_written::<T>(false);
+        let mut program = ProgramSchema::default();
+        program.add(
+            STATE,
+            "it".into(),
+            FullSchema::of::<T>(&schema.unwrap(), &rules),
+        );
+        program
+    }
+
+    #[test]
+    fn members_of_new_type_wait_for_switch() {
+        #[derive(Serialize, Deserialize)]
+        struct Old {
+            id: u8,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct New {
+            id: u8,
+            limits: Option<Limits>,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Limits {
+            max: u8,
+        }
+
+        let selector = Selector::new(Arc::new(program::<New>()), None);
+        let has =
+            || ["New.id", "New.limits", "Limits.max"].map(|path| selector.get().members[path]);
+        assert_eq!(has(), [true; 3]);
+        selector.set_base(program::<Old>().schema);
+        assert_eq!(has(), [true, false, false]);
     }
 }

@@ -90,14 +90,33 @@ impl Translation {
             .filter_map(|(_, plan)| plan.as_ref().err())
     }
 
-    /// The program's fields and variants, and whether the group has them.
-    pub(super) fn members(&self) -> Arc<Members> {
-        let mut members = self.program.members.clone();
-        for changes in self.outbound.values().flatten().map(|plan| plan.changes()) {
-            let new = changes.lost_fields.iter().chain(&changes.lost_variants);
-            Arc::make_mut(&mut members).extend(new.map(|path| (path.clone(), false)));
+    /// The program's fields and variants, and whether the group's schema has them.
+    pub(super) fn members(&self, written: &GroupSchema) -> Arc<Members> {
+        if self.is_identity() {
+            return self.program.members.clone();
         }
-        members
+        // The members of a new type are in no plan, so they stay false.
+        let mut members: Members = self
+            .program
+            .members
+            .keys()
+            .map(|path| (path.clone(), false))
+            .collect();
+        for (key, part) in &self.program.schema.parts {
+            if key.0.is_replicated()
+                && written.parts.contains_key(key)
+                && !self.outbound.contains_key(key)
+            {
+                members.extend(part.full.members().into_iter().map(|path| (path, true)));
+            }
+        }
+        let changes = || self.outbound.values().flatten().map(|plan| plan.changes());
+        let kept = changes().flat_map(|changes| &changes.kept);
+        members.extend(kept.map(|path| (path.clone(), true)));
+        let new =
+            changes().flat_map(|changes| changes.lost_fields.iter().chain(&changes.lost_variants));
+        members.extend(new.map(|path| (path.clone(), false)));
+        Arc::new(members)
     }
 
     /// Converts commands or queries for the group. Fails if a value would be lost, or if the result

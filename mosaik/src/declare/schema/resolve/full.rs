@@ -60,6 +60,14 @@ impl FullSchema {
         Ok(without(bytes, &omitted))
     }
 
+    /// Whether a field or a variant has several names.
+    pub(crate) fn has_aliases(&self) -> bool {
+        let mut owners = self.table().into_iter().flat_map(owners);
+        owners.any(|(_, _, variant, fields)| {
+            variant.contains(OR) || fields.iter().any(|field| field.name.contains(OR))
+        })
+    }
+
     /// Lists all named fields and variants, as `Type.field`, `Type::Variant` and `Type::Variant.field`.
     pub(crate) fn members(&self) -> Vec<String> {
         let mut members = Vec::new();

@@ -360,6 +360,16 @@ impl Connector {
         self.shared.program().schemas().get().translation.clone()
     }
 
+    /// Whether equal digests can hide another order of fields or variants.
+    fn has_aliases(&self) -> bool {
+        self.shared
+            .program()
+            .schemas()
+            .current()
+            .schema
+            .has_aliases()
+    }
+
     fn connect_local(
         &self,
         gateway: Gateway,
@@ -369,6 +379,9 @@ impl Connector {
             return Err(Unserved::Refused(Refusal::Key));
         }
         let translation = match gateway.compare(&self.version) {
+            Ok(()) if self.has_aliases() => {
+                self.translation(&gateway.schema(), Refusal::Machine)?
+            }
             Ok(()) => self.identity(),
             Err(refusal) => self.translation(&gateway.schema(), refusal)?,
         };
@@ -396,8 +409,15 @@ impl Connector {
         ))
     }
 
-    /// Offers the client's own types first, which is all that the first release understands.
+    /// Offers the client's own types first, which is all that the first release understands. A client with
+    /// aliases asks for the member's schema before that.
     async fn connect_peer(&self, peer: PeerId) -> Result<Served, Unserved> {
+        if self.has_aliases() {
+            match self.greet(peer, Some(Refusal::Machine)).await {
+                Err(Unserved::Refused(_)) => {}
+                served => return served,
+            }
+        }
         match self.greet(peer, None).await {
             Err(Unserved::Refused(why @ (Refusal::Machine | Refusal::Signature { .. }))) => {
                 self.greet(peer, Some(why)).await

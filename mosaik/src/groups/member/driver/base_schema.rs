@@ -26,6 +26,12 @@ impl Driver {
         self.store_schemas().await?;
         let strangers = self.local_member.strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
+        for peer in strangers.keys() {
+            // The first release sends no schema, so its digests must do.
+            if matches!(self.strangers.answer(peer), Some(None)) {
+                self.end_doubt(peer);
+            }
+        }
         // A peer's rank can rise.
         let repeats = !self.parts.shared.program().schemas().upgrade().has_values;
         self.strangers
@@ -36,6 +42,12 @@ impl Driver {
         Ok(())
     }
 
+    fn end_doubt(&self, peer: &PeerId) {
+        if self.local_member.end_doubt(peer) {
+            self.parts.peer_table.add(&self.local_member);
+        }
+    }
+
     async fn store_schemas(&mut self) -> Result<(), DriverExit> {
         let schemas = self.parts.shared.program().schemas().clone();
         // During a replay, the replica passes through earlier schemas.
@@ -44,7 +56,13 @@ impl Driver {
         };
         let (now, machine) = (schemas.get(), running.machine());
         schemas.upgrade().has_values |= machine.commands || machine.switched_at.is_some();
-        let base = now.extended_base(|number| machine.used.has(number));
+        let mut base = now.extended_base(|number| machine.used.has(number));
+        if now.state.tag.number == 0 && self.parts.shared.status().borrow().online {
+            // After a rollback, a command that was never used may return with other types.
+            base = base.without_commands(|number| {
+                !schemas.has_command(number) && !machine.used.has(number)
+            });
+        }
         if now.runs.is_err()
             || (Arc::ptr_eq(&base, &self.stored.base) && now.state.tag == self.stored.state.tag)
         {
@@ -84,8 +102,10 @@ impl Driver {
         }
         let ours = &self.stored.base;
         if ours.fingerprints == theirs.base.fingerprints && !ours.differs_from(&theirs.base) {
-            let base = ours.with_commands(&theirs.base, |_| true);
-            if !Arc::ptr_eq(&base, ours) {
+            let base = ours.with_commands(&theirs.base, |number| schemas.has_command(number));
+            if Arc::ptr_eq(&base, ours) {
+                self.end_doubt(&peer);
+            } else {
                 self.adopt(
                     StoredSchemas {
                         base,

@@ -52,7 +52,7 @@ impl Driver {
         let policy = match now.state.is_held {
             _ if is_ordered => Policy::Now,
             true => Policy::Held,
-            false if is_restart && delay != Duration::MAX => Policy::Now,
+            false if is_restart && delay != Duration::MAX => Policy::After(Duration::ZERO),
             false => Policy::After(delay),
         };
         let Upgrading {

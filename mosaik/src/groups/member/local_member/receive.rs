@@ -81,6 +81,13 @@ impl LocalMember {
                 group: self.group(),
                 why,
             });
+        } else if self.doubts(conn) {
+            self.lost(&conn.connection);
+            let mut core = self.core();
+            core.announcements += 1;
+            let stranger = (core.announcements, conn.connection.clone());
+            core.strangers.insert(peer, stranger);
+            core.doubted.insert(peer, (conn.connection.clone(), false));
         } else if self.is_open() {
             self.open_session(&mut self.core(), conn, presence);
         } else {
@@ -151,6 +158,21 @@ impl LocalMember {
             return Err(Refusal::Machine);
         }
         settings.and_then(|()| self.shared.program().compare(&presence.announced))
+    }
+
+    /// Whether the peer's base must be fetched although the digests match. Digests do not cover the order
+    /// within a type that has aliases. Of two members, the one without values checks.
+    fn doubts(&self, conn: &PeerConnection) -> bool {
+        let schemas = self.shared.program().schemas();
+        let has_values = schemas.upgrade().has_values;
+        let is_known = |(on, is_equal): &(Connection, bool)| *is_equal && conn.is_on(on);
+        !has_values
+            && schemas.get().base.has_aliases()
+            && !self
+                .core()
+                .doubted
+                .get(&conn.connection.peer())
+                .is_some_and(is_known)
     }
 
     /// Checks everything except the types.
@@ -228,6 +250,8 @@ impl LocalMember {
         let on = |conn: &PeerConnection| conn.is_on(connection);
         core.strangers
             .retain(|_, (_, known)| known.stable_id() != connection.stable_id());
+        core.doubted
+            .retain(|_, (known, _)| known.stable_id() != connection.stable_id());
         if core
             .rolled_back_peers
             .get(&peer)

@@ -47,6 +47,9 @@ pub(super) enum Step {
 pub(crate) struct Changes {
     /// Whether a value can have other bytes in the target.
     pub(crate) rewrites: bool,
+
+    /// The fields and variants that both sides have.
+    pub(crate) kept: Vec<String>,
     /// The fields that the target lacks.
     pub(crate) lost_fields: Vec<String>,
     /// The variants that the target lacks.
@@ -231,6 +234,7 @@ impl Planner<'_> {
             let label = format!("`{owner}.{}`", field.name);
             if let Some(at) = matched {
                 found[at] = Some(index);
+                self.changes.kept.extend(paths(names, ".", &field.name));
                 steps.push(self.pair(&label, field.ty, to[at].ty));
                 continue;
             }
@@ -285,6 +289,7 @@ impl Planner<'_> {
                 self.changes.lost_variants.extend(names);
                 continue;
             };
+            self.changes.kept.extend_from_slice(&names);
             if at != index {
                 self.rewrites(&format!("`{owner}`"))?;
             }

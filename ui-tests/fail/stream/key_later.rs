@@ -1,7 +1,0 @@
-#[mosaik::stream]
-struct Price {
-    #[key]
-    symbol: String,
-}
-
-fn main() {}

@@ -1,8 +1,0 @@
-#[mosaik::stream(lag = drop_oldest)]
-struct Price {
-    cents: u64,
-}
-
-fn main() {
-    let _ = Price { cents: 1 }.cents;
-}
