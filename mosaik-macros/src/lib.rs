@@ -33,7 +33,11 @@ use proc_macro::TokenStream;
 /// | `name = "…"` | `<crate name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
 /// | `capacity = N` | 16384 | datums buffered for the slowest consumer, at least 1 |
 /// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one datum always fits |
-/// | `lag = block` | `block` | the policy for a full buffer: `send` waits |
+/// | `lag = …` | `block` | the policy for a full buffer: `block`, `drop_oldest` or `disconnect` |
+/// | `history = N` | 0 | past datums for a new consumer, per key if a field has `#[key]` |
+/// | `history_bytes = N` | 16 MiB | memory for the history of all keys |
+/// | `require = …` | none | a predicate on the other side's `mosaik::Entry`; if repeated, all must hold |
+/// | `producer_require = …`, `consumer_require = …` | none | a predicate that only the named side applies |
 /// | `stall = "…"` | `"5s"` | how long a consumer may make no progress while other consumers wait for it; a number with `ms`, `s`, `m` or `h` |
 /// | `max_consumers = N` | 4096 | maximum number of consumers that a producer serves at once, at least 1 |
 /// | `online_when = N` | 1 | consumers needed before a producer is online; 0 means online immediately |
@@ -42,6 +46,8 @@ use proc_macro::TokenStream;
 /// | `derive(none)` | | adds no derives |
 /// | `derive(skip(Clone, …))` | | omits the listed derives out of `Clone`, `Serialize`, `Deserialize` |
 /// | `crate = path` | `::mosaik` | the path of the runtime crate |
+///
+/// `#[key]` on one field of a struct lets consumers select datums by that field's `Display` text.
 ///
 /// # Generic types
 ///
@@ -121,6 +127,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `election_timeout = ("…", "…")` | measured | minimum and maximum time without a leader before a follower campaigns |
 /// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
+/// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `leader = prefer` | | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |

@@ -5,7 +5,8 @@
 use std::{
     any::{TypeId, type_name},
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    fmt::Display,
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -26,7 +27,8 @@ pub use crate::groups::{
 };
 use crate::{
     collections::layout_of,
-    declare::{Schema, SchemaError},
+    declare::{KeyOf, Schema, SchemaError},
+    discovery::Entry,
     tickets::TicketValidator,
 };
 
@@ -133,6 +135,56 @@ impl Options {
     /// Adds to [`TopicOptions::tickets`].
     pub fn ticket(mut self, validator: impl TicketValidator) -> Self {
         self.0.tickets.require(validator);
+        self
+    }
+
+    /// Sets [`TopicOptions::lag`].
+    pub fn lag(mut self, policy: Lag) -> Self {
+        self.0.lag = policy;
+        self
+    }
+
+    /// Sets [`TopicOptions::history`].
+    pub fn history(mut self, datums: usize) -> Self {
+        self.0.history = datums;
+        self
+    }
+
+    /// Sets [`TopicOptions::history_bytes`].
+    pub fn history_bytes(mut self, bytes: usize) -> Self {
+        self.0.history_bytes = bytes;
+        self
+    }
+
+    /// Adds a predicate that producers and consumers apply to each other, unless they share a node.
+    pub fn require(mut self, predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static) -> Self {
+        let predicate = Arc::new(predicate);
+        self.0.producer_requires.add(predicate.clone());
+        self.0.consumer_requires.add(predicate);
+        self
+    }
+
+    /// Adds a predicate that a producer applies to its consumers.
+    pub fn producer_require(
+        mut self,
+        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.0.producer_requires.add(Arc::new(predicate));
+        self
+    }
+
+    /// Adds a predicate that a consumer applies to its producers.
+    pub fn consumer_require(
+        mut self,
+        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.0.consumer_requires.add(Arc::new(predicate));
+        self
+    }
+
+    /// Sets the field that `#[key]` marks.
+    pub fn key<T: 'static, K: Display + 'static>(mut self, key: fn(&T) -> &K) -> Self {
+        self.0.key = Some(KeyOf::new(key));
         self
     }
 

@@ -42,6 +42,12 @@ pub const STREAM_CONSUMERS_CUT: &str = "mosaik_stream_consumers_cut_total";
 pub const STREAM_REFUSALS: &str = "mosaik_stream_refusals_total";
 /// Counter: datums reported to a consumer as missed.
 pub const STREAM_DATUMS_MISSED: &str = "mosaik_stream_datums_missed_total";
+/// Counter: datums that a producer dropped for a slow consumer, or for a share without members.
+pub const STREAM_DATUMS_DROPPED: &str = "mosaik_stream_datums_dropped_total";
+/// Counter: datums that a consumer dropped because it knew a greater fencing token.
+pub const STREAM_DATUMS_FENCED: &str = "mosaik_stream_datums_fenced_total";
+/// Counter: datums that a share gave up after all tries.
+pub const STREAM_DATUMS_ABANDONED: &str = "mosaik_stream_datums_abandoned_total";
 /// Counter: datums that could not be decoded.
 pub const STREAM_DATUMS_UNDECODABLE: &str = "mosaik_stream_datums_undecodable_total";
 /// Counter: malformed messages from peers.
@@ -109,4 +115,16 @@ pub(crate) fn query_ended(took: Duration) {
 
 pub(crate) fn malformed() {
     metrics::counter!(STREAM_MALFORMED).increment(1);
+}
+
+pub(crate) fn dropped(datums: u64) {
+    metrics::counter!(STREAM_DATUMS_DROPPED).increment(datums);
+}
+
+pub(crate) fn fenced(datums: u64) {
+    metrics::counter!(STREAM_DATUMS_FENCED).increment(datums);
+}
+
+pub(crate) fn abandoned(datums: u64) {
+    metrics::counter!(STREAM_DATUMS_ABANDONED).increment(datums);
 }

@@ -13,8 +13,6 @@ pub(crate) struct Names<'a> {
     pub(crate) valid: &'a [&'a str],
     /// Valid options that may be given more than once.
     pub(crate) repeated: &'a [&'a str],
-    /// Options reserved for a later version.
-    pub(crate) later: &'a [&'a str],
 }
 
 /// Parses the options and returns all errors. Calls `set` to parse the value of each option.
@@ -23,11 +21,7 @@ pub(crate) fn parse(
     names: Names<'_>,
     mut set: impl FnMut(&str, &ParseNestedMeta<'_>) -> syn::Result<()>,
 ) -> Vec<syn::Error> {
-    let Names {
-        valid,
-        repeated,
-        later,
-    } = names;
+    let Names { valid, repeated } = names;
     let mut errors = Vec::new();
     let mut seen: Vec<String> = Vec::new();
     let parsed = parser(|meta| {
@@ -43,10 +37,6 @@ pub(crate) fn parse(
         }
         let is_set = if valid.contains(&name.as_str()) {
             set(&name, &meta)
-        } else if later.contains(&name.as_str()) {
-            Err(meta.error(format!(
-                "`{name}` is not available yet in this version of mosaik"
-            )))
         } else {
             Err(meta.error(format!(
                 "unknown option; the valid ones are {}",

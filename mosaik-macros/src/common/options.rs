@@ -13,7 +13,7 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 18] = [
+const VALID: [&str; 19] = [
     "name",
     "founders",
     "voters",
@@ -28,6 +28,7 @@ const VALID: [&str; 18] = [
     "key",
     "ticket",
     "schema",
+    "event",
     "previous",
     "upgrade_after",
     "derive",
@@ -45,6 +46,8 @@ const MAX_VOTERS: u64 = 9;
 pub(crate) struct Options {
     pub(crate) name: Option<LitStr>,
     pub(crate) schema: Option<LitStr>,
+    /// The type of the events that commands emit.
+    pub(crate) event: Option<syn::Type>,
     /// The older type of the state.
     pub(crate) previous: Option<syn::Type>,
     pub(crate) runtime: Runtime,
@@ -77,7 +80,6 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
     let names = Names {
         valid: &valid,
         repeated: &REPEATED,
-        later: &[],
     };
     let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
     (options, errors)
@@ -85,31 +87,22 @@ pub(crate) fn parse(args: TokenStream, without: &[&str]) -> (Options, Vec<syn::E
 
 impl Options {
     fn set(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
+        match key {
+            "name" => self.name = Some(literal::name(value(meta)?.parse()?)?),
+            "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
+            "event" => self.event = Some(value(meta)?.parse()?),
+            "previous" => self.previous = Some(value(meta)?.parse()?),
+            "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
+            "derive" => self.skip = derives::option(meta)?,
+            "ticket" => self.tickets.push(value(meta)?.parse()?),
+            _ => self.setting(key, meta)?,
+        }
+        Ok(())
+    }
+
+    /// Parses an option that is a field of the runtime's options.
+    fn setting(&mut self, key: &str, meta: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let (field, setting) = match key {
-            "name" => {
-                self.name = Some(literal::name(value(meta)?.parse()?)?);
-                return Ok(());
-            }
-            "schema" => {
-                self.schema = Some(literal::name(value(meta)?.parse()?)?);
-                return Ok(());
-            }
-            "previous" => {
-                self.previous = Some(value(meta)?.parse()?);
-                return Ok(());
-            }
-            "crate" => {
-                self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?);
-                return Ok(());
-            }
-            "derive" => {
-                self.skip = derives::option(meta)?;
-                return Ok(());
-            }
-            "ticket" => {
-                self.tickets.push(value(meta)?.parse()?);
-                return Ok(());
-            }
             "founders" => ("founders", Setting::MaybeCount(founders(meta)?)),
             "voters" => ("voters", Setting::Count(voters(meta)?)),
             "durable" => (

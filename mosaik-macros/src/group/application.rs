@@ -112,9 +112,9 @@ impl Expansion<'_> {
         });
         quote! {
             let declared = <Self as #private::DeclaredGroup>::declaration();
-            #[allow(unused_mut)]
             let mut interface = #private::Interface::of::<Self>(declared.schema);
             #(#entries)*
+            <Self as #private::DeclaredGroup>::declare_event(&mut interface);
             interface
         }
     }

@@ -117,6 +117,7 @@ impl<'a> Expansion<'a> {
                 .predicates
                 .push(parse_quote!(Self: #serde::de::DeserializeOwned + 'static));
         }
+        let (event, emits) = self.event(&mut generics).unzip();
         let (parameters, arguments, conditions) = generics.split_for_impl();
         quote! {
             #[automatically_derived]
@@ -136,11 +137,42 @@ impl<'a> Expansion<'a> {
                 }
 
                 #previous
+                #event
             }
 
+            #emits
             #replaced
             #submission
         }
+    }
+
+    /// Generates `declare_event` and `impl Emits`, and adds the bounds that they need.
+    fn event(&self, generics: &mut Generics) -> Option<(TokenStream, TokenStream)> {
+        let Self {
+            root,
+            private,
+            state,
+            ..
+        } = self;
+        let (event, serde) = (self.options.event.as_ref()?, self.options.runtime.serde());
+        if self.declared.is_generic() {
+            generics.make_where_clause().predicates.push(parse_quote!(
+                #event: #serde::Serialize + #serde::de::DeserializeOwned + ::core::marker::Send + 'static
+            ));
+        }
+        let (parameters, _, conditions) = generics.split_for_impl();
+        let method = quote! {
+            fn declare_event(interface: &mut #private::Interface) {
+                interface.event::<#event>();
+            }
+        };
+        let emits = quote! {
+            #[automatically_derived]
+            impl #parameters #root::groups::Emits for #state #conditions {
+                type Event = #event;
+            }
+        };
+        Some((method, emits))
     }
 
     /// Generates `declared_previous`, and the submission that lets both types share a name.

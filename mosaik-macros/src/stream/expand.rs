@@ -4,11 +4,16 @@ use proc_macro2::{Literal, TokenStream};
 use quote::quote;
 use syn::ext::IdentExt;
 
-use super::options::Options;
-use crate::common::{declaration, derives, item::Declared};
+use super::{options::Options, valid};
+use crate::common::{
+    declaration, derives,
+    item::{Declared, variable},
+};
 
 pub(crate) fn expand(declared: &Declared, options: &Options) -> TokenStream {
-    let item = &declared.item;
+    let mut stripped = declared.clone();
+    stripped.strip(valid::is_key);
+    let item = &stripped.item;
     let derives = derives::missing(declared, options.skip, &options.runtime);
     let implementation = implementation(declared, options);
     let submission = submission(declared, options);
@@ -33,8 +38,25 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
         let value = Literal::u64_unsuffixed(*value);
         quote!(.#setter(#value))
     });
-    let tickets = &options.tickets;
+    let checks = options
+        .checks
+        .iter()
+        .map(|(setter, check)| quote!(.#setter(#check)));
+    let lag = options
+        .lag
+        .as_ref()
+        .map(|policy| quote!(.lag(#private::Lag::#policy)));
     let mut generics = declared.generics.clone();
+    let key = valid::key(declared).map(|(member, field)| {
+        let (ty, datum) = (&field.ty, variable("datum"));
+        if declared.is_generic() {
+            generics
+                .make_where_clause()
+                .predicates
+                .push(syn::parse_quote!(#ty: ::core::fmt::Display + 'static));
+        }
+        quote!(.key::<Self, #ty>(|#datum| &#datum.#member))
+    });
     if declared.is_generic() {
         generics
             .make_where_clause()
@@ -57,7 +79,7 @@ fn implementation(declared: &Declared, options: &Options) -> TokenStream {
                     ::core::file!(),
                     ::core::line!(),
                     #schema,
-                    #private::Options::DEFAULT #(#setters)* #(.ticket(#tickets))* .build(),
+                    #private::Options::DEFAULT #(#setters)* #(#checks)* #lag #key .build(),
                 )
             }
         }

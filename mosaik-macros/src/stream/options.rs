@@ -13,7 +13,7 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 11] = [
+const VALID: [&str; 16] = [
     "name",
     "capacity",
     "capacity_bytes",
@@ -21,17 +21,19 @@ const VALID: [&str; 11] = [
     "stall",
     "max_consumers",
     "online_when",
+    "history",
+    "history_bytes",
+    "require",
+    "producer_require",
+    "consumer_require",
     "ticket",
     "schema",
     "derive",
     "crate",
 ];
 
-/// Options reserved for a later version.
-const LATER: [&str; 4] = ["history", "require", "producer_require", "consumer_require"];
-
 /// Options that may be given more than once.
-const REPEATED: [&str; 1] = ["ticket"];
+const REPEATED: [&str; 4] = ["require", "producer_require", "consumer_require", "ticket"];
 
 /// The parsed options. Omitted options use the runtime's defaults.
 #[derive(Default)]
@@ -43,8 +45,10 @@ pub(crate) struct Options {
     pub(crate) skip: Derives,
     /// Settings of `TopicOptions`: the setter's name and its argument, in the order of the source.
     pub(crate) settings: Vec<(Ident, u64)>,
-    /// Expressions that evaluate to ticket validators.
-    pub(crate) tickets: Vec<Expr>,
+    /// Predicates and ticket validators, each with the name of its setter.
+    pub(crate) checks: Vec<(Ident, Expr)>,
+    /// The variant of `Lag`.
+    pub(crate) lag: Option<Ident>,
 }
 
 /// Parses the options and collects all errors.
@@ -52,7 +56,7 @@ pub(crate) fn parse(args: TokenStream) -> (Options, Vec<syn::Error>) {
     let mut options = Options::default();
     let names = Names {
         valid: &VALID,
-        later: &LATER,
+
         repeated: &REPEATED,
     };
     let errors = arguments::parse(args, names, |key, meta| options.set(key, meta));
@@ -64,17 +68,21 @@ impl Options {
         match key {
             "name" => self.name = Some(literal::name(value(meta)?.parse()?)?),
             "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
-            "capacity" | "capacity_bytes" | "max_consumers" => self.count(meta, 1)?,
-            "online_when" => self.count(meta, 0)?,
+            "history_bytes" | "capacity" | "capacity_bytes" | "max_consumers" => {
+                self.count(meta, 1)?
+            }
+            "online_when" | "history" => self.count(meta, 0)?,
             "stall" => {
                 let millis = literal::duration(&value(meta)?.parse()?)?;
                 self.setting(meta, millis);
             }
-            "lag" => valid::lag(&Ident::parse_any(value(meta)?)?)?,
-            "ticket" => self.tickets.push(value(meta)?.parse()?),
+            "lag" => self.lag = Some(valid::lag(&Ident::parse_any(value(meta)?)?)?),
+
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "derive" => self.skip = derives::option(meta)?,
-            _ => {}
+            _ => self
+                .checks
+                .push((Ident::new(key, Span::mixed_site()), value(meta)?.parse()?)),
         }
         Ok(())
     }

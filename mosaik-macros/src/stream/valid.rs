@@ -1,20 +1,21 @@
 //! Checks that an item can be the datum type of a stream.
 
-use syn::{Attribute, Ident};
+use syn::{Attribute, Field, Ident, Item, Member};
 
-use crate::common::{item::Declared, serde};
+use crate::common::{
+    item::{Declared, variable},
+    serde,
+};
 
-/// Accepts `block`, the only lag policy.
-pub(crate) fn lag(policy: &Ident) -> syn::Result<()> {
+/// Returns the variant of `Lag` for a policy.
+pub(crate) fn lag(policy: &Ident) -> syn::Result<Ident> {
     match policy.to_string().as_str() {
-        "block" => Ok(()),
-        later @ ("drop_oldest" | "disconnect") => Err(syn::Error::new(
-            policy.span(),
-            format!("`{later}` is not available yet in this version of mosaik"),
-        )),
+        "block" => Ok(variable("Block")),
+        "drop_oldest" => Ok(variable("DropOldest")),
+        "disconnect" => Ok(variable("Disconnect")),
         _ => Err(syn::Error::new(
             policy.span(),
-            "the valid policy is `block`",
+            "the valid policies are `block`, `drop_oldest` and `disconnect`",
         )),
     }
 }
@@ -25,12 +26,17 @@ pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
          `&str`, `Vec<T>` for `&[T]`",
     );
     let keys = declared.field_attributes().into_iter();
-    errors.extend(keys.filter(|attribute| is_key(attribute)).map(|key| {
-        syn::Error::new_spanned(
-            key,
-            "`#[key]` is not available yet in this version of mosaik",
-        )
-    }));
+    for (at, key) in keys.filter(|attribute| is_key(attribute)).enumerate() {
+        let complaint = match &declared.item {
+            Item::Enum(_) => "`#[key]` needs a struct: put the key and this enum into one",
+            _ if at > 0 => {
+                "a datum has one `#[key]`: put the fields into one type that implements `Display`"
+            }
+            _ if key.meta.require_path_only().is_err() => "`#[key]` takes no arguments",
+            _ => continue,
+        };
+        errors.push(syn::Error::new_spanned(key, complaint));
+    }
     errors.extend(serde::check(declared, "stream"));
     errors
 }
@@ -38,4 +44,15 @@ pub(crate) fn check(declared: &Declared) -> Vec<syn::Error> {
 /// Whether this is `#[key]`.
 pub(crate) fn is_key(attribute: &Attribute) -> bool {
     attribute.path().is_ident("key")
+}
+
+/// Finds the field that `#[key]` marks.
+pub(crate) fn key(declared: &Declared) -> Option<(Member, &Field)> {
+    let Item::Struct(item) = &declared.item else {
+        return None;
+    };
+    item.fields
+        .members()
+        .zip(&item.fields)
+        .find(|(_, field)| field.attrs.iter().any(is_key))
 }

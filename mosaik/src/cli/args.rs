@@ -60,6 +60,8 @@ Examples:
   mosaik sub logs | grep --line-buffered ERROR
   mosaik sub --json oracle.price             decode a topic by its producer's schema
   mosaik sub --count 10 logs                 stop after ten datums
+  mosaik sub --key ETH --history 1 ticks     the last datum of one key, and all later ones
+  mosaik sub --state ticks.json ticks        continue after a restart
 
 Exit codes:
   0    the count was reached, or whoever read the output has closed it
@@ -271,6 +273,15 @@ pub(super) struct Subscribe {
     /// Exit after N datums
     #[arg(long, value_name = "N")]
     pub(super) count: Option<u64>,
+    /// Print at most N past datums of each producer and key; all of the topic's history unless given
+    #[arg(long, value_name = "N")]
+    pub(super) history: Option<usize>,
+    /// Print only the datums with this key; may be repeated
+    #[arg(long = "key", value_name = "KEY")]
+    pub(super) keys: Vec<String>,
+    /// File that keeps the position, so that the next run continues where this one stops
+    #[arg(long, value_name = "FILE")]
+    pub(super) state: Option<PathBuf>,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]

@@ -36,6 +36,7 @@ mod recover;
 mod run;
 mod schema;
 mod signal;
+mod state_file;
 mod subscribe;
 mod wait;
 

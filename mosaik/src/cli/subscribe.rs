@@ -16,11 +16,13 @@ use super::{
     node,
     output::{Output, Reader, note},
     signal::{End, Interrupt},
+    state_file::StateFile,
 };
 use crate::{
     id::PeerId,
     network::Network,
-    streams::{Consumer, Event},
+    rt,
+    streams::{Consumer, Event, RecvError},
     wire,
 };
 
@@ -43,20 +45,29 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
         json: args.json,
         bytes: args.bytes,
         out: Output::new(),
+        state: args.state.as_deref().map(StateFile::open).transpose()?,
     };
-    let mut consumer = network.streams().topic::<Bytes>(&args.topic).consume_raw();
+    let mut consumer = consume(network, args, printer.state.as_ref())?;
     let what = format!("a producer of `{}`", args.topic);
     node::wait(network, what, consumer.when().online()).await;
     let mut left = args.count;
-    while left != Some(0) {
-        if interrupt.is_raised() {
-            return Ok(End::Interrupted);
+    while left != Some(0) && !interrupt.is_raised() {
+        let due = printer.state.as_ref().map(StateFile::due);
+        if due.is_some_and(|due| due <= rt::now()) {
+            if printer.save(&consumer)? == Reader::Gone {
+                return Ok(End::Done);
+            }
+            continue;
         }
         // No other task runs on this thread, so draining without yielding starves none.
-        let event = match unconstrained(consumer.next_event()).now_or_never() {
-            Some(event) => event,
-            None if printer.out.flush()? == Reader::Gone => return Ok(End::Done),
-            None => consumer.next_event().await,
+        let event = match (unconstrained(consumer.next_event()).now_or_never(), due) {
+            (Some(event), _) => event,
+            (None, _) if printer.flush(&consumer)? == Reader::Gone => return Ok(End::Done),
+            (None, None) => consumer.next_event().await,
+            (None, Some(due)) => match rt::timeout_at(due, consumer.next_event()).await {
+                Ok(event) => event,
+                Err(_) => continue,
+            },
         };
         let Some(event) = event else {
             bail!("the node was shut down");
@@ -70,9 +81,36 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
             printer.event(event);
         }
     }
-    // The count was reached, so a closed pipe is not an error.
-    let _ = printer.out.flush()?;
-    Ok(End::Done)
+    // Nothing more is printed, so a closed pipe is not an error.
+    let _ = printer.save(&consumer)?;
+    Ok(if left == Some(0) {
+        End::Done
+    } else {
+        End::Interrupted
+    })
+}
+
+fn consume(
+    network: &Network,
+    args: &Subscribe,
+    state: Option<&StateFile>,
+) -> anyhow::Result<Consumer<Bytes>> {
+    let mut builder = network
+        .streams()
+        .topic::<Bytes>(&args.topic)
+        .raw_builder()
+        .history(args.history.unwrap_or(usize::MAX));
+    if !args.keys.is_empty() {
+        builder = builder.keys(&args.keys);
+    }
+    if let Some(state) = state {
+        builder = builder.resume(state.position().clone());
+    }
+    let consumer = builder.build_raw();
+    match consumer.closed() {
+        RecvError::Refused(reason) => bail!(reason),
+        RecvError::Closed => Ok(consumer),
+    }
 }
 
 /// Prints datums in the format of their producer.
@@ -85,9 +123,25 @@ struct Printer {
     json: bool,
     bytes: bool,
     out: Output,
+    state: Option<StateFile>,
 }
 
 impl Printer {
+    /// The position advances only over datums that were written out.
+    fn flush(&mut self, consumer: &Consumer<Bytes>) -> anyhow::Result<Reader> {
+        let reader = self.out.flush()?;
+        if let (Reader::There, Some(state)) = (reader, &mut self.state) {
+            state.set(consumer.position());
+        }
+        Ok(reader)
+    }
+
+    fn save(&mut self, consumer: &Consumer<Bytes>) -> anyhow::Result<Reader> {
+        let reader = self.flush(consumer)?;
+        self.state.iter_mut().try_for_each(StateFile::save)?;
+        Ok(reader)
+    }
+
     async fn datum(&mut self, consumer: &Consumer<Bytes>, datum: &[u8]) -> anyhow::Result<Reader> {
         let Some(peer) = consumer.origin() else {
             bail!("a datum without a producer");
@@ -155,7 +209,15 @@ impl Printer {
                 info!(peer = %peer.short(), "producer left");
                 self.unreadable.remove(&peer);
             }
-            Event::Datum(_) => {}
+            Event::Fenced { producer, dropped } => note(format_args!(
+                "dropped {dropped} datums of {}, which has lost its lead",
+                producer.short()
+            )),
+            Event::Restarted(peer) => note(format_args!(
+                "{} has restarted; datums may be missing",
+                peer.short()
+            )),
+            Event::Datum(_) | Event::Abandoned { .. } => {}
         }
     }
 }

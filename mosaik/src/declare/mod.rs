@@ -8,6 +8,7 @@
 
 mod once;
 mod registry;
+mod rules;
 mod schema;
 mod topic;
 
@@ -22,6 +23,7 @@ pub use topic::{
 
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
+pub(crate) use rules::{KeyOf, Predicates};
 pub(crate) use schema::{Dropped, FullSchema, Plan, Transcoder};
 
 #[doc(hidden)]

@@ -4,7 +4,10 @@ use std::{any::TypeId, fmt, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::schema::{Schema, SchemaError};
+use super::{
+    rules::{KeyOf, Predicates},
+    schema::{Schema, SchemaError},
+};
 use crate::tickets::RequiredTickets;
 
 /// A type with a `#[mosaik::stream]` declaration.
@@ -84,6 +87,11 @@ pub enum Lag {
     /// for [`stall`](TopicOptions::stall) is disconnected.
     #[default]
     Block,
+    /// The slowest consumer skips its oldest datums, and is notified of their number.
+    DropOldest,
+    /// The slowest consumer is disconnected at once. It returns to the newest datums when it reads
+    /// again, and is notified of the number that it missed.
+    Disconnect,
 }
 
 /// The options of a topic.
@@ -105,6 +113,15 @@ pub struct TopicOptions {
     /// The tickets that producers and consumers require of each other. Default: none. Tickets are
     /// not checked within one node.
     pub tickets: RequiredTickets,
+    /// The number of past datums that a new consumer receives, per key if the topic has keys. Default 0.
+    pub history: usize,
+    /// Memory for the history of all keys, in bytes. Beyond it the oldest datums go. Default 16 MiB.
+    pub history_bytes: usize,
+    /// The predicates that a producer applies to its consumers.
+    pub(crate) producer_requires: Predicates,
+    /// The predicates that a consumer applies to its producers.
+    pub(crate) consumer_requires: Predicates,
+    pub(crate) key: Option<KeyOf>,
 }
 
 impl TopicOptions {
@@ -117,6 +134,11 @@ impl TopicOptions {
         max_consumers: 4096,
         online_when: 1,
         tickets: RequiredTickets::new(),
+        history: 0,
+        history_bytes: 16 * 1024 * 1024,
+        producer_requires: Predicates::NONE,
+        consumer_requires: Predicates::NONE,
+        key: None,
     };
 }
 

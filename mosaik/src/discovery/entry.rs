@@ -13,6 +13,10 @@ use super::proto::entry::{AccessTicket, GroupInfo, Record, TopicInfo};
 use crate::id::SecretKey;
 use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
 
+/// Starts the name of a consumed topic that stands for a fencing token. The encoding of entries is
+/// fixed, and has no other place for the token.
+const FENCE: &str = "mosaik/fence/";
+
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
 pub struct Entry {
@@ -67,7 +71,11 @@ impl Entry {
     pub fn topics(&self) -> impl Iterator<Item = (Role, &TopicInfo)> {
         let body = self.record.body();
         let produces = body.produces.iter().map(|topic| (Role::Producer, topic));
-        produces.chain(body.consumes.iter().map(|topic| (Role::Consumer, topic)))
+        let consumes = body
+            .consumes
+            .iter()
+            .filter(|topic| !topic.name.starts_with(FENCE));
+        produces.chain(consumes.map(|topic| (Role::Consumer, topic)))
     }
 
     /// Returns the peer's description of `topic`, or `None` if the peer does not produce it.
@@ -78,6 +86,26 @@ impl Entry {
     /// Returns the peer's description of `topic`, or `None` if the peer does not consume it.
     pub fn consumes(&self, topic: TopicId) -> Option<&TopicInfo> {
         self.record.consumes(topic)
+    }
+
+    /// The fencing token with which the peer produces the named topic.
+    pub fn fence(&self, topic: &str) -> Option<u64> {
+        let carrier = self.consumes(TopicId::from_name(&format!("{FENCE}{topic}")))?;
+        carrier
+            .fingerprint?
+            .first_chunk()
+            .copied()
+            .map(u64::from_le_bytes)
+    }
+
+    /// The consumed topic that announces a fencing token.
+    pub(crate) fn fence_carrier(topic: &str, token: u64) -> TopicInfo {
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&token.to_le_bytes());
+        TopicInfo {
+            name: format!("{FENCE}{topic}"),
+            fingerprint: Some(bytes),
+        }
     }
 
     /// The groups that the peer takes part in.

@@ -50,6 +50,7 @@ pub use api::error::{
     CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
 };
 pub use api::event::{Event, Events};
+pub use api::follow::{Emits, Followed, Follower};
 pub use api::group::{Group, Member, Version};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};

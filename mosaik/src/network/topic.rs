@@ -3,13 +3,18 @@
 use super::Network;
 use crate::{
     declare::Declared,
-    streams::{Consumer, ConsumerBuilder, Producer},
+    streams::{Consumer, ConsumerBuilder, Producer, ProducerBuilder},
 };
 
 /// Constructors such as `Price::producer(&network)`, for types declared with `#[mosaik::stream]`.
 pub trait Topic: Declared + Sized {
     /// Creates a producer of the topic on this node.
     fn producer(network: &Network) -> Producer<Self> {
+        Self::producer_builder(network).build()
+    }
+
+    /// Returns a builder for a producer with custom options.
+    fn producer_builder(network: &Network) -> ProducerBuilder<Self> {
         network.streams().declared_producer()
     }
 

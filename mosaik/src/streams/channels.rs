@@ -13,16 +13,25 @@ use super::{
     consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
     proto::{
+        history::History,
+        key::{Key, RingKeys},
         losses::Losses,
-        ring::{CursorId, Ring},
-        subscription::Position,
+        reader::Reader,
+        record::{self, Piece},
+        ring::{CursorId, PushError, Ring},
+        share::Receipt,
+        subscription::{Filter, Position},
     },
+    shares::Shares,
+    topic::Topic,
 };
 use crate::{
+    declare::Lag,
     id::PeerId,
     metrics,
     rt::{self, Instant},
     transport::{CloseCode, SHORT_BREAK},
+    wire::EncodeError,
 };
 
 /// Maximum number of ended channels whose `ReceivedRange` is kept. The oldest is evicted first.
@@ -54,6 +63,10 @@ pub(crate) struct Identity {
 #[derive(Debug)]
 pub(super) struct Channels {
     pub(super) ring: Ring,
+    topic: Arc<Topic>,
+    keys: RingKeys,
+    history: History,
+    pub(super) shares: Shares,
     channels: BTreeMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(super) connected: usize,
@@ -91,6 +104,9 @@ pub(super) struct Channel {
     /// The live count of consumed bytes. Only set for a local consumer.
     consumed_bytes: Option<Arc<ConsumedBytes>>,
     pub(super) state: SubscriberState,
+    reader: Reader,
+    /// The datums that `drop_oldest` has dropped since the last warning.
+    dropped: u64,
     pub(super) counters: Arc<Counters>,
 }
 
@@ -123,9 +139,14 @@ pub(super) struct Attached {
 }
 
 impl Channels {
-    pub(super) fn new(ring: Ring) -> Self {
+    pub(super) fn new(topic: Arc<Topic>) -> Self {
+        let options = &topic.options;
         Self {
-            ring,
+            ring: Ring::new(options.capacity, options.capacity_bytes),
+            keys: RingKeys::default(),
+            history: History::new(options.history, options.history_bytes),
+            shares: Shares::default(),
+            topic,
             channels: BTreeMap::new(),
             connected: 0,
             losses: Losses::default(),
@@ -135,6 +156,110 @@ impl Channels {
             full: None,
             closing: None,
         }
+    }
+
+    /// Writes a datum that `encode` appends, and wakes its readers.
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        key: Option<Key>,
+        encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
+    ) -> Result<(), PushError> {
+        let mut copy = None;
+        let seq = self.ring.push(|out| {
+            let start = out.len();
+            encode(out)?;
+            copy = self
+                .history
+                .is_enabled()
+                .then(|| record::of_payload(&out[start..]));
+            Ok(())
+        })?;
+        if let Some(key) = key {
+            self.keys.push(key, self.ring.oldest());
+        }
+        if let Some(copy) = copy {
+            self.history.push(seq, key.unwrap_or_default(), copy);
+        }
+        if !self.shares.is_empty() {
+            self.advance_shares();
+        }
+        self.full = None;
+        self.wake_idle();
+        Ok(())
+    }
+
+    /// Appends a channel's records until `limit` bytes of datums are reached. Returns whether the
+    /// channel belongs to a share with open jobs.
+    pub(super) fn read(&mut self, cursor: CursorId, limit: u64, pieces: &mut Vec<Piece>) -> bool {
+        let Some(channel) = self.channels.get_mut(&cursor) else {
+            return false;
+        };
+        let mut bytes = 0;
+        while bytes < limit {
+            if let Some(piece) = channel.reader.pop() {
+                if let Piece::Datums { records, .. } = &piece {
+                    bytes += records.len() as u64;
+                }
+                pieces.push(piece);
+            } else if let Some(batch) = self.ring.read(cursor) {
+                channel.reader.add(batch, &self.keys);
+            } else {
+                break;
+            }
+        }
+        let (jobs, has_work) = self.shares.take(cursor).unwrap_or_default();
+        pieces.extend(jobs);
+        has_work
+    }
+
+    /// Handles the receipts of a share's member.
+    pub(super) fn receive(&mut self, cursor: CursorId, receipts: &[Receipt]) {
+        self.shares.receive(cursor, receipts);
+        self.advance_shares();
+    }
+
+    fn advance_shares(&mut self) {
+        self.shares.advance(&mut self.ring, &self.keys);
+        if self.closing.is_some() {
+            // The members end when the last job is done.
+            self.wake_all();
+        }
+    }
+
+    /// Checks the timers of shares, and logs dropped datums. Returns whether writers should look again.
+    pub(super) fn sweep(&mut self) -> bool {
+        for channel in self
+            .channels
+            .values_mut()
+            .filter(|channel| channel.dropped > 0)
+        {
+            let (peer, dropped) = (
+                channel.consumer.peer.short(),
+                std::mem::take(&mut channel.dropped),
+            );
+            warn!(%peer, topic = self.topic.name, dropped, "a slow consumer skips datums");
+        }
+        if self.shares.is_empty() {
+            return false;
+        }
+        self.shares.sweep(&mut self.ring, self.topic.options.stall);
+        self.advance_shares();
+        true
+    }
+
+    /// Moves the slowest consumers forward. Returns `false` if only shares hold the ring.
+    pub(super) fn drop_oldest(&mut self) -> bool {
+        let moved = self
+            .ring
+            .drop_oldest(|cursor| self.channels.contains_key(&cursor));
+        for (cursor, dropped) in &moved {
+            metrics::dropped(*dropped);
+            self.channels
+                .entry(*cursor)
+                .and_modify(|channel| channel.dropped += dropped);
+        }
+        !moved.is_empty()
     }
 
     pub(super) fn get_mut(&mut self, cursor: CursorId) -> Option<&mut Channel> {
@@ -147,7 +272,7 @@ impl Channels {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.channels.is_empty()
+        self.channels.is_empty() && !self.shares.has_work()
     }
 
     pub(super) fn wake_all(&self) {
@@ -168,12 +293,23 @@ impl Channels {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
+        filter: &Filter,
     ) -> Attached {
-        let attached = self.ring.attach(resume.map(|resume| resume.next));
+        let (keys, depth, resume) = match filter {
+            Filter::All => (None, usize::MAX, resume),
+            Filter::Some { keys, history } => (keys.clone(), *history as usize, resume),
+            Filter::Share { .. } => (None, 0, None),
+        };
+        let next = resume.map(|resume| resume.next);
+        let attached = self
+            .ring
+            .attach(next.filter(|next| self.may_catch_up(consumer, *next)));
+        let mut reader = Reader::new(keys, self.topic.fence);
+        let first = reader.replay(&self.history, next, depth, attached.first);
         // Remove the old cursor only after attaching, because it retains datums that the new cursor
         // may need.
         let earlier = self.remove_all_of(consumer, resume);
-        let missed = resume.map_or(0, |resume| attached.first.saturating_sub(resume.next));
+        let missed = resume.map_or(0, |resume| first.saturating_sub(resume.next));
         if missed > 0 {
             info!(peer = %consumer.peer.short(), missed, "consumer reconnected and missed datums");
         }
@@ -189,17 +325,34 @@ impl Channels {
                 .map_or(0, |consumed_bytes| consumed_bytes.consumed()),
             consumed_bytes,
             state: SubscriberState::Connected,
+            reader,
+            dropped: 0,
             counters: Arc::default(),
         };
         let made = Attached {
             cursor: attached.cursor,
-            first: attached.first,
+            first,
             wake: channel.wake.clone(),
             counters: channel.counters.clone(),
         };
         self.channels.insert(attached.cursor, channel);
+        if let Filter::Share { name, terms } = filter {
+            // A member reads through its share's cursor.
+            self.ring.detach(made.cursor);
+            self.shares
+                .join(&mut self.ring, name, made.cursor, *terms, made.wake.clone());
+            self.advance_shares();
+        }
         self.recount();
         made
+    }
+
+    /// Under `Lag::Disconnect`, a consumer that resumed a full ring behind would be cut again at once.
+    fn may_catch_up(&self, consumer: Identity, next: u64) -> bool {
+        let was_cut =
+            |c: &Channel| c.consumer == consumer && matches!(c.state, SubscriberState::Cut { .. });
+        self.topic.options.lag != Lag::Disconnect
+            || (next >= self.ring.oldest() && !self.channels.values().any(was_cut))
     }
 
     /// Statistics for each channel, except lapsed channels.
@@ -213,7 +366,10 @@ impl Channels {
             },
             datums: channel.counters.datums(),
             bytes: channel.counters.bytes(),
-            lag: self.ring.lag(*cursor),
+            lag: self
+                .shares
+                .held_by(*cursor)
+                .unwrap_or(self.ring.lag(*cursor)),
             rtt: channel.counters.rtt(),
         };
         let awaited = self.channels.iter().filter(|(_, c)| !c.has_lapsed());
@@ -234,13 +390,13 @@ impl Channels {
         match self.channels.get(&cursor).map(|channel| channel.state) {
             None => Some((CloseCode::Duplicate, "the consumer connected anew")),
             Some(SubscriberState::Cut { .. }) => {
-                Some((CloseCode::TooSlow, "took nothing while others waited"))
+                Some((CloseCode::TooSlow, "fell a full buffer behind"))
             }
             Some(SubscriberState::Connected | SubscriberState::Lost { .. }) => None,
         }
     }
 
-    pub(super) fn wake_idle(&mut self) {
+    fn wake_idle(&mut self) {
         for cursor in self.idle.drain(..) {
             if let Some(channel) = self.channels.get_mut(&cursor) {
                 channel.idle = false;
@@ -253,6 +409,7 @@ impl Channels {
     pub(super) fn mark_idle(&mut self, cursor: CursorId) {
         if let Some(channel) = self.channels.get_mut(&cursor)
             && !channel.idle
+            && self.shares.held_by(cursor).is_none()
         {
             channel.idle = true;
             self.idle.push(cursor);
@@ -281,6 +438,11 @@ impl Channels {
     /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
     /// connected.
     pub(super) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
+        if self.shares.held_by(cursor).is_some() {
+            // The member's jobs go to other members at once.
+            self.remove(cursor);
+            return None;
+        }
         let next = self.ring.next();
         let channel = self.channels.get_mut(&cursor)?;
         if !channel.is_connected() {
@@ -299,6 +461,11 @@ impl Channels {
     /// Removes a channel and frees the datums that no other channel needs.
     pub(super) fn remove(&mut self, cursor: CursorId) -> Option<Channel> {
         let channel = self.channels.remove(&cursor)?;
+        if self.shares.leave(cursor) {
+            self.advance_shares();
+            self.recount();
+            return Some(channel);
+        }
         if self.ended.len() == MAX_ENDED {
             self.ended.pop_front();
         }
@@ -333,7 +500,8 @@ impl Channels {
             }
             received.push(received_range.first..received_range.received);
         }
-        self.losses.decide(floor, &received)
+        received.extend(self.shares.acknowledged(&self.ring));
+        self.losses.decide(floor, &received) + self.shares.dropped
     }
 
     /// The number of undelivered datums, with a final result for every datum before `seq`. All
@@ -399,8 +567,8 @@ impl Channels {
         !cursors.is_empty()
     }
 
-    /// Disconnects consumers that have blocked writers for longer than `stall`. Returns when to
-    /// check again, or `None` if any consumer stopped blocking writers.
+    /// Disconnects consumers that have blocked writers for longer than `stall`, or at all under
+    /// `Lag::Disconnect`. Returns when to check again, or `None` if any consumer stopped blocking writers.
     pub(super) fn cut_stalled(&mut self, stall: Duration) -> Option<Instant> {
         let now = rt::now();
         let waits = self.waiting > 0 || self.closing.is_some();
@@ -419,6 +587,7 @@ impl Channels {
             }
             channel.check_local_progress(now);
             let deadline = match channel.state {
+                _ if self.topic.options.lag == Lag::Disconnect && self.closing.is_none() => now,
                 SubscriberState::Connected => channel.last_progress.max(since) + stall,
                 SubscriberState::Lost { until, .. } | SubscriberState::Cut { until } => until,
             };
@@ -448,11 +617,6 @@ impl Channels {
     fn recount(&mut self) {
         let connected = self.channels.values().filter(|c| c.is_connected());
         self.connected = connected.count();
-    }
-
-    /// Resets the stall timer after a successful write.
-    pub(super) fn found_room(&mut self) {
-        self.full = None;
     }
 
     /// Records that a writer stopped waiting.

@@ -19,12 +19,17 @@ use super::{
     error::{RecvError, TryRecvError},
     handle::Subscription,
     info::ChannelInfo,
-    proto::record,
+    position::Position,
+    proto::{
+        record::{self, JobHeader},
+        share::Receipt,
+        subscription,
+    },
     reason::WatchedHandle,
-    receive_queue::{Delivery, Item, Taken},
+    receipts::Receipts,
+    receive_queue::{Delivery, Envelope, Item, Taken},
 };
 use crate::{
-    declare::Plan,
     id::PeerId,
     metrics,
     wire::{self, DecodeError},
@@ -44,6 +49,8 @@ pub struct Consumer<T> {
     /// The producer of the most recently opened batch.
     origin: Option<PeerId>,
     decode: Decode<T>,
+    /// Set if the last event came from a job.
+    pub(super) job: Option<(JobHeader, Arc<Receipts>)>,
 }
 
 /// Decodes a datum from a range of a buffer.
@@ -54,9 +61,23 @@ struct Current {
     peer: PeerId,
     consumed_bytes: Arc<ConsumedBytes>,
     records: Bytes,
-    plan: Option<Arc<Plan>>,
+    envelope: Envelope,
+    /// The position before the first record.
+    from: Option<subscription::Position>,
     /// Byte offset of the next record.
     next: usize,
+}
+
+impl Current {
+    /// Drops the unread datums of a fenced producer, and returns their number.
+    fn discard(self) -> u64 {
+        let unread = &self.records[self.next..];
+        self.consumed_bytes.take(unread.len());
+        self.consumed_bytes.wake();
+        let dropped = record::ranges(unread).count() as u64;
+        metrics::fenced(dropped);
+        dropped
+    }
 }
 
 /// A datum, or a change in one of the consumer's subscriptions.
@@ -76,6 +97,22 @@ pub enum Event<T> {
     Joined(PeerId),
     /// A producer disconnected. All datums received from it precede this event.
     Left(PeerId),
+    /// Datums were dropped, because another producer has a greater fencing token.
+    Fenced {
+        /// The producer that has lost its lead.
+        producer: PeerId,
+        /// The number of dropped datums.
+        dropped: u64,
+    },
+    /// The producer has restarted since the position to resume from. The size of the gap is unknown.
+    Restarted(PeerId),
+    /// A share has given up on a datum after all tries. Only one [`Worker`](super::Worker) is notified.
+    Abandoned {
+        /// The producer.
+        producer: PeerId,
+        /// The datum, which needs no acknowledgement.
+        datum: T,
+    },
 }
 
 impl<T: DeserializeOwned> Consumer<T> {
@@ -88,6 +125,7 @@ impl<T: DeserializeOwned> Consumer<T> {
             subscription,
             current: None,
             origin: None,
+            job: None,
             decode,
         }
     }
@@ -157,9 +195,33 @@ impl<T: DeserializeOwned> Consumer<T> {
     }
 
     /// The producer of the most recently returned datum.
-    #[cfg(feature = "cli")]
     pub(crate) fn origin(&self) -> Option<PeerId> {
         self.origin
+    }
+
+    /// The place after the last returned datum, for [`resume`](super::ConsumerBuilder::resume).
+    pub fn position(&self) -> Position {
+        let queue = self.subscription.receive_queue();
+        let mut producers = queue.positions();
+        if let Some(Current {
+            peer,
+            records,
+            next,
+            from: Some(from),
+            ..
+        }) = &self.current
+        {
+            let next = from
+                .next
+                .saturating_add(record::ranges(&records[..*next]).count() as u64);
+            producers.retain(|(other, _)| other != peer);
+            producers.push((*peer, subscription::Position { next, ..*from }));
+        }
+        Position {
+            topic: self.topic().into(),
+            producers,
+            fence: queue.fence(),
+        }
     }
 
     /// The topic's name on the wire.
@@ -177,7 +239,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<T>>> {
+    pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<T>>> {
         // Buffered datums are always ready, so a receive loop would otherwise starve other tasks.
         let budget = ready!(tokio::task::coop::poll_proceed(cx));
         loop {
@@ -201,15 +263,18 @@ impl<T: DeserializeOwned> Consumer<T> {
             peer,
             consumed_bytes,
             item,
+            from,
         } = delivery;
         match item {
-            Item::Datums(records, plan) => {
+            Item::Datums(records, mut envelope) => {
+                self.job = envelope.job.take();
                 self.origin = Some(peer);
                 self.current = Some(Current {
                     peer,
                     consumed_bytes,
                     records: records.into_bytes(),
-                    plan,
+                    envelope,
+                    from,
                     next: 0,
                 });
                 None
@@ -220,6 +285,11 @@ impl<T: DeserializeOwned> Consumer<T> {
             }),
             Item::Joined => Some(Event::Joined(peer)),
             Item::Left => Some(Event::Left(peer)),
+            Item::Restarted => Some(Event::Restarted(peer)),
+            Item::Revoked(receipts) => {
+                receipts.add(Receipt::Ready);
+                None
+            }
         }
     }
 
@@ -227,10 +297,17 @@ impl<T: DeserializeOwned> Consumer<T> {
     fn step(&mut self) -> Option<Event<T>> {
         let current = self.current.as_mut()?;
         let peer = current.peer;
+        if current.envelope.fence < self.subscription.receive_queue().fence() {
+            let dropped = self.current.take()?.discard();
+            return Some(Event::Fenced {
+                producer: peer,
+                dropped,
+            });
+        }
         let (start, len) = (current.next, current.records.len());
         let part = record::payload_at(&current.records, start);
         let end = part.as_ref().map_or(len, |part| part.end);
-        let datum = part.map(|part| match &current.plan {
+        let datum = part.map(|part| match &current.envelope.plan {
             None => (self.decode)(&current.records, part).map_err(|error| error.to_string()),
             Some(plan) => plan.decode(&current.records[part]),
         });
@@ -254,7 +331,8 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    fn closed(&self) -> RecvError {
+    /// The error that `recv` returns once no datum can follow.
+    pub(crate) fn closed(&self) -> RecvError {
         match self.subscription.receive_queue().refused() {
             Some(reason) => RecvError::Refused(reason.into()),
             None => RecvError::Closed,

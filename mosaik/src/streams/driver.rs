@@ -19,7 +19,7 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{EntryError, TopicInfo},
+    discovery::{Entry, EntryError, TopicInfo},
     id::PeerId,
     rt::{self, Tasks},
     transport::Connection,
@@ -60,11 +60,13 @@ async fn announce(streams: Inner) {
         let (produced, consumed) = streams.topics();
         // Consumed topics are announced for diagnostics only. An unannounced consumer still finds
         // its producers.
-        let consumed = consumed.iter().take(MAX_TOPICS);
-        let announced = streams.discovery().set_topics(
-            produced.iter().map(info).collect(),
-            consumed.map(info).collect(),
-        );
+        let fences = produced
+            .iter()
+            .filter_map(|topic| Some(Entry::fence_carrier(&topic.name, topic.fence?)));
+        let consumed = fences.chain(consumed.iter().map(info)).take(MAX_TOPICS);
+        let announced = streams
+            .discovery()
+            .set_topics(produced.iter().map(info).collect(), consumed.collect());
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
         }
@@ -138,7 +140,8 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
             let catalog = catalog.borrow_and_update();
             let producing = catalog
                 .iter()
-                .filter(|entry| entry.produces(topic).is_some());
+                .filter(|entry| entry.produces(topic).is_some())
+                .inspect(|entry| learn_fence(&receive_queue, entry));
             let owing = receive_queue.may_have_missed().into_iter();
             let owing = owing.filter(|peer| catalog.contains(peer));
             producing.map(|entry| entry.peer()).chain(owing).collect()
@@ -173,5 +176,17 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
             }
             () = &mut reporting => {}
         }
+    }
+}
+
+/// Takes a producer's fencing token from the catalog, if the consumer would admit that producer.
+fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry) {
+    let Topic { name, options, .. } = &**receive_queue.topic();
+    if let Some(token) = producer.fence(name)
+        && token > receive_queue.fence()
+        && options.tickets.check_now(producer).is_ok()
+        && options.consumer_requires.hold(producer)
+    {
+        receive_queue.raise_fence(token);
     }
 }

@@ -24,10 +24,17 @@ pub enum SendError {
     /// Neither do:
     ///
     /// - Datums sent while no consumer was connected, which `online_when = 0` permits.
-    /// - Datums missed only by consumers that were disconnected for stalling. Such a consumer sees
+    /// - Datums missed only by consumers that were cut or skipped for being slow. Such a consumer sees
     ///   [`Event::Lagged`](super::Event::Lagged) when it reconnects.
     #[error("{0} datum(s) reached no consumer: send them again once one is connected")]
     Undelivered(u64),
+    /// This number of datums waits in a share that has had no member for the topic's `stall`. The next
+    /// member receives them. Only `flush` and closing a sink return this error.
+    #[error("{0} datum(s) wait in a share without members: start a worker, and flush again")]
+    Unacknowledged(u64),
+    /// This node has a producer of the topic with a greater fencing token. Stop sending.
+    #[error("a producer with a greater fencing token has replaced this producer")]
+    Fenced,
 }
 
 /// Why a datum could not be sent immediately. Contains the datum if a retry may succeed.

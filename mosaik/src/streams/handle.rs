@@ -2,48 +2,41 @@
 
 use std::{
     collections::BTreeMap,
-    marker::PhantomData,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures::future::join_all;
-use serde::{Serialize, de::DeserializeOwned};
+
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use super::{
-    Consumer, DescribeError, Description, Producer,
+    DescribeError, Description,
     closed_producers::{ClosedProducers, ProducerLookup},
     describe, driver,
-    proto::subscription::Position,
+    proto::subscription::{Filter, Position},
     receive_queue::ReceiveQueue,
     status::{Refused, StreamsStatus},
     subscribe::LEAVE_TIMEOUT,
     topic::{self, Topic},
     topic_producer::TopicProducer,
-    writing::DatumEncoder,
 };
 use crate::{
-    declare::{self, Declaration, Declared, Fingerprint},
+    declare::Fingerprint,
     discovery::{Discovery, Entry},
     id::{PeerAddr, PeerId, TopicId},
     rt::{self, Tasks, watch},
     transport::{CloseCode, Connection, Pool},
 };
 
-/// The default limit on unconsumed bytes that each producer may send to a consumer: 2 MiB.
-pub const DEFAULT_WINDOW: usize = 2 * 1024 * 1024;
-/// Largest window, in bytes.
-const MAX_WINDOW: usize = 1 << 30;
 /// Maximum number of refusals kept for [`Network::explain`](crate::Network::explain).
 const MAX_REFUSALS: usize = 16;
 
 /// Creates producers and consumers. Returned by [`Network::streams`](crate::Network::streams).
 #[derive(Clone, Debug)]
 pub struct Streams {
-    inner: Inner,
+    pub(super) inner: Inner,
 }
 
 impl Streams {
@@ -67,44 +60,6 @@ impl Streams {
         let inner = Inner(Arc::new(shared));
         driver::start(&inner, connections);
         Self { inner }
-    }
-
-    /// Creates a producer of the topic that `T` declares, or else of a topic named after the type.
-    ///
-    /// Producers of one topic share a buffer. If the wire format does not support `T`, or `T` is an
-    /// instance of a generic declaration, the handle is *refused*. Calls on a refused handle fail
-    /// with the reason.
-    pub fn produce<T: Serialize + DeserializeOwned + Send + 'static>(&self) -> Producer<T> {
-        self.producer_of(Topic::of_type::<T>())
-    }
-
-    /// Creates a consumer of the topic that `T` declares, or else of a topic named after the type.
-    pub fn consume<T: DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
-        self.consumer_builder().build()
-    }
-
-    /// Returns a builder for a consumer of `T`'s topic with custom options.
-    pub fn consumer_builder<T: DeserializeOwned + Send + 'static>(&self) -> ConsumerBuilder<T> {
-        self.builder_of(Topic::of_type::<T>())
-    }
-
-    /// Returns a handle to the topic `name`, with datums of type `T`.
-    pub fn topic<T>(&self, name: impl Into<String>) -> NamedTopic<T> {
-        NamedTopic {
-            streams: self.clone(),
-            name: name.into(),
-            marker: PhantomData,
-        }
-    }
-
-    /// A producer of the topic that `T` declares; registers instances of generic declarations.
-    pub(crate) fn declared_producer<T: Declared>(&self) -> Producer<T> {
-        self.producer_of(declared::<T>())
-    }
-
-    /// A consumer of the topic that `T` declares; registers instances of generic declarations.
-    pub(crate) fn declared_consumer<T: Declared>(&self) -> ConsumerBuilder<T> {
-        self.builder_of(declared::<T>())
     }
 
     pub(crate) fn status(&self) -> StreamsStatus {
@@ -173,126 +128,6 @@ impl Streams {
         topic_producers
             .iter()
             .all(|topic_producer| topic_producer.is_idle())
-    }
-
-    fn producer_of<T: Serialize + DeserializeOwned + Send + 'static>(
-        &self,
-        topic: Result<Topic, String>,
-    ) -> Producer<T> {
-        let topic = topic.and_then(named);
-        let written = topic.and_then(|topic| {
-            let writing = DatumEncoder::of::<T>(topic.is_stated());
-            let writing = writing.map_err(|error| error.to_string())?;
-            Ok((topic, writing))
-        });
-        let (guard, writing) = match written {
-            Ok((topic, writing)) => (self.inner.guard(topic), writing),
-            Err(reason) => {
-                let refused = self.inner.refused_guard(Topic::refused::<T>(), reason);
-                (refused, Arc::default())
-            }
-        };
-        Producer::new(guard, writing)
-    }
-
-    fn builder_of<T: 'static>(&self, topic: Result<Topic, String>) -> ConsumerBuilder<T> {
-        let (topic, refused) = match topic.and_then(named) {
-            Ok(topic) => (topic, None),
-            Err(reason) => (Topic::refused::<T>(), Some(reason)),
-        };
-        ConsumerBuilder {
-            streams: self.clone(),
-            topic,
-            refused,
-            window: DEFAULT_WINDOW,
-            marker: PhantomData,
-        }
-    }
-}
-
-/// Refuses a topic whose name cannot be announced.
-fn named(topic: Topic) -> Result<Topic, String> {
-    topic::check_name(&topic.name).map_err(|error| {
-        format!("{error}: give it another with `name = \"…\"` or `streams().topic(…)`")
-    })?;
-    Ok(topic)
-}
-
-fn declared<T: Declared>() -> Result<Topic, String> {
-    let decl = T::declaration();
-    declare::register_instance(Declaration::Topic(decl.clone()))
-        .map_err(|error| error.to_string())?;
-    Topic::of_decl::<T>(&decl)
-}
-
-/// A topic selected by name. Returned by [`Streams::topic`].
-#[derive(Debug)]
-pub struct NamedTopic<T> {
-    streams: Streams,
-    name: String,
-    marker: PhantomData<fn() -> T>,
-}
-
-impl NamedTopic<Bytes> {
-    /// Creates a consumer that returns datums of any type as raw postcard bytes, without a schema
-    /// check. Use [`Streams::describe`] to get the schema.
-    pub fn consume_raw(&self) -> Consumer<Bytes> {
-        let builder: ConsumerBuilder<Bytes> = self.streams.builder_of(Ok(Topic::raw(&self.name)));
-        Consumer::raw(builder.subscribe())
-    }
-}
-
-impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
-    /// Creates a producer of this topic.
-    pub fn produce(&self) -> Producer<T>
-    where
-        T: Serialize,
-    {
-        self.streams.producer_of(Topic::undeclared::<T>(&self.name))
-    }
-
-    /// Creates a consumer of this topic with default options.
-    pub fn consume(&self) -> Consumer<T> {
-        self.consumer_builder().build()
-    }
-
-    /// Returns a builder for a consumer with custom options.
-    pub fn consumer_builder(&self) -> ConsumerBuilder<T> {
-        self.streams.builder_of(Topic::undeclared::<T>(&self.name))
-    }
-}
-
-/// Options of a consumer.
-#[derive(Debug)]
-#[must_use = "call `build` to get the consumer"]
-pub struct ConsumerBuilder<T> {
-    streams: Streams,
-    topic: Topic,
-    refused: Option<String>,
-    window: usize,
-    marker: PhantomData<fn() -> T>,
-}
-
-impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
-    /// Sets how many unconsumed bytes each producer may send. Default: [`DEFAULT_WINDOW`]. The
-    /// value is clamped to between 1 byte and 1 GiB. The consumer may additionally hold one chunk
-    /// of up to 64 KiB, or one datum.
-    pub fn window(mut self, bytes: usize) -> Self {
-        self.window = bytes.clamp(1, MAX_WINDOW);
-        self
-    }
-
-    /// Creates the consumer and starts subscribing to producers.
-    pub fn build(self) -> Consumer<T> {
-        Consumer::new(self.subscribe())
-    }
-}
-
-impl<T> ConsumerBuilder<T> {
-    fn subscribe(self) -> Subscription {
-        let window = self.window as u64;
-        let receive_queue = ReceiveQueue::new(Arc::new(self.topic), window, self.refused);
-        self.streams.inner.subscribe(receive_queue)
     }
 }
 
@@ -376,8 +211,13 @@ impl Inner {
     }
 
     /// Finds the producer for a subscription. A closed producer that matches `resume` takes
-    /// precedence over the live producer.
-    pub(super) fn find(&self, topic: &TopicId, resume: Option<Position>) -> ProducerLookup {
+    /// precedence over the live producer, unless only the jobs of other consumers keep it open.
+    pub(super) fn find(
+        &self,
+        topic: &TopicId,
+        resume: Option<Position>,
+        filter: &Filter,
+    ) -> ProducerLookup {
         let state = self.state();
         let live = state
             .topic_producers
@@ -387,6 +227,7 @@ impl Inner {
             && live.is_none_or(|live| live.epoch() != resume.epoch)
             && let found @ (ProducerLookup::Serving(_) | ProducerLookup::EpochEnded { .. }) =
                 state.closed_producers.find(topic, resume)
+            && !matches!(&found, ProducerLookup::Serving(old) if live.is_some() && old.serves_only_others(resume, filter))
         {
             return found;
         }
@@ -534,7 +375,7 @@ impl Inner {
     }
 
     /// Returns a guard for the topic's `TopicProducer`, creating the producer if needed.
-    fn guard(&self, topic: Topic) -> Arc<ProducerGuard> {
+    pub(super) fn guard(&self, topic: Topic) -> Arc<ProducerGuard> {
         let mut state = self.state();
         if state.closed {
             drop(state);
@@ -544,18 +385,19 @@ impl Inner {
                 .close(CloseCode::ShuttingDown, "shut down");
             return guard;
         }
-        let current = state.topic_producers.get(&topic.id);
-        if let Some((topic_producer, guard)) =
-            current.map(|(topic_producer, guard)| (topic_producer, guard.upgrade()))
-        {
-            match (topic_producer.topic().compare(topic.schema.as_ref()), guard) {
-                (Ok(()), Some(guard)) => return guard,
-                // The last handle is being dropped concurrently, so start a new epoch.
-                (Ok(()), None) => {}
-                (Err(difference), _) => {
-                    drop(state);
-                    return self.refused_guard(topic, difference);
-                }
+        if let Some((current, guard)) = state.topic_producers.get(&topic.id) {
+            if let Err(reason) = current.topic().admits_producer(&topic) {
+                drop(state);
+                return self.refused_guard(topic, reason);
+            }
+            if topic.fence > current.topic().fence {
+                // An epoch has one token.
+                current.close(
+                    CloseCode::Superseded,
+                    "a producer with a greater token took over",
+                );
+            } else if let Some(guard) = guard.upgrade() {
+                return guard;
             }
         }
         let id = topic.id;
@@ -579,7 +421,7 @@ impl Inner {
         guard
     }
 
-    fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
+    pub(super) fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
         self.note_refusal(self.0.me, &topic.name, &reason);
         self.unregistered(topic, Some(reason))
@@ -593,7 +435,7 @@ impl Inner {
     }
 
     /// Registers a consumer and starts its supervisor task.
-    fn subscribe(&self, receive_queue: ReceiveQueue) -> Subscription {
+    pub(super) fn subscribe(&self, receive_queue: ReceiveQueue) -> Subscription {
         let receive_queue = Arc::new(receive_queue);
         let tasks = self.0.consumers.child();
         let closed = {

@@ -7,6 +7,9 @@
 //! A datum is encoded once and kept until every consumer has received it. A [`Consumer`] subscribes
 //! to every discovered producer of its topic and merges their datums.
 //!
+//! [`ConsumerBuilder`] selects keys, limits the history, resumes from a [`Position`], or joins a share
+//! of [`Worker`]s. [`ProducerBuilder::fence`] shuts out a producer that has lost its lead.
+//!
 //! # Guarantees
 //!
 //! - A consumer sees each producer's datums in order and without duplicates. There is no ordering
@@ -31,6 +34,8 @@
 //! - `proto` is the protocol logic, without tasks or clocks. `proto::ring` buffers datums and
 //!   `proto::losses` counts undelivered datums. `proto::credit` is flow control, `proto::record` is
 //!   framing, and `proto::subscription` is the handshake.
+//!   `proto::reader` selects a consumer's records from the ring and `proto::history`. `proto::share`
+//!   divides jobs among workers.
 //! - `topic_producer` is the state shared by a topic's producers. `channels` tracks their
 //!   consumers, each with a `subscriber_slot`. `writing` encodes datums, and `closed_producers`
 //!   remembers earlier epochs.
@@ -39,6 +44,7 @@
 //! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
 
 mod admission;
+mod builder;
 mod channels;
 mod closed_producers;
 mod condition;
@@ -49,12 +55,17 @@ mod driver;
 mod error;
 mod handle;
 mod info;
+mod intake;
+mod named;
 mod negotiation;
+mod position;
 mod producer;
 mod proto;
 mod reason;
+mod receipts;
 mod receive_queue;
 mod serve;
+mod shares;
 mod status;
 mod subscribe;
 mod subscriber_slot;
@@ -63,15 +74,20 @@ mod subscribers;
 mod tests;
 mod topic;
 mod topic_producer;
+mod worker;
 mod writing;
 
+pub use builder::{ConsumerBuilder, DEFAULT_WINDOW, ProducerBuilder, WorkerBuilder};
 pub use condition::{Condition, When};
 pub use consumer::{Consumer, Event};
 pub use describe::{DescribeError, Description};
 pub use error::{RecvError, SendError, TryRecvError, TrySendError};
-pub use handle::{ConsumerBuilder, DEFAULT_WINDOW, NamedTopic, Streams};
+pub use handle::Streams;
 pub use info::{ChannelInfo, ChannelState};
+pub use named::NamedTopic;
+pub use position::Position;
 pub use producer::Producer;
+pub use worker::{Job, Worker};
 
 #[cfg(any(feature = "cli", test))]
 pub(crate) use channels::ReceivedRange;

@@ -82,6 +82,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             Ok(()) => Ok(()),
             Err(Refusal::Full { .. }) => Err(TrySendError::Full(datum)),
             Err(Refusal::Offline) => Err(TrySendError::Offline(datum)),
+            Err(Refusal::Fenced) => Err(TrySendError::Failed(SendError::Fenced)),
             Err(Refusal::Closed) => Err(TrySendError::Failed(SendError::Closed)),
             Err(Refusal::Refused(why)) => Err(TrySendError::Failed(SendError::Refused(why))),
             Err(Refusal::Encode(why)) => Err(TrySendError::Failed(SendError::Encode(why))),
@@ -102,6 +103,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     }
 
     /// Waits until every connected consumer's node has received all datums sent before the call.
+    /// Each [share](super::ConsumerBuilder::share) must have acknowledged them.
     ///
     /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
     /// `stall` timeout.
@@ -126,9 +128,11 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             if topic_producer.is_flushed(seq) {
                 let undelivered = topic_producer.undelivered_before(seq);
                 self.reported.fetch_max(undelivered, Ordering::Relaxed);
-                return match undelivered - reported {
-                    0 => Ok(()),
-                    datums => Err(SendError::Undelivered(datums)),
+                let unattended = topic_producer.state().shares.unattended_before(seq);
+                return match (undelivered - reported, unattended) {
+                    (0, 0) => Ok(()),
+                    (0, datums) => Err(SendError::Unacknowledged(datums)),
+                    (datums, _) => Err(SendError::Undelivered(datums)),
                 };
             }
             changed.await;
@@ -219,7 +223,7 @@ enum Finished {
 }
 
 /// Writes a datum, waiting for consumers and for room.
-async fn push<T: Serialize>(
+async fn push<T: Serialize + 'static>(
     topic_producer: &TopicProducer,
     streams: &Inner,
     writing: &DatumEncoder,
@@ -262,6 +266,7 @@ fn failed(refusal: Refusal) -> Result<(), SendError> {
     match refusal {
         Refusal::Full { .. } | Refusal::Offline => Ok(()),
         Refusal::Closed => Err(SendError::Closed),
+        Refusal::Fenced => Err(SendError::Fenced),
         Refusal::Refused(why) => Err(SendError::Refused(why)),
         Refusal::Encode(why) => Err(SendError::Encode(why)),
     }

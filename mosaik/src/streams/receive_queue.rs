@@ -4,8 +4,11 @@
 //! round-robin, so that a fast producer cannot starve a slow producer.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll},
 };
 
@@ -16,7 +19,11 @@ use super::{
     consumed::ConsumedBytes,
     info::{ChannelInfo, ChannelState, Counters},
     negotiation::Negotiation,
-    proto::subscription::Position,
+    proto::{
+        record::JobHeader,
+        subscription::{Filter, Position},
+    },
+    receipts::Receipts,
     subscribers::{Status, Subscriber},
     topic::Topic,
 };
@@ -46,6 +53,9 @@ pub(crate) struct ReceiveQueue {
     /// Bytes that each producer may send ahead.
     window: u64,
     refused: Option<String>,
+    filter: Filter,
+    /// The greatest fencing token that is known.
+    fence: AtomicU64,
     state: Mutex<State>,
     waker: AtomicWaker,
     status: watch::Sender<Status>,
@@ -59,6 +69,8 @@ struct State {
     /// Departed producers, oldest first. An unreachable producer may return, and the gap must then
     /// be reported.
     gone: VecDeque<DepartedProducer>,
+    /// The producers with a saved position that have not been subscribed to yet.
+    restored: BTreeSet<PeerId>,
     closed: bool,
 }
 
@@ -73,7 +85,7 @@ struct DepartedProducer {
 
 #[derive(Debug)]
 struct Source {
-    queue: VecDeque<Item>,
+    queue: VecDeque<Queued>,
     /// Whether the source is listed in `State::turns`.
     has_turn: bool,
     position: Option<Position>,
@@ -87,6 +99,14 @@ struct Source {
     counters: Arc<Counters>,
     /// Whether the source's session has ended.
     ended: bool,
+}
+
+/// An item, with the producer's position before and after it.
+#[derive(Debug)]
+struct Queued {
+    item: Item,
+    from: Option<Position>,
+    to: Option<Position>,
 }
 
 #[derive(Debug)]
@@ -104,6 +124,8 @@ pub(crate) struct Delivery {
     pub(crate) peer: PeerId,
     pub(crate) consumed_bytes: Arc<ConsumedBytes>,
     pub(crate) item: Item,
+    /// The position before the item.
+    pub(crate) from: Option<Position>,
 }
 
 /// The initial state of a subscription.
@@ -120,14 +142,28 @@ pub(crate) struct Start {
 /// An entry in a source's queue.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// Records, with a plan if the producer's type differs.
-    Datums(Records, Option<Arc<Plan>>),
+    Datums(Records, Envelope),
     /// The number of datums that the producer skipped.
     Lagged(u64),
     /// The producer connected.
     Joined,
     /// The producer disconnected.
     Left,
+    /// The epoch of a saved position has ended, at an unknown length.
+    Restarted,
+    /// The producer waits until this worker asks for a job again.
+    Revoked(Arc<Receipts>),
+}
+
+/// The facts that are needed to read records.
+#[derive(Debug, Default)]
+pub(crate) struct Envelope {
+    /// Set if the producer's type differs.
+    pub(crate) plan: Option<Arc<Plan>>,
+    /// The producer's fencing token, or 0.
+    pub(crate) fence: u64,
+    /// Set if the record is a job.
+    pub(crate) job: Option<(JobHeader, Arc<Receipts>)>,
 }
 
 /// Whole datum records.
@@ -146,10 +182,85 @@ impl ReceiveQueue {
             id: rt::random_u64(),
             window,
             refused,
+            filter: Filter::All,
+            fence: AtomicU64::new(0),
             state: Mutex::default(),
             waker: AtomicWaker::new(),
             status: watch::Sender::default(),
         }
+    }
+
+    /// Sets the datums to ask for, and the saved positions to resume from.
+    pub(super) fn selecting(self, filter: Filter, saved: &[(PeerId, Position)]) -> Self {
+        let mut state = self.state();
+        for &(peer, position) in saved.iter().rev().take(MAX_GONE) {
+            state.restored.insert(peer);
+            state.gone.push_front(DepartedProducer {
+                peer,
+                position,
+                negotiation: Negotiation::default(),
+                may_have_missed: true,
+            });
+        }
+        drop(state);
+        Self { filter, ..self }
+    }
+
+    pub(super) fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    #[inline]
+    pub(super) fn fence(&self) -> u64 {
+        self.fence.load(Ordering::Acquire)
+    }
+
+    pub(super) fn raise_fence(&self, token: u64) {
+        self.fence.fetch_max(token, Ordering::AcqRel);
+    }
+
+    /// The position before the first queued datum or gap of each producer, departed producers first.
+    pub(super) fn positions(&self) -> Vec<(PeerId, Position)> {
+        let state = self.state();
+        let sources = state.sources.iter().filter_map(|(peer, source)| {
+            let unread = source
+                .queue
+                .iter()
+                .find(|queued| !matches!(queued.item, Item::Joined | Item::Left));
+            Some((*peer, unread.map_or(source.position, |queued| queued.from)?))
+        });
+        state
+            .gone
+            .iter()
+            .map(|gone| (gone.peer, gone.position))
+            .chain(sources)
+            .collect()
+    }
+
+    /// Advances the position over datums that the consumer has not asked for.
+    pub(super) fn skip(&self, peer: PeerId, count: u64) {
+        let mut state = self.state();
+        // A closed queue discards datums, so its position must not pass them.
+        if !state.closed {
+            state.source(peer).advance(count);
+        }
+    }
+
+    /// Removes the queued jobs of a producer.
+    pub(super) fn drop_jobs(&self, peer: PeerId) {
+        let mut state = self.state();
+        let Source {
+            queue,
+            consumed_bytes,
+            ..
+        } = state.source(peer);
+        queue.retain(|queued| match &queued.item {
+            Item::Datums(records, Envelope { job: Some(_), .. }) => {
+                consumed_bytes.take(records.as_slice().len());
+                false
+            }
+            item => !matches!(item, Item::Revoked(_)),
+        });
     }
 
     pub(crate) fn topic(&self) -> &Arc<Topic> {
@@ -196,11 +307,23 @@ impl ReceiveQueue {
     pub(crate) fn joined(&self, peer: PeerId, position: Position, missed: u64) {
         {
             let mut state = self.state();
+            let is_restored = state.restored.remove(&peer);
+            let source = state.source(peer);
+            if is_restored
+                && source
+                    .position
+                    .is_some_and(|saved| saved.epoch != position.epoch)
+            {
+                state.enqueue(peer, 0, Item::Restarted);
+            }
             let source = state.source(peer);
             source.state = ChannelState::Connected;
-            source.position = Some(position);
+            source.position = Some(Position {
+                next: position.next.saturating_sub(missed),
+                ..position
+            });
             source.may_have_missed = true;
-            state.enqueue(peer, Item::Joined);
+            state.enqueue(peer, 0, Item::Joined);
             state.miss(peer, missed);
         }
         self.refresh();
@@ -223,9 +346,7 @@ impl ReceiveQueue {
             let mut state = self.state();
             let source = state.source(peer);
             source.may_have_missed = false;
-            if let Some(position) = &mut source.position {
-                position.next = position.next.saturating_add(missed);
-            }
+            state.restored.remove(&peer);
             state.miss(peer, missed);
         }
         self.waker.wake();
@@ -257,15 +378,13 @@ impl ReceiveQueue {
         {
             let mut state = self.state();
             let source = state.source(peer);
-            if let Some(position) = &mut source.position {
-                position.next = position.next.saturating_add(count);
-            }
+
             if let Item::Datums(records, _) = &item {
                 let records = records.as_slice();
                 source.received += records.len() as u64;
                 source.counters.add(count, records.len());
             }
-            state.enqueue(peer, item);
+            state.enqueue(peer, count, item);
         }
         self.waker.wake();
     }
@@ -283,7 +402,7 @@ impl ReceiveQueue {
             let was_connected = source.state == ChannelState::Connected;
             source.state = next;
             if was_connected {
-                state.enqueue(peer, Item::Left);
+                state.enqueue(peer, 0, Item::Left);
             }
             was_connected
         };
@@ -332,7 +451,10 @@ impl ReceiveQueue {
             let item = source.queue.pop_front();
             source.has_turn = !source.queue.is_empty();
             let (consumed_bytes, ended) = (source.consumed_bytes.clone(), source.ended);
-            if !matches!(item, Some(Item::Datums(..))) {
+            if !item
+                .as_ref()
+                .is_some_and(|queued| matches!(queued.item, Item::Datums(..)))
+            {
                 // An event frees window space immediately. Records free it as they are consumed.
                 consumed_bytes.wake();
             }
@@ -341,11 +463,12 @@ impl ReceiveQueue {
             } else if ended {
                 state.forget(peer);
             }
-            if let Some(item) = item {
+            if let Some(Queued { item, from, .. }) = item {
                 return Taken::Item(Delivery {
                     peer,
                     consumed_bytes,
                     item,
+                    from,
                 });
             }
         }
@@ -449,16 +572,23 @@ impl State {
     fn miss(&mut self, peer: PeerId, missed: u64) {
         if missed > 0 {
             metrics::missed(missed);
-            self.enqueue(peer, Item::Lagged(missed));
+            self.enqueue(peer, missed, Item::Lagged(missed));
         }
     }
 
-    fn enqueue(&mut self, peer: PeerId, item: Item) {
+    /// Queues an item that stands for `count` datums.
+    fn enqueue(&mut self, peer: PeerId, count: u64, item: Item) {
         if self.closed {
             return;
         }
         let source = self.source(peer);
-        source.queue.push_back(item);
+        let from = source.position;
+        source.advance(count);
+        source.queue.push_back(Queued {
+            item,
+            from,
+            to: source.position,
+        });
         source.fold();
         if !source.has_turn && !source.queue.is_empty() {
             source.has_turn = true;
@@ -468,6 +598,12 @@ impl State {
 }
 
 impl Source {
+    fn advance(&mut self, count: u64) {
+        if let Some(position) = &mut self.position {
+            position.next = position.next.saturating_add(count);
+        }
+    }
+
     /// Bytes of records received but not yet consumed.
     fn lag(&self) -> u64 {
         self.received.saturating_sub(self.consumed_bytes.consumed())
@@ -481,12 +617,18 @@ impl Source {
     /// Compacts the end of the queue, so that an unread queue stays short. Merges adjacent gaps and
     /// small batches, and drops a `Joined`/`Left` pair with no datums in between.
     fn fold(&mut self) {
-        if matches!(self.queue.back(), Some(Item::Left)) {
+        if self
+            .queue
+            .back()
+            .is_some_and(|last| matches!(last.item, Item::Left))
+        {
             let left = self.queue.pop_back();
             let gap = self
                 .queue
-                .pop_back_if(|item| matches!(item, Item::Lagged(_)));
-            let visit = self.queue.pop_back_if(|item| matches!(item, Item::Joined));
+                .pop_back_if(|last| matches!(last.item, Item::Lagged(_)));
+            let visit = self
+                .queue
+                .pop_back_if(|last| matches!(last.item, Item::Joined));
             self.queue.extend(gap);
             if visit.is_none() {
                 self.queue.extend(left);
@@ -503,20 +645,32 @@ impl Source {
     }
 }
 
-impl Item {
+impl Queued {
     /// Merges `next` into this item, or returns `next` if that is not possible.
     fn absorb(&mut self, next: Self) -> Option<Self> {
-        match (self, next) {
-            (Self::Lagged(missed), Self::Lagged(more)) => {
+        let rest = match (&mut self.item, next.item) {
+            (Item::Lagged(missed), Item::Lagged(more)) => {
                 *missed = missed.saturating_add(more);
                 None
             }
-            // A `Joined` item separates subscriptions, so adjacent records have the same plan.
-            (Self::Datums(records, _), Self::Datums(more, plan)) => {
-                records.absorb(more).map(|more| Self::Datums(more, plan))
+            // A `Joined` item separates subscriptions, so adjacent records have the same plan and token.
+            (Item::Datums(records, _), Item::Datums(more, envelope))
+                if self.to == next.from && envelope.job.is_none() =>
+            {
+                records
+                    .absorb(more)
+                    .map(|more| Item::Datums(more, envelope))
             }
-            (_, next) => Some(next),
+            (_, item) => Some(item),
+        };
+        if rest.is_none() {
+            self.to = next.to;
         }
+        rest.map(|item| Self {
+            item,
+            from: next.from,
+            to: next.to,
+        })
     }
 }
 
@@ -571,7 +725,7 @@ mod tests {
     }
 
     fn datums(records: &'static [u8]) -> Item {
-        Item::Datums(Bytes::from_static(records).into(), None)
+        Item::Datums(Bytes::from_static(records).into(), Envelope::default())
     }
 
     fn at(next: u64) -> Position {
@@ -659,7 +813,11 @@ mod tests {
         }
         assert!(alternating < 1_000, "{alternating} items");
         let whole = Bytes::from(vec![0; 2048]);
-        receive_queue.deliver(peer, 1, Item::Datums(whole.clone().into(), None));
+        receive_queue.deliver(
+            peer,
+            1,
+            Item::Datums(whole.clone().into(), Envelope::default()),
+        );
         let mut last = None;
         while let Taken::Item(delivery) = receive_queue.take() {
             last = Some(delivery.item);

@@ -10,23 +10,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{debug, warn};
 
 use super::{
+    admission::{Admission, Denied},
     channels::Identity,
     closed_producers::ProducerLookup,
     handle::Inner,
     proto::{
         credit::Sending,
-        record::Control,
-        ring::Batch,
-        subscription::{self, Accept, ConsumerMessage, MAX_MESSAGE, ProducerMessage, Subscribe},
+        record::{Control, Piece},
+        subscription::{
+            self, Accept, ConsumerMessage, Filter, MAX_MESSAGE, ProducerMessage, Subscribe,
+        },
     },
     subscriber_slot::{Next, SubscriberSlot},
     topic_producer::TopicProducer,
 };
 use crate::{
     declare::Schema,
-    id::{PeerId, TopicId},
+    id::TopicId,
     metrics, rt,
-    tickets::Authorization,
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, SendHalf},
 };
 
@@ -91,7 +92,7 @@ async fn stream(
             })
             .await
         }
-        Ok(Some(ConsumerMessage::Ack(_))) => {
+        Ok(Some(ConsumerMessage::Ack(_) | ConsumerMessage::Receipts(_))) => {
             refuse(
                 link,
                 CloseCode::Malformed,
@@ -148,20 +149,26 @@ async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(),
         .unwrap_or(Err(LinkError::Truncated))
 }
 
-/// Checks the consumer's schema and tickets. A refusal is also logged and recorded for `explain()`.
+/// Checks the consumer's schema and admission. A refusal is also logged and recorded for `explain()`.
 async fn admit(
     streams: &Inner,
-    peer: PeerId,
+    connection: &Connection,
     topic_producer: &TopicProducer,
-    schema: Option<&[u8]>,
-) -> Result<Option<Authorization>, (CloseCode, String)> {
+    request: &Subscribe,
+) -> Result<Option<Admission>, Denied> {
+    if topic_producer.topic().fence.is_some() && request.filter == Filter::All {
+        return Err((CloseCode::NotAllowed, Filter::FENCED.into()));
+    }
+    let schema = request.schema.as_deref();
+    let peer = connection.peer();
     let schema = schema.map(Schema::decode).transpose();
     let schema = schema.map_err(|error| (CloseCode::Malformed, error.to_string()))?;
     let topic = topic_producer.topic();
     let admitted = match topic.compare(schema.as_ref()) {
         Ok(()) => {
-            let authorization = streams.authorization(&peer, topic).await;
-            authorization.map_err(|why| (CloseCode::TicketExpired, why.to_string()))
+            streams
+                .admit(connection, topic, &topic.options.producer_requires)
+                .await
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
@@ -179,23 +186,22 @@ async fn subscribed(
     request: Subscribe,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
-    let topic_producer = match streams.find(&request.topic, request.resume) {
+    let topic_producer = match streams.find(&request.topic, request.resume, &request.filter) {
         ProducerLookup::Serving(topic_producer) => topic_producer,
         ProducerLookup::EpochEnded { next } => {
             return answer(link, &ProducerMessage::EpochEnded { next }).await;
         }
         ProducerLookup::Nothing => return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await,
     };
-    let authorization = match admit(streams, peer, &topic_producer, request.schema.as_deref()).await
-    {
-        Ok(authorization) => authorization,
+    let admission = match admit(streams, connection, &topic_producer, &request).await {
+        Ok(admission) => admission,
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
     let consumer = Identity {
         peer,
         consumer: request.consumer,
     };
-    let slot = match topic_producer.attach(consumer, request.resume, None) {
+    let slot = match topic_producer.subscribe(consumer, request.resume, None, &request.filter) {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
@@ -222,10 +228,10 @@ async fn subscribed(
             Err(error) => Err(error),
         },
         acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
-        denial = streams.lost(authorization) => {
+        (code, denial) = streams.lost(admission) => {
             warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "a consumer is cut off");
-            half.reset(CloseCode::TicketExpired);
-            link.rx.stop(CloseCode::TicketExpired);
+            half.reset(code);
+            link.rx.stop(code);
             Ok(())
         }
     };
@@ -248,18 +254,23 @@ async fn write(
     half: &mut SendHalf,
 ) -> Result<(), LinkError> {
     let locked = || sending.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut batches: Vec<Batch> = Vec::new();
+    let mut pieces = Vec::new();
     let mut chunks: Vec<Bytes> = Vec::new();
     loop {
         let limit = locked().credit().min(WRITE_SIZE);
-        match slot.read(limit, &mut batches) {
-            Next::Go if batches.is_empty() => slot.wake.notified().await,
+        match slot.read(limit, &mut pieces) {
+            Next::Go if pieces.is_empty() => slot.wake.notified().await,
             Next::Go => {
                 let (mut datums, mut bytes) = (0, 0);
-                for batch in batches.drain(..) {
-                    datums += batch.count;
-                    bytes += batch.records.len();
-                    chunks.push(batch.records);
+                for piece in pieces.drain(..) {
+                    chunks.push(match piece {
+                        Piece::Datums { count, records } => {
+                            datums += count;
+                            bytes += records.len();
+                            records
+                        }
+                        Piece::Control(control) => control.to_record()?,
+                    });
                 }
                 locked().on_sent(bytes);
                 tokio::select! {
@@ -354,6 +365,7 @@ async fn acks(
                 }
                 slot.wake.notify_one();
             }
+            Ok(Some(ConsumerMessage::Receipts(receipts))) => slot.receive(&receipts),
             Ok(Some(other)) => {
                 warn!(peer = %connection.peer().short(), ?other, "unexpected message");
                 metrics::malformed();

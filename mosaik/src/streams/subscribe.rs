@@ -6,30 +6,30 @@ use bytes::BytesMut;
 use tracing::{debug, info, warn};
 
 use super::{
+    admission::Admission,
     channels::Identity,
     closed_producers::ProducerLookup,
     describe::{self, DescribeError},
     driver::Active,
     handle::Inner,
     info::ChannelState,
+    intake::Intake,
     negotiation::Negotiation,
     proto::{
         credit::{Due, Receiving},
-        record::{self, Control, Front},
+        record::{self, Control, Front, Piece},
         subscription::{
             ConsumerMessage, Filter, MAX_MESSAGE, MAX_SEQUENCE, Position, ProducerMessage,
             Subscribe,
         },
     },
-    receive_queue::{Item, ReceiveQueue, Start},
-    subscriber_slot::Next,
+    receive_queue::{ReceiveQueue, Start},
+    subscriber_slot::{Next, SubscriberSlot},
 };
 use crate::{
-    declare::Plan,
     id::PeerId,
     metrics,
     rt::{self, Instant, Tasks},
-    tickets::Authorization,
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, RecvHalf},
 };
 
@@ -39,6 +39,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const ACK_DELAY: Duration = Duration::from_millis(5);
 /// Timeout for delivering the final acknowledgement.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of receipts in one message.
+const MAX_RECEIPTS: usize = 4096;
+
 /// Bytes read ahead at once.
 const READ_SIZE: usize = 128 * 1024;
 /// The read buffer may grow once its spare capacity falls below this number of bytes.
@@ -76,9 +79,12 @@ enum AttemptEnd {
 }
 
 impl AttemptEnd {
-    /// Whether either side lacks a valid ticket.
-    fn is_for_tickets(&self) -> bool {
-        matches!(self, Self::Refused(CloseCode::TicketExpired, _))
+    /// Whether either side lacks a valid ticket, or fails a predicate.
+    fn is_for_admission(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(CloseCode::TicketExpired | CloseCode::NotAllowed, _)
+        )
     }
 
     /// Whether the producer disconnected this consumer for stalling.
@@ -156,7 +162,7 @@ impl Session {
                 biased;
                 () = self.consumer.cancelled() => break,
                 () = self.streams.rebooted(&self.peer, boot) => backoff = BACKOFF_FIRST,
-                () = self.streams.entry_changed(&self.peer), if ended.is_for_tickets() => {
+                () = self.streams.entry_changed(&self.peer), if ended.is_for_admission() => {
                     backoff = BACKOFF_FIRST;
                 }
                 () = rt::sleep(rt::jitter(backoff)) => backoff = (backoff * 2).min(BACKOFF_LAST),
@@ -210,13 +216,14 @@ impl Session {
                 Err(error) => return AttemptEnd::Unreachable(error),
             },
         };
-        let authorization = match self
+        let topic = self.receive_queue.topic();
+        let admission = match self
             .streams
-            .authorization(&self.peer, self.receive_queue.topic())
+            .admit(&connection, topic, &topic.options.consumer_requires)
             .await
         {
-            Ok(authorization) => authorization,
-            Err(why) => return AttemptEnd::Refused(CloseCode::TicketExpired, why.to_string()),
+            Ok(admission) => admission,
+            Err((code, reason)) => return AttemptEnd::Refused(code, reason),
         };
         tokio::select! {
             biased;
@@ -238,7 +245,7 @@ impl Session {
             asked = self.ask(&connection, &earlier).await.or(asked);
         }
         match asked {
-            Ok(records) => records.run(&connection, authorization).await,
+            Ok(records) => records.run(&connection, admission).await,
             Err(ended) => ended,
         }
     }
@@ -268,10 +275,11 @@ impl Session {
     /// Reads datums directly from the ring of a local producer.
     async fn local(&self, negotiation: &mut Negotiation) -> AttemptEnd {
         let start = self.receive_queue.begin(self.peer);
-        let topic_producer = match self
-            .streams
-            .find(&self.receive_queue.topic().id, start.position)
-        {
+        let topic_producer = match self.streams.find(
+            &self.receive_queue.topic().id,
+            start.position,
+            self.receive_queue.filter(),
+        ) {
             ProducerLookup::Serving(topic_producer) => topic_producer,
             ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
             ProducerLookup::Nothing => return AttemptEnd::Finished(CloseCode::NotFound),
@@ -285,57 +293,70 @@ impl Session {
             peer: self.peer,
             consumer: self.receive_queue.id(),
         };
-        let slot = match topic_producer.attach(
+        let slot = match topic_producer.subscribe(
             consumer,
             start.position,
             Some(start.consumed_bytes.clone()),
+            self.receive_queue.filter(),
         ) {
             Ok(slot) => slot,
             Err((code, reason)) => return AttemptEnd::Refused(code, reason.into()),
         };
         self.joined(topic_producer.epoch(), slot.first, &start);
+        let intake = Intake::new(&self.receive_queue, self.peer, negotiation.plan(), &start);
+        let receipts = intake.receipts.clone();
+        let ended = self.read_local(&slot, intake, &start).await;
+        slot.receive(&receipts.take());
+        slot.leave();
+        ended
+    }
+
+    async fn read_local(
+        &self,
+        slot: &SubscriberSlot,
+        mut intake: Intake<'_>,
+        start: &Start,
+    ) -> AttemptEnd {
         let mut received = slot.first;
-        let mut batches = Vec::new();
-        loop {
+        let mut pieces = Vec::new();
+        while !self.consumer.is_cancelled() {
+            slot.receive(&intake.receipts.take());
             let held = self.receive_queue.held(self.peer);
             let limit = self.receive_queue.window().saturating_sub(held);
-            match slot.read(limit, &mut batches) {
-                Next::Go if !batches.is_empty() => {
-                    for batch in batches.drain(..) {
-                        received += batch.count;
-                        slot.counters.add(batch.count, batch.records.len());
-                        let records = Item::Datums(batch.records.into(), negotiation.plan());
-                        self.receive_queue.deliver(self.peer, batch.count, records);
+            match slot.read(limit, &mut pieces) {
+                Next::Go if !pieces.is_empty() => {
+                    for piece in pieces.drain(..) {
+                        if let Piece::Datums { count, records } = &piece {
+                            slot.counters.add(*count, records.len());
+                        }
+                        received += intake.take(piece);
                     }
                     slot.ack(received, 0);
-                    // Yield, because a producer on another thread may keep this loop busy
-                    // indefinitely.
+                    // Yield, because a producer on another thread may keep this loop busy indefinitely.
                     tokio::task::consume_budget().await;
-                    if self.consumer.is_cancelled() {
-                        slot.leave();
-                        return AttemptEnd::Dropped;
-                    }
                 }
                 Next::Go | Next::Idle => tokio::select! {
                     biased;
-                    () = self.consumer.cancelled() => {
-                        slot.leave();
-                        return AttemptEnd::Dropped;
-                    }
+                    () = self.consumer.cancelled() => {}
                     () = slot.wake.notified() => {}
                     () = start.consumed_bytes.woken() => {}
                 },
-                Next::End(code, _) => {
-                    slot.leave();
-                    return AttemptEnd::Finished(code);
-                }
+                Next::End(code, _) => return AttemptEnd::Finished(code),
             }
         }
+        AttemptEnd::Dropped
+    }
+
+    /// The position from which a gap is counted. A worker has no gaps, because its share keeps the jobs.
+    fn counted_from(&self, start: &Start) -> Option<Position> {
+        start
+            .position
+            .filter(|_| !matches!(self.receive_queue.filter(), Filter::Share { .. }))
     }
 
     fn joined(&self, epoch: u64, first: u64, start: &Start) {
         let position = Position { epoch, next: first };
-        let missed = position.missed_since(start.position);
+        let missed = position.missed_since(self.counted_from(start));
         self.receive_queue.joined(self.peer, position, missed);
     }
 
@@ -343,7 +364,11 @@ impl Session {
     fn epoch_ended(&self, next: u64, start: &Start) -> AttemptEnd {
         let position = start.position;
         let missed = position.map_or(0, |position| next.saturating_sub(position.next));
-        self.receive_queue.epoch_ended(self.peer, missed);
+        if self.counted_from(start).is_some() {
+            self.receive_queue.epoch_ended(self.peer, missed);
+        } else {
+            self.receive_queue.skip(self.peer, missed);
+        }
         AttemptEnd::EpochEnded
     }
 
@@ -351,6 +376,22 @@ impl Session {
         &self,
         connection: &Connection,
         negotiation: &Negotiation,
+    ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
+        let filter = self.receive_queue.filter();
+        let asked = self.ask_for(connection, negotiation, filter.clone()).await;
+        if let Err(AttemptEnd::Refused(code, reason)) = &asked
+            && let Some(other) = filter.after_refusal(*code == CloseCode::Malformed, reason)
+        {
+            return self.ask_for(connection, negotiation, other).await;
+        }
+        asked
+    }
+
+    async fn ask_for(
+        &self,
+        connection: &Connection,
+        negotiation: &Negotiation,
+        filter: Filter,
     ) -> Result<ActiveSubscription<'_>, AttemptEnd> {
         let start = self.receive_queue.begin(self.peer);
         let window = self.receive_queue.window();
@@ -362,7 +403,7 @@ impl Session {
             topic: topic.id,
             consumer: self.receive_queue.id(),
             schema: schema.map(|schema| schema.encode()),
-            filter: Filter::All,
+            filter,
             resume: start.position,
             limit: Receiving::first_limit(start.held, window),
         };
@@ -399,7 +440,7 @@ impl Session {
         let (half, buffer) = link.rx.into_half();
         Ok(ActiveSubscription {
             session: self,
-            plan: negotiation.plan(),
+            intake: Intake::new(&self.receive_queue, self.peer, negotiation.plan(), &start),
             start,
             flow,
             half,
@@ -412,7 +453,7 @@ impl Session {
 /// An established subscription to a remote producer.
 struct ActiveSubscription<'a> {
     session: &'a Session,
-    plan: Option<Arc<Plan>>,
+    intake: Intake<'a>,
     start: Start,
     flow: Receiving,
     half: RecvHalf,
@@ -421,13 +462,9 @@ struct ActiveSubscription<'a> {
 }
 
 impl ActiveSubscription<'_> {
-    async fn run(
-        mut self,
-        connection: &Connection,
-        authorization: Option<Authorization>,
-    ) -> AttemptEnd {
+    async fn run(mut self, connection: &Connection, admission: Option<Admission>) -> AttemptEnd {
         let streams = self.session.streams.clone();
-        let mut lost = pin!(streams.lost(authorization));
+        let mut lost = pin!(streams.lost(admission));
         let mut ack_at: Option<Instant> = None;
         loop {
             match self.split() {
@@ -439,6 +476,9 @@ impl ActiveSubscription<'_> {
                     self.half.stop(CloseCode::Malformed);
                     return AttemptEnd::Refused(CloseCode::Malformed, error.to_string());
                 }
+            }
+            if let Err(error) = self.send_receipts().await {
+                return AttemptEnd::Broken(error);
             }
             // If no acknowledgement is scheduled, the next consumed datum must wake this task.
             let consumed = match ack_at {
@@ -474,10 +514,7 @@ impl ActiveSubscription<'_> {
                 biased;
                 () = self.session.consumer.cancelled() => return self.leave(AttemptEnd::Dropped).await,
                 () = ack_due => {}
-                denial = &mut lost => {
-                    let ended = AttemptEnd::Refused(CloseCode::TicketExpired, denial.to_string());
-                    return self.leave(ended).await;
-                }
+                (code, reason) = &mut lost => return self.leave(AttemptEnd::Refused(code, reason)).await,
                 read = self.half.read_buf(&mut self.buffer), if self.flow.has_room() => match read {
                     Ok(0) => return AttemptEnd::Broken(LinkError::Truncated),
                     Ok(_) => {}
@@ -492,6 +529,15 @@ impl ActiveSubscription<'_> {
         }
     }
 
+    async fn send_receipts(&mut self) -> Result<(), LinkError> {
+        for receipts in self.intake.receipts.take().chunks(MAX_RECEIPTS) {
+            self.tx
+                .send(&ConsumerMessage::Receipts(receipts.to_vec()))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Records the round-trip time to the producer.
     fn measure(&self, connection: &Connection) {
         if let Some(rtt) = connection.rtt() {
@@ -503,21 +549,18 @@ impl ActiveSubscription<'_> {
 
     /// Queues all complete records. Returns the close code if an end record is found.
     fn split(&mut self) -> Result<Option<CloseCode>, LinkError> {
-        let (receive_queue, peer) = (&self.session.receive_queue, self.session.peer);
         loop {
             match record::split_front(&mut self.buffer)? {
                 Front::Datums { count, records } => {
                     self.flow.on_received(count, records.len());
                     metrics::received(count, records.len());
-                    let datums = Item::Datums(records.into(), self.plan.clone());
-                    receive_queue.deliver(peer, count, datums);
-                }
-                Front::Control(Control::Gap { missed }) => {
-                    self.flow.on_gap(missed);
-                    receive_queue.deliver(peer, missed, Item::Lagged(missed));
+                    self.intake.take(Piece::Datums { count, records });
                 }
                 Front::Control(Control::End { code, .. }) => {
                     return Ok(Some(CloseCode::from_code(code)));
+                }
+                Front::Control(control) => {
+                    self.flow.on_gap(self.intake.take(Piece::Control(control)))
                 }
                 Front::Incomplete { missing } => {
                     let spare = self.buffer.capacity() - self.buffer.len();
@@ -533,6 +576,7 @@ impl ActiveSubscription<'_> {
     /// Sends the final acknowledgement and finishes the stream.
     async fn leave(mut self, ended: AttemptEnd) -> AttemptEnd {
         let goodbye = async {
+            self.send_receipts().await?;
             self.tx
                 .send(&ConsumerMessage::Ack(self.flow.next_ack()))
                 .await?;

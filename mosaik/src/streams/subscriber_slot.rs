@@ -8,7 +8,7 @@ use tracing::info;
 use super::{
     channels::{Attached, SubscriberState},
     info::Counters,
-    proto::ring::{Batch, CursorId},
+    proto::{record::Piece, ring::CursorId, share::Receipt},
     topic_producer::TopicProducer,
 };
 use crate::{rt, transport::CloseCode};
@@ -50,25 +50,22 @@ impl SubscriberSlot {
         }
     }
 
-    /// Appends available batches until `limit` bytes are reached. Each call makes one pass, so
+    /// Appends available records until `limit` bytes are reached. Each call makes one pass, so
     /// datums written meanwhile form a larger batch for the next call.
-    pub(crate) fn read(&self, limit: u64, batches: &mut Vec<Batch>) -> Next {
+    pub(crate) fn read(&self, limit: u64, pieces: &mut Vec<Piece>) -> Next {
         let mut state = self.topic_producer.state();
         if let Some((code, reason)) = state.forced_end(self.cursor) {
             return Next::End(code, reason);
         }
-        let mut bytes = 0;
-        while bytes < limit {
-            let Some(batch) = state.ring.read(self.cursor) else {
-                break;
-            };
-            bytes += batch.records.len() as u64;
-            batches.push(batch);
-        }
-        if bytes > 0 || limit == 0 {
+        if limit == 0 {
             return Next::Go;
         }
-        if let Some((code, reason)) = state.closing {
+        let before = pieces.len();
+        let has_jobs = state.read(self.cursor, limit, pieces);
+        if pieces.len() > before {
+            return Next::Go;
+        }
+        if let Some((code, reason)) = state.closing.filter(|_| !has_jobs) {
             return Next::End(code, reason);
         }
         state.mark_idle(self.cursor);
@@ -95,6 +92,14 @@ impl SubscriberSlot {
             .state()
             .ack(self.cursor, received, consumed)
         {
+            self.topic_producer.wake_waiting();
+        }
+    }
+
+    /// Handles the receipts of a share's member.
+    pub(crate) fn receive(&self, receipts: &[Receipt]) {
+        if !receipts.is_empty() {
+            self.topic_producer.state().receive(self.cursor, receipts);
             self.topic_producer.wake_waiting();
         }
     }

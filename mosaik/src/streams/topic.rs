@@ -25,6 +25,8 @@ pub(crate) struct Topic {
     /// Why the schema is missing, for diagnostics.
     pub(crate) unchecked: Option<SchemaError>,
     pub(crate) options: TopicOptions,
+    /// The fencing token of a producer.
+    pub(crate) fence: Option<u64>,
 }
 
 /// [`Schema::resolve`] for the topic's type.
@@ -69,6 +71,19 @@ impl Topic {
             resolve: Some(Schema::resolve::<T>),
             unchecked,
             options: TopicOptions::default(),
+            fence: None,
+        })
+    }
+
+    /// A topic of any name whose schema is stated as `version`.
+    pub(crate) fn stated<T: DeserializeOwned + 'static>(
+        name: &str,
+        version: &str,
+    ) -> Result<Self, String> {
+        checked::<T>().map_err(|error| error.to_string())?;
+        Ok(Self {
+            schema: Some(Schema::stated(name, version)),
+            ..Self::raw(name)
         })
     }
 
@@ -81,6 +96,7 @@ impl Topic {
             resolve: None,
             unchecked: None,
             options: TopicOptions::default(),
+            fence: None,
         }
     }
 
@@ -101,6 +117,7 @@ impl Topic {
             resolve: Some(Schema::resolve::<T>),
             unchecked: None,
             options: decl.options.clone(),
+            fence: None,
         })
     }
 
@@ -129,6 +146,33 @@ impl Topic {
             true => schema.with_aliases(),
             false => schema.clone(),
         })
+    }
+
+    /// Checks that another producer on this node can share or replace this producer's buffer.
+    pub(crate) fn admits_producer(&self, other: &Self) -> Result<(), String> {
+        self.compare(other.schema.as_ref())?;
+        let name = &self.name;
+        if self.options.key != other.options.key {
+            return Err(format!(
+                "only one of this node's producers of `{name}` has a key"
+            ));
+        }
+        match self.fence {
+            Some(token) if other.fence < self.fence => Err(format!(
+                "this node produces `{name}` with the greater fencing token {token}"
+            )),
+            _ if other.options != self.options
+                && other.options != TopicOptions::DEFAULT
+                && other.fence == self.fence =>
+            {
+                tracing::warn!(
+                    topic = name,
+                    "this node produces the topic with other options, which stay in force"
+                );
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Compares the producer's schema with a consumer's schema. Succeeds if either is missing.

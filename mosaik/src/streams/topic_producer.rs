@@ -16,8 +16,8 @@ use super::{
     consumed::ConsumedBytes,
     info::ChannelInfo,
     proto::{
-        ring::{PushError, Ring},
-        subscription::Position,
+        ring::PushError,
+        subscription::{Filter, Position},
     },
     subscriber_slot::SubscriberSlot,
     subscribers::{Status, Subscriber},
@@ -25,6 +25,7 @@ use super::{
     writing::DatumEncoder,
 };
 use crate::{
+    declare::Lag,
     rt::{self, Instant, watch},
     transport::CloseCode,
     wire::EncodeError,
@@ -53,12 +54,12 @@ pub(crate) struct TopicProducer {
 impl TopicProducer {
     pub(crate) fn new(topic: Arc<Topic>, refused: Option<String>) -> Self {
         let options = &topic.options;
-        let ring = Ring::new(options.capacity, options.capacity_bytes);
+
         let online = refused.is_none() && options.online_when == 0;
         Self {
             epoch: rt::random_u64(),
             refused,
-            state: Mutex::new(Channels::new(ring)),
+            state: Mutex::new(Channels::new(topic.clone())),
             changed: Notify::new(),
             status: watch::Sender::new(Status {
                 online,
@@ -84,12 +85,22 @@ impl TopicProducer {
         self.status.subscribe()
     }
 
+    /// Whether a share has open jobs, while nothing is left for this consumer.
+    pub(super) fn serves_only_others(&self, resume: Position, filter: &Filter) -> bool {
+        let state = self.state();
+        state.shares.has_work()
+            && match filter {
+                Filter::Share { name, .. } => !state.shares.has_work_for(name),
+                _ => resume.next >= state.ring.next(),
+            }
+    }
+
     /// The number of datums after which a consumer should acknowledge.
     pub(crate) fn ack_every(&self) -> u64 {
         (self.topic.options.capacity / ACK_DIVISOR).max(1) as u64
     }
 
-    pub(crate) fn try_push<T: Serialize>(
+    pub(crate) fn try_push<T: Serialize + 'static>(
         &self,
         datum: &T,
         writing: &DatumEncoder,
@@ -97,36 +108,38 @@ impl TopicProducer {
         if let Some(reason) = &self.refused {
             return Err(Refusal::Refused(reason.clone()));
         }
-        let mut state = self.state();
-        if state.closing.is_some() {
-            return Err(Refusal::Closed);
-        }
-        if state.connected < self.topic.options.online_when {
-            return Err(Refusal::Offline);
-        }
-        let pushed = state.ring.push(|out| writing.write(datum, out));
-        match pushed {
-            Ok(_) => {
-                state.found_room();
-                state.wake_idle();
-                Ok(())
+        let unencodable = |error| self.unencodable(type_name::<T>(), &error);
+        let key = writing.key(datum).map_err(unencodable)?;
+        loop {
+            let mut state = self.state();
+            match state.closing {
+                Some((CloseCode::Superseded, _)) => return Err(Refusal::Fenced),
+                Some(_) => return Err(Refusal::Closed),
+                None => {}
             }
-            Err(PushError::Encode(error)) => {
-                drop(state);
-                Err(self.unencodable(type_name::<T>(), &error))
+            if state.connected < self.topic.options.online_when {
+                return Err(Refusal::Offline);
             }
-            Err(PushError::Full) => {
-                let deadline = state.cut_stalled(self.topic.options.stall);
-                drop(state);
-                match deadline {
-                    Some(deadline) => Err(Refusal::Full { deadline }),
-                    None => {
-                        self.refresh();
-                        self.try_push(datum, writing)
-                    }
-                }
+            match state.push(key, |out| writing.write(datum, out)) {
+                Ok(()) => return Ok(()),
+                Err(PushError::Encode(error)) => return Err(unencodable(error)),
+                Err(PushError::Full) => self.make_room(state)?,
             }
         }
+    }
+
+    /// Applies the lag policy to a full ring.
+    fn make_room(&self, mut state: MutexGuard<'_, Channels>) -> Result<(), Refusal> {
+        if self.topic.options.lag == Lag::DropOldest && state.drop_oldest() {
+            self.wake_waiting();
+            return Ok(());
+        }
+        if let Some(deadline) = state.cut_stalled(self.topic.options.stall) {
+            return Err(Refusal::Full { deadline });
+        }
+        drop(state);
+        self.refresh();
+        Ok(())
     }
 
     fn unencodable(&self, type_name: &str, error: &EncodeError) -> Refusal {
@@ -172,11 +185,12 @@ impl TopicProducer {
     }
 
     /// Allocates a slot for a consumer. A local consumer passes its `consumed_bytes`.
-    pub(crate) fn attach(
+    pub(crate) fn subscribe(
         self: &Arc<Self>,
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
+        filter: &Filter,
     ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
@@ -191,7 +205,21 @@ impl TopicProducer {
                     "the producer serves as many consumers as it may",
                 ));
             }
-            state.attach(consumer, resume, consumed_bytes)
+            match filter {
+                Filter::Some { keys: Some(_), .. } if self.topic.options.key.is_none() => {
+                    return Err((
+                        CloseCode::NotAllowed,
+                        "the producer's topic has no `#[key]`",
+                    ));
+                }
+                Filter::Share { name, .. } if !state.shares.has_room_for(name) => {
+                    return Err((
+                        CloseCode::NoCapacity,
+                        "the producer has as many shares as it may",
+                    ));
+                }
+                _ => state.attach(consumer, resume, consumed_bytes, filter),
+            }
         };
         self.refresh();
         Ok(SubscriberSlot::new(self.clone(), attached))
@@ -257,7 +285,7 @@ impl TopicProducer {
     pub(crate) fn sweep(&self) {
         let changed = {
             let mut state = self.state();
-            let mut changed = state.give_up_lost();
+            let mut changed = state.give_up_lost() | state.sweep();
             // Writers normally detect stalls, but a closed producer has no writers.
             if state.closing.is_some() && state.connected > 0 {
                 changed |= state.cut_stalled(self.topic.options.stall).is_none();
@@ -312,6 +340,8 @@ pub(crate) enum Refusal {
         deadline: Instant,
     },
     Closed,
+    /// A producer with a greater fencing token has replaced this one.
+    Fenced,
     /// The handle was refused from the start.
     Refused(String),
     /// Encoding failed. The message includes the cause, the type and the topic.
@@ -333,6 +363,17 @@ mod tests {
         },
         transport::SHORT_BREAK,
     };
+
+    impl TopicProducer {
+        fn attach(
+            self: &Arc<Self>,
+            consumer: Identity,
+            resume: Option<Position>,
+            consumed: Option<Arc<ConsumedBytes>>,
+        ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
+            self.subscribe(consumer, resume, consumed, &Filter::All)
+        }
+    }
 
     fn topic_producer(max_consumers: usize, online_when: usize) -> Arc<TopicProducer> {
         let mut topic = Topic::raw("test");
@@ -434,12 +475,17 @@ mod tests {
     }
 
     fn read(slot: &SubscriberSlot) -> (u64, Next) {
+        use crate::streams::proto::record::Piece;
         let mut batches = vec![];
         let mut next = slot.read(u64::MAX, &mut batches);
         if matches!(next, Next::Go) {
             next = slot.read(u64::MAX, &mut batches);
         }
-        (batches.iter().map(|batch| batch.count).sum(), next)
+        let counts = batches.iter().map(|piece| match piece {
+            Piece::Datums { count, .. } => *count,
+            Piece::Control(_) => 0,
+        });
+        (counts.sum(), next)
     }
 
     #[track_caller]

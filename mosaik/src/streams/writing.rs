@@ -1,15 +1,16 @@
 //! Encodes datums so that consumers decode the same value that was sent.
 
 use std::{
-    any::TypeId,
+    any::{Any, TypeId},
     sync::{Arc, LazyLock},
 };
 
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::proto::key::Key;
 use crate::{
-    declare::{Schema, SchemaError, TypeCache, once},
-    wire::{self, EncodeError, ReadBack, Rules},
+    declare::{KeyOf, Schema, SchemaError, TypeCache, once},
+    wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };
 
 /// The encoding rules for one type. The default is plain postcard.
@@ -18,6 +19,7 @@ pub(crate) struct DatumEncoder {
     rules: Rules,
     /// Verifies each datum by decoding it. Only set if tracing the type was incomplete.
     read_back: Option<ReadBack>,
+    key: Option<KeyOf>,
 }
 
 impl DatumEncoder {
@@ -40,8 +42,36 @@ impl DatumEncoder {
                 return Err(error);
             }
             let read_back: Option<ReadBack> = rules.is_partial().then_some(wire::read_back::<T>);
-            Ok(Arc::new(Self { rules, read_back }))
+            Ok(Arc::new(Self {
+                rules,
+                read_back,
+                key: None,
+            }))
         })
+    }
+
+    pub(crate) fn with_key(self: Arc<Self>, key: Option<KeyOf>) -> Arc<Self> {
+        match key {
+            None => self,
+            key => Arc::new(Self {
+                rules: self.rules.clone(),
+                read_back: self.read_back,
+                key,
+            }),
+        }
+    }
+
+    /// Returns `None` if the topic has no keys.
+    #[inline]
+    pub(crate) fn key(&self, datum: &dyn Any) -> Result<Option<Key>, EncodeError> {
+        let Some(key_of) = &self.key else {
+            return Ok(None);
+        };
+        let mut key = Key::EMPTY;
+        key_of
+            .write(datum, &mut key)
+            .map_err(|_| Unwritable::new("its key cannot be displayed".into()))?;
+        Ok(Some(key))
     }
 
     /// Appends a datum to `out`.

@@ -27,7 +27,7 @@ const DIRECTION: [(&str, &str); 16] = [
     ("transport", "id wire rt metrics"),
     ("discovery", "id wire rt transport metrics"),
     ("tickets", "id rt discovery"),
-    ("declare", "id wire rt tickets"),
+    ("declare", "id wire rt discovery tickets"),
     (
         "streams",
         "id wire rt transport discovery tickets declare metrics",
@@ -50,7 +50,7 @@ const DIRECTION: [(&str, &str); 16] = [
         "cli",
         "id wire rt transport discovery tickets declare streams groups collections explain network metrics",
     ),
-    ("__private", "tickets declare groups collections"),
+    ("__private", "discovery tickets declare groups collections"),
 ];
 
 /// Modules that a `proto` may use besides its sibling protos and std.

@@ -10,7 +10,7 @@ use crate::{
     declare::{self, Declaration, GroupDecl},
     groups::{
         Options,
-        machine::{Application, Previous},
+        machine::{Application, Interface, Previous},
     },
 };
 
@@ -26,6 +26,10 @@ pub trait DeclaredGroup: Sized + 'static {
 
     /// The options given in the macro's attribute.
     fn options() -> Options;
+
+    /// Adds the type that the attribute names as `event`.
+    #[doc(hidden)]
+    fn declare_event(_interface: &mut Interface) {}
 
     /// The type that the attribute names as `previous`.
     #[doc(hidden)]

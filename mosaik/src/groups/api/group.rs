@@ -15,7 +15,7 @@ use super::{
 use crate::{
     groups::{
         client::group_inner::GroupInner,
-        machine::{Local, StateMachine},
+        machine::{Application, Local, StateMachine},
         member::driver::Stop,
     },
     id::{GroupId, PeerId},
@@ -27,6 +27,11 @@ use crate::{
 /// version means the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(pub(crate) u64);
+
+impl Version {
+    /// The version before the first command.
+    pub const ZERO: Self = Self(0);
+}
 
 impl From<Version> for u64 {
     fn from(version: Version) -> Self {
@@ -101,6 +106,18 @@ impl<M: StateMachine> Group<M> {
     /// See [`GroupError`].
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, GroupError> {
         self.read(|state| state.query(query)).await
+    }
+}
+
+// The names of these methods are not reserved. A command with such a name hides the method.
+impl<M: Application> Group<M> {
+    /// The Raft term, if this node leads. Within a charter, each later leader has a greater term, so the
+    /// term can serve as a fencing token.
+    pub fn leader_term(&self) -> Option<u64> {
+        let status = self.joined.shared.status().borrow();
+        status
+            .term
+            .filter(|_| status.leader.is_some() && status.leader == status.me)
     }
 }
 

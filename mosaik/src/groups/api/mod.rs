@@ -8,6 +8,7 @@ pub(crate) mod condition;
 pub(crate) mod declared;
 pub(crate) mod error;
 pub(crate) mod event;
+pub(crate) mod follow;
 pub(crate) mod group;
 pub(crate) mod group_client;
 pub(crate) mod handle;

@@ -25,7 +25,7 @@ use crate::{
             log_id::LogId,
             session::{Request, Verdict},
         },
-        schema::Switch,
+        schema::{SchemaTag, Switch},
         snapshot::image::Image,
         storage::{Kind, Record},
     },
@@ -51,6 +51,9 @@ pub(crate) struct Applier {
     panicked: BTreeMap<(u64, u32), (u32, String)>,
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
+
+    /// The tag that the last failed switch would have set.
+    failed_switch: Option<SchemaTag>,
     broken: bool,
     /// Whether the state is hidden from readers.
     hidden: bool,
@@ -102,6 +105,7 @@ impl Applier {
             state: State::default(),
             panicked: BTreeMap::new(),
             kept: None,
+            failed_switch: None,
             broken: false,
             hidden: true,
             hidden_until: known,
@@ -139,6 +143,7 @@ impl Applier {
                 self.apply_entry(record.id, format, &record.payload, &mut answers)?;
             }
         }
+        self.machine.reached(self.charter_id, record.id.index, true);
         self.state.digests.end(answers.digest);
         self.state.last = Some(record.id);
         self.broken = false;
@@ -229,6 +234,12 @@ impl Applier {
                 ..
             }) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
+                // Only a replica that has switched issues this tag.
+                None if self.missed_switch(schema) => {
+                    let (index, reason) =
+                        (id.index, "the switch failed only on this replica".into());
+                    return Err(FatalError::Switch { index, reason }.into());
+                }
                 None if schema != self.state.schema.tag => ItemReply::OtherSchema,
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
@@ -278,6 +289,7 @@ impl Applier {
             Err(SwitchError::Unfit(reason)) => return Err(FatalError::Switch { index, reason }),
             Err(SwitchError::Failed(why)) => {
                 tracing::error!(index, why, "the switch to new types failed, and is undone");
+                self.failed_switch = Some(state.schema.after(switch).tag);
                 return Ok(false);
             }
         }
@@ -293,6 +305,11 @@ impl Applier {
         );
         self.forget();
         Ok(true)
+    }
+
+    /// Whether the switch to this schema has failed here, and no snapshot has made up for it.
+    fn missed_switch(&self, schema: SchemaTag) -> bool {
+        self.failed_switch == Some(schema) && schema.number > self.state.schema.tag.number
     }
 
     /// The index of the last attempt to switch the schema.
@@ -341,8 +358,7 @@ impl Applier {
                 message: message.clone(),
             });
         }
-        let caller = self.state.sessions.peer(request.session);
-        let Some(caller) = caller else {
+        let Some(caller) = self.state.sessions.peer(request.session) else {
             return Ok(ItemReply::Expired);
         };
         let ctx = Ctx {
@@ -356,6 +372,7 @@ impl Applier {
             command: 0,
             generators: Cell::new(0),
             members: None,
+            emitter: None,
         };
         let outputs = &mut self.scratch;
         let numbers = &mut |number| used.add(number);
@@ -512,6 +529,9 @@ impl Applier {
 
     /// Completes a restore that `restoring` began.
     pub(super) fn restored(&mut self, state: State) {
+        if let Some(last) = state.last {
+            self.machine.reached(self.charter_id, last.index, false);
+        }
         self.state = state;
         self.broken = false;
         self.forget();

@@ -7,7 +7,9 @@ use std::{
 };
 
 use rand::{Rng, SeedableRng as _, rngs::ChaCha12Rng};
+use serde::Serialize;
 
+use super::emitter::Emitter;
 use crate::{
     groups::{proto::founding::charter::CharterId, schema::Members},
     id::PeerId,
@@ -35,6 +37,7 @@ pub struct Ctx {
     pub(super) command: u32,
     pub(super) generators: Cell<u64>,
     pub(super) members: Option<Arc<Members>>,
+    pub(super) emitter: Option<Arc<Emitter>>,
 }
 
 impl Ctx {
@@ -89,6 +92,20 @@ impl Ctx {
         self.caller
     }
 
+    /// Passes an event to the group's [followers](crate::groups::Group::follow). If the command panics,
+    /// its events are undone with it.
+    ///
+    /// `E` must be the type that the group declares with `event = E`. An event of another type is logged
+    /// as an error, and followers see a reset.
+    pub fn emit<E: Serialize + 'static>(&self, event: E) {
+        match &self.emitter {
+            Some(emitter) => emitter.emit(&event),
+            None => {
+                tracing::error!("a command emits an event, and its group declares no `event = …`")
+            }
+        }
+    }
+
     /// Whether the group's schema has a field or variant, such as `"Order.memo"` or `"Side::Short"`.
     ///
     /// While a new field is deployed, a command must do what it does on the older members. This method
@@ -115,6 +132,7 @@ impl Ctx {
             command,
             generators: Cell::new(0),
             members: self.members.clone(),
+            emitter: self.emitter.clone(),
             ..*self
         }
     }
@@ -138,6 +156,7 @@ impl Ctx {
             command: 0,
             generators: Cell::new(0),
             members: None,
+            emitter: None,
         }
     }
 
@@ -169,6 +188,7 @@ mod tests {
             command: 0,
             generators: Cell::new(0),
             members: None,
+            emitter: None,
         };
         ctx.at(command)
     }

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     declare::Transcoder,
     groups::{
-        proto::group_time::Source,
+        proto::{founding::charter::CharterId, group_time::Source},
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
@@ -120,6 +120,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
 
     /// Drops the checkpoint.
     fn forget(&mut self);
+
+    /// Notifies the machine that its state is at `index`, by applying that entry or from a snapshot.
+    fn reached(&mut self, _charter: CharterId, _index: u64, _is_applied: bool) {}
 
     /// Sets the conversion of each output of the next batch.
     fn convert_outputs(&mut self, _transcoders: Vec<Option<Arc<Transcoder>>>) {}

@@ -1,10 +1,14 @@
 //! The schemas that members compare to check that their programs are compatible.
 
-use std::{any::type_name, collections::BTreeMap, sync::Arc};
+use std::{
+    any::{TypeId, type_name},
+    collections::BTreeMap,
+    sync::Arc,
+};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::StateMachine;
+use super::{StateMachine, emitter::EventType};
 use crate::{
     declare::{FullSchema, Schema, SchemaError, SchemaSource},
     groups::{
@@ -39,6 +43,7 @@ pub struct Interface {
     rules: Arc<Rules>,
     /// The full schemas, for conversions to other versions of the program.
     program: ProgramSchema,
+    pub(super) event: Option<Arc<EventType>>,
 }
 
 /// A command or query.
@@ -162,6 +167,7 @@ impl Interface {
             fault: None,
             rules: Arc::default(),
             program: ProgramSchema::default(),
+            event: None,
         }
     }
 
@@ -192,6 +198,19 @@ impl Interface {
             hasher.update(name.as_bytes());
         }
         self.layout.push(*hasher.finalize().as_bytes());
+    }
+
+    /// Declares the type of the events that commands emit.
+    pub fn event<E: Serialize + DeserializeOwned + 'static>(&mut self) {
+        let (schema, rules) = Schema::trace_written::<E>(false);
+        let schema = schema.unwrap_or_else(|error| self.stated("the events".into(), error));
+        let read_back: Option<wire::ReadBack> = rules.is_partial().then_some(wire::read_back::<E>);
+        self.event = Some(Arc::new(EventType {
+            id: TypeId::of::<E>(),
+            schema: schema.with_aliases().encode().into(),
+            rules,
+            read_back,
+        }));
     }
 
     /// Adds a command.

@@ -17,6 +17,7 @@ pub(crate) mod applied_index;
 pub(crate) mod applier;
 mod converted;
 mod ctx;
+mod emitter;
 mod entry;
 pub(crate) mod erased_machine;
 mod fatal_error;

@@ -3,18 +3,24 @@
 use std::{
     any::TypeId,
     collections::BTreeMap,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, Mutex},
 };
+
+use bytes::Bytes;
 
 use super::{
     Application,
+    emitter::Emitter,
     interface::{Interface, InterfaceError},
 };
 use crate::{
     declare::{TypeCache, once},
     groups::{
         api::error::Refusal,
-        proto::versions::{Announced, MAX_METHODS},
+        proto::{
+            journal::Journal,
+            versions::{Announced, MAX_METHODS},
+        },
         schema::{ProgramSchema, Selector},
     },
     wire::Rules,
@@ -31,6 +37,8 @@ pub(crate) struct Program {
     rules: Arc<Rules>,
     previous_rules: Arc<Rules>,
     schemas: Arc<Selector>,
+    /// The emitters of the current type and of the `previous` type, which share a journal.
+    pub(super) emitters: [Option<Arc<Emitter>>; 2],
 }
 
 /// An interface and its schemas, which all groups of one type share.
@@ -66,7 +74,15 @@ impl Program {
                 });
             }
         }
+        let journal = Arc::default();
+        let emitter = |traced: Option<&Traced>| {
+            Some(Arc::new(Emitter {
+                of: traced?.0.event.clone()?,
+                journal: Arc::clone(&journal),
+            }))
+        };
         let program = Self {
+            emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
@@ -84,6 +100,13 @@ impl Program {
     /// The encoding rules of the `previous` type.
     pub(super) fn previous_rules(&self) -> &Arc<Rules> {
         &self.previous_rules
+    }
+
+    /// The journal, and the encoded schema of this program's events, if it declares any.
+    pub(crate) fn events(&self) -> Option<(&Mutex<Journal>, &Bytes)> {
+        self.emitters[0]
+            .as_ref()
+            .map(|emitter| (&*emitter.journal, &emitter.of.schema))
     }
 
     pub(crate) fn schemas(&self) -> &Arc<Selector> {

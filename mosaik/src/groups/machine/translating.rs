@@ -5,6 +5,7 @@ use std::{borrow::Cow, fmt, io, sync::Arc};
 use super::{
     Application, Ctx, MAX_COMMANDS, Program,
     application::{Released, Unencodable},
+    emitter::Emitter,
     erased_machine::{
         CheckError, CommandError, Encode, ErasedMachine, IndependentCalls, Local, Machine, Numbers,
         QueryError, Restore, RestoreError, RestoreIn, SwitchError,
@@ -14,9 +15,10 @@ use super::{
 use crate::{
     declare::{Dropped, Transcoder},
     groups::{
-        proto::group_time::Source,
+        proto::{founding::charter::CharterId, group_time::Source, journal::Journal},
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
+    rt::lock,
 };
 
 /// Creates the state of a replica. Returns read access, and a function that makes machines which
@@ -29,6 +31,7 @@ pub(crate) fn host<M: Application>(
 ) {
     let current = ErasedMachine::<M>::with(program.rules().clone());
     let (mut local, schemas) = (current.local(), program.schemas().clone());
+    let emitters = program.emitters.clone();
     let previous = M::previous_type().map(|previous| {
         let rules = [program.previous_rules().clone(), program.rules().clone()];
         let (state, converted) = (previous.start)(rules, schemas.clone());
@@ -36,11 +39,18 @@ pub(crate) fn host<M: Application>(
         state
     });
     (local, move || {
-        Translating::boxed(&schemas, Box::new(current.clone()), previous.clone())
+        Translating::boxed(
+            &schemas,
+            emitters.clone(),
+            Box::new(current.clone()),
+            previous.clone(),
+        )
     })
 }
 
 struct Translating {
+    /// The emitters of the current type and of the previous type.
+    emitters: [Option<Arc<Emitter>>; 2],
     schemas: Arc<Selector>,
     current: Box<dyn Machine>,
     previous: Option<(Box<dyn Machine>, Arc<dyn PreviousState>)>,
@@ -52,10 +62,12 @@ type Commands<'a> = (Cow<'a, [u8]>, Vec<u64>);
 impl Translating {
     fn boxed(
         schemas: &Arc<Selector>,
+        emitters: [Option<Arc<Emitter>>; 2],
         current: Box<dyn Machine>,
         previous: Option<Arc<dyn PreviousState>>,
     ) -> Box<dyn Machine> {
         Box::new(Self {
+            emitters,
             schemas: schemas.clone(),
             current,
             previous: previous.map(|state| (state.machine(), state)),
@@ -81,6 +93,12 @@ impl Translating {
             .iter_mut()
             .map(|(machine, _)| machine)
             .chain([&mut self.current])
+    }
+
+    fn journal(&self, change: impl FnOnce(&mut Journal)) {
+        if let Some(emitter) = self.emitters.iter().flatten().next() {
+            change(&mut lock(&emitter.journal));
+        }
     }
 
     fn changed(&self) {
@@ -206,6 +224,7 @@ impl Machine for Translating {
         let (commands, methods) = read_commands(&selection, count, commands)?;
         let ctx = Ctx {
             members: Some(selection.members.clone()),
+            emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
             ..ctx.at(0)
         };
         let machine = self.running();
@@ -275,10 +294,19 @@ impl Machine for Translating {
 
     fn imported(&mut self, charter_id: [u8; 16], index: u64) {
         self.running().imported(charter_id, index);
+        self.journal(Journal::lose);
+    }
+
+    fn reached(&mut self, charter: CharterId, index: u64, is_applied: bool) {
+        self.journal(|journal| match is_applied {
+            true => journal.commit(charter, index),
+            false => journal.restored(charter, index),
+        });
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
         self.all().try_for_each(|machine| machine.reset())?;
+        self.journal(Journal::abort);
         self.set_schema(&SchemaState::default());
         Ok(())
     }
@@ -288,6 +316,7 @@ impl Machine for Translating {
     }
 
     fn hide(&mut self) {
+        self.journal(Journal::abort);
         self.all().for_each(|machine| machine.hide());
         self.changed();
     }

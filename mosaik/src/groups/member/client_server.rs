@@ -11,6 +11,7 @@ use crate::{
     groups::{
         api::error::Refusal,
         client::{
+            pages::{FOLLOW, PageRequest, next_page},
             remote::message::{
                 Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome,
             },
@@ -173,6 +174,9 @@ impl Gateway {
     /// Answers a linearizable query. The state includes every command acknowledged before the query
     /// arrived.
     pub(crate) async fn query(&self, query: &[u8]) -> Answered {
+        if let Some(answer) = self.follow(query).await {
+            return Ok(answer);
+        }
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
         let read = rt::timeout(QUERY_TIMEOUT, ClientSession::read(shared)).await;
@@ -189,6 +193,24 @@ impl Gateway {
             return Err(later());
         }
         Ok(answer.map(|bytes| Answer {
+            version,
+            bytes: bytes.into(),
+        }))
+    }
+
+    /// Answers a request for events. Returns `None` for any other query.
+    async fn follow(&self, query: &[u8]) -> Option<Result<Answer, Unanswered>> {
+        let shared = self.local_member.shared();
+        let (journal, _) = shared.program().events()?;
+        let (from, known): PageRequest =
+            wire::decode(query.strip_prefix(&FOLLOW.to_le_bytes())?).ok()?;
+        let mut page = next_page(journal, shared.progress(), from).await;
+        if blake3::hash(&page.schema) == known {
+            page.schema.clear();
+        }
+        let version = shared.progress().get().unwrap_or(0);
+        let bytes = wire::encode(&page).map_err(|error| Unanswered::Encoding(error.to_string()));
+        Some(bytes.map(|bytes| Answer {
             version,
             bytes: bytes.into(),
         }))

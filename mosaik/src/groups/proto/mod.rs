@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod compaction;
 pub(crate) mod founding;
 pub(crate) mod group_time;
+pub(crate) mod journal;
 pub(crate) mod log_id;
 pub(crate) mod log_size_index;
 pub(crate) mod membership;

@@ -29,6 +29,32 @@ pub(crate) enum Control {
         code: u32,
         reason: String,
     },
+    /// The consumer has not asked for the next datums. The first release knows neither this message nor
+    /// the following ones.
+    Skip { count: u64 },
+    /// The fencing token of all datums of this subscription.
+    Fence { token: u64 },
+    /// The next record is a job for this member of a share.
+    Job(JobHeader),
+    /// The member took too long. Its jobs go to other members, and it gets none until it is ready.
+    Revoked,
+}
+
+/// Describes one delivery of a shared datum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobHeader {
+    pub(crate) seq: u64,
+    /// The number of tries that have failed.
+    pub(crate) failures: u32,
+    /// Whether the share has given up, and only reports the datum.
+    pub(crate) is_abandoned: bool,
+}
+
+/// A part of the stream from a producer to a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Piece {
+    Datums { count: u64, records: Bytes },
+    Control(Control),
 }
 
 impl Control {
@@ -84,6 +110,19 @@ pub(crate) fn payload_at(records: &[u8], start: usize) -> Option<Range<usize>> {
     let payload = start + HEADER_LEN;
     let end = payload.checked_add(u32::from_le_bytes(*header) as usize)?;
     (end <= records.len()).then_some(payload..end)
+}
+
+/// The range of each record, including its header.
+pub(crate) fn ranges(records: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let at = |start| Some(start..payload_at(records, start)?.end);
+    std::iter::successors(at(0), move |last| at(last.end))
+}
+
+/// Copies a payload into a record of its own.
+pub(crate) fn of_payload(payload: &[u8]) -> Bytes {
+    [&(payload.len() as u32).to_le_bytes(), payload]
+        .concat()
+        .into()
 }
 
 /// The data at the front of a receive buffer.
@@ -152,7 +191,7 @@ fn split_control(buffer: &mut BytesMut, len: usize) -> Result<Front, DecodeError
         return Ok(Front::Incomplete { missing });
     }
     let control = wire::decode(&buffer[HEADER_LEN..record])?;
-    if let Control::Gap { missed } = control
+    if let Control::Gap { missed } | Control::Skip { count: missed } = control
         && missed > MAX_SEQUENCE
     {
         return Err(DecodeError::OutOfRange { value: missed });

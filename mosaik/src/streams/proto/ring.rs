@@ -188,6 +188,35 @@ impl Ring {
         }
     }
 
+    /// Lets a cursor block the writer again. Its datums must still be buffered.
+    pub(crate) fn pin(&mut self, cursor: CursorId) {
+        if let Some(position) = self.cursors.get_mut(&cursor) {
+            position.pinned = true;
+            self.update_bounds();
+        }
+    }
+
+    /// Moves the slowest pinned cursors past an eighth of their datums, if `may_skip` allows it. Returns
+    /// each moved cursor with the number of datums that it had not read.
+    pub(crate) fn drop_oldest(
+        &mut self,
+        may_skip: impl Fn(CursorId) -> bool,
+    ) -> Vec<(CursorId, u64)> {
+        let to = self.floor + (self.next - self.floor).div_ceil(8);
+        let mut moved = Vec::new();
+        for (id, cursor) in &mut self.cursors {
+            if cursor.pinned && cursor.acked < to && may_skip(*id) {
+                moved.push((*id, to.saturating_sub(cursor.sent)));
+                (cursor.acked, cursor.sent) = (to, cursor.sent.max(to));
+            }
+        }
+        if to > self.tail_first {
+            self.freeze();
+        }
+        self.release();
+        moved
+    }
+
     /// Removes a cursor and frees the datums that no other cursor needs.
     pub(crate) fn detach(&mut self, cursor: CursorId) {
         if self.cursors.remove(&cursor).is_some() {
@@ -302,7 +331,7 @@ impl Ring {
     }
 
     /// Sequence number of the oldest buffered datum.
-    fn oldest(&self) -> u64 {
+    pub(crate) fn oldest(&self) -> u64 {
         self.chunks.front().map_or(self.tail_first, |c| c.first)
     }
 

@@ -4,9 +4,15 @@
 //! and a reason. After accepting, the producer sends [records](super::record) and the consumer
 //! sends [`Ack`]s.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use super::credit::Ack;
+use super::{
+    credit::Ack,
+    key::Key,
+    share::{Receipt, Terms},
+};
 use crate::id::TopicId;
 
 /// Maximum message size in bytes, enough for a schema and some text.
@@ -31,6 +37,8 @@ pub(crate) enum ConsumerMessage {
     DescribeAliases {
         topic: TopicId,
     },
+    /// From a member of a share.
+    Receipts(Vec<Receipt>),
 }
 
 /// Asks for a topic's datums.
@@ -52,6 +60,34 @@ pub(crate) struct Subscribe {
 pub(crate) enum Filter {
     #[default]
     All,
+    /// The first release knows neither this variant nor the next.
+    Some {
+        /// `None` selects all keys.
+        keys: Option<BTreeSet<Key>>,
+        /// The maximum number of past datums per key.
+        history: u32,
+    },
+    /// A part of the datums of the named share.
+    Share { name: String, terms: Terms },
+}
+
+impl Filter {
+    /// The reason with which a fenced producer refuses `All`. The first release cannot read a token.
+    pub(crate) const FENCED: &str =
+        "the producer is fenced, which needs a consumer newer than mosaik 0.1.0";
+
+    /// A filter that selects the same datums, and that the refusing producer may accept.
+    pub(crate) fn after_refusal(&self, is_malformed: bool, reason: &str) -> Option<Self> {
+        match self {
+            Self::All if reason == Self::FENCED => Some(Self::Some {
+                keys: None,
+                history: u32::MAX,
+            }),
+            // A producer of the first release has no history.
+            Self::Some { keys: None, .. } if is_malformed => Some(Self::All),
+            _ => None,
+        }
+    }
 }
 
 /// A position in a producer's sequence.

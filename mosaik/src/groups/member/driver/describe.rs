@@ -22,7 +22,7 @@ impl Driver {
     /// Publishes the group's status if it has changed.
     pub(super) fn describe(&mut self) {
         let membership = self.membership();
-        let leader = self.running.as_ref().and_then(|running| running.leader());
+        let (leader, term) = self.leader_and_term();
         let behind = self.behind();
         let unavailable = self.why_unavailable(membership.as_ref(), leader);
         let was_available = self.parts.shared.status().borrow().unavailable.is_none();
@@ -46,7 +46,7 @@ impl Driver {
             phase: self.phase(membership.as_ref()),
             online: unavailable.is_none() && is_caught_up && behind < MAX_ONLINE_LAG && !superseded,
             leader,
-            term: self.term(),
+            term,
             unavailable,
             behind: if is_caught_up && behind < MAX_ONLINE_LAG {
                 0
@@ -122,9 +122,13 @@ impl Driver {
         ))
     }
 
-    fn term(&self) -> Option<u64> {
-        let status = self.running.as_ref()?.raft()?;
-        Some(status.term)
+    /// Reads both from one status, so that a deposed leader never sees itself with the next term.
+    fn leader_and_term(&self) -> (Option<MemberId>, Option<u64>) {
+        let running = self.running.as_ref();
+        match running.and_then(|running| running.raft()) {
+            Some(raft) => (raft.leader, Some(raft.term)),
+            None => (running.and_then(|running| running.leader()), None),
+        }
     }
 
     /// The number of entries that are known to be committed but are not applied locally.

@@ -1,0 +1,74 @@
+//! The functions in a topic's options: predicates on peers, and the key of a datum.
+
+use std::{any::Any, fmt, sync::Arc};
+
+use crate::{discovery::Entry, rt};
+
+type Predicate = dyn Fn(&Entry) -> bool + Send + Sync;
+
+/// Predicates that a peer must meet. Functions cannot be compared, so equality compares their number.
+#[derive(Clone)]
+pub(crate) struct Predicates(Vec<Arc<Predicate>>);
+
+impl Predicates {
+    pub(crate) const NONE: Self = Self(Vec::new());
+
+    pub(crate) fn add(&mut self, predicate: Arc<Predicate>) {
+        self.0.push(predicate);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// A predicate that panics does not hold.
+    pub(crate) fn hold(&self, peer: &Entry) -> bool {
+        rt::caught(|| self.0.iter().all(|holds| holds(peer))).unwrap_or(false)
+    }
+}
+
+impl PartialEq for Predicates {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len()
+    }
+}
+
+impl Eq for Predicates {}
+
+impl fmt::Debug for Predicates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} predicate(s)", self.0.len())
+    }
+}
+
+type WriteKey = dyn Fn(&dyn Any, &mut dyn fmt::Write) -> fmt::Result + Send + Sync;
+
+/// Writes the key of a datum as text. All values are equal.
+#[derive(Clone)]
+pub(crate) struct KeyOf(Arc<WriteKey>);
+
+impl KeyOf {
+    pub(crate) fn new<T: 'static, K: fmt::Display + ?Sized + 'static>(key: fn(&T) -> &K) -> Self {
+        Self(Arc::new(move |datum, out| {
+            write!(out, "{}", key(datum.downcast_ref().ok_or(fmt::Error)?))
+        }))
+    }
+
+    pub(crate) fn write(&self, datum: &dyn Any, out: &mut dyn fmt::Write) -> fmt::Result {
+        self.0(datum, out)
+    }
+}
+
+impl PartialEq for KeyOf {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for KeyOf {}
+
+impl fmt::Debug for KeyOf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyOf")
+    }
+}

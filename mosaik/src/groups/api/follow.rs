@@ -1,0 +1,223 @@
+//! Follows the events that a group's commands emit.
+
+use std::{
+    collections::VecDeque,
+    fmt,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt as _, Stream, StreamExt as _,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
+use serde::de::DeserializeOwned;
+
+use super::{
+    caller::{Caller, decode_all},
+    error::{GroupError, Unsupported},
+    group::{Group, Version},
+    group_client::GroupClient,
+};
+use crate::{
+    declare::{Plan, Schema},
+    groups::{
+        client::{
+            pages::{FOLLOW, next_page},
+            remote::Unanswered,
+            session::ClientSession,
+        },
+        proto::journal::{Bookmark, Emitted, Page},
+    },
+    wire,
+};
+
+/// A state whose commands emit events. `#[mosaik::group(event = …)]` implements this trait.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` declares no events",
+    note = "name their type with `#[mosaik::group(event = …)]`"
+)]
+pub trait Emits {
+    /// The type of the events.
+    type Event: DeserializeOwned + Send + 'static;
+}
+
+/// One step of a [`Follower`]. To continue after a restart, save the version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Followed<E> {
+    /// The events of one log entry.
+    Events {
+        /// The version of the state after the entry.
+        version: Version,
+        /// At least one event, in the order of emission.
+        events: Vec<E>,
+    },
+    /// Events up to this version are not available, or the group has another charter now. Read the
+    /// state again. The events after this version follow.
+    Reset(Version),
+}
+
+impl<M: Emits> Group<M> {
+    /// Streams the events after the version `after`, in log order and without duplicates.
+    ///
+    /// The replica keeps up to 64 MiB of events. After a restart, it has the events since its last
+    /// snapshot. A slow follower never delays the group, and gets [`Followed::Reset`] instead.
+    pub fn follow(&self, after: Version) -> Follower<M::Event> {
+        Follower::new(self.caller(), after)
+    }
+}
+
+impl<M: Emits> GroupClient<M> {
+    /// Like [`Group::follow`]. If the serving member fails, another member continues.
+    pub fn follow(&self, after: Version) -> Follower<M::Event> {
+        Follower::new(self.caller(), after)
+    }
+}
+
+/// A [`Stream`] of a group's events. It waits while the group is unavailable, and ends after an error.
+#[must_use = "a follower does nothing unless polled"]
+pub struct Follower<E>(BoxStream<'static, Result<Followed<E>, GroupError>>);
+
+impl<E: DeserializeOwned + Send + 'static> Follower<E> {
+    fn new(caller: Caller, after: Version) -> Self {
+        let reading = Reading {
+            caller,
+            from: Bookmark {
+                charter: None,
+                after: after.0,
+            },
+            entries: VecDeque::new(),
+            schema: Bytes::new(),
+            plan: None,
+            resolve: Schema::resolve::<E>,
+        };
+        let steps = stream::try_unfold(reading, |mut reading| async move {
+            let step = match reading.next().await? {
+                Some((index, events)) => Followed::Events {
+                    version: Version(index),
+                    events: reading.decode(&events).map_err(GroupError::Encoding)?,
+                },
+                None => Followed::Reset(Version(reading.from.after)),
+            };
+            Ok(Some((step, reading)))
+        });
+        Self(steps.boxed())
+    }
+
+    /// Waits for the next step. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails if the handle is closed or refused, or if this program cannot read an event.
+    pub async fn recv(&mut self) -> Result<Followed<E>, GroupError> {
+        self.0.next().await.unwrap_or(Err(GroupError::Closed))
+    }
+}
+
+impl<E> Stream for Follower<E> {
+    type Item = Result<Followed<E>, GroupError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+impl<E> fmt::Debug for Follower<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Follower").finish_non_exhaustive()
+    }
+}
+
+/// The state of a follower, without its type.
+struct Reading {
+    caller: Caller,
+    from: Bookmark,
+    entries: VecDeque<Emitted>,
+    /// The encoded schema of `entries`, and a plan if this program has another type.
+    schema: Bytes,
+    plan: Option<Plan>,
+    resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+}
+
+impl Reading {
+    /// Returns the next entry, or `None` for a reset.
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Emitted>, GroupError>> {
+        async move {
+            tokio::task::consume_budget().await;
+            while self.entries.is_empty() {
+                let page = self.page().await?;
+                if !page.schema.is_empty() && page.schema != self.schema {
+                    self.plan = self.plan_for(&page.schema).map_err(GroupError::Encoding)?;
+                    self.schema = page.schema;
+                }
+                (self.from, self.entries) = (page.next, page.entries);
+                if page.is_reset {
+                    return Ok(None);
+                }
+            }
+            Ok(self.entries.pop_front())
+        }
+        .boxed()
+    }
+
+    async fn page(&self) -> Result<Page, GroupError> {
+        let shared = &self.caller.shared;
+        let (journal, _) = shared.program().events().ok_or_else(|| shared.gone())?;
+        let mut routes = shared.routes();
+        if self.caller.connected.is_none() {
+            return tokio::select! {
+                biased;
+                page = next_page(journal, shared.progress(), self.from) => Ok(page),
+                () = routes.wait_for(Result::is_err).map(drop) => Err(shared.gone()),
+            };
+        }
+        let request = (
+            FOLLOW.to_le_bytes(),
+            (self.from, *blake3::hash(&self.schema).as_bytes()),
+        );
+        let request = wire::encode(&request)
+            .map_err(|error| GroupError::Encoding(error.to_string()))?
+            .into();
+        loop {
+            match ClientSession::query(shared, &request).await {
+                Ok(Ok(answer)) => return decode_all(&answer.bytes),
+                Ok(Err(Unanswered::Unknown { peer, .. })) => {
+                    return Err(GroupError::Unsupported(Box::new(Unsupported {
+                        command: "follow".into(),
+                        peer,
+                        schema: None,
+                    })));
+                }
+                Ok(Err(Unanswered::Panicked(why) | Unanswered::Encoding(why))) => {
+                    return Err(GroupError::Encoding(why));
+                }
+                Err(error) if error.is_transient() => {
+                    routes.changed().await.map_err(|_| shared.gone())?
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn plan_for(&self, written: &Bytes) -> Result<Option<Plan>, String> {
+        let own = self.caller.shared.program().events().map(|(_, own)| own);
+        let decode = |bytes| Schema::decode(bytes).map_err(|error| error.to_string());
+        own.filter(|own| *own != written)
+            .map(|own| (self.resolve)(&decode(own)?, &decode(written)?))
+            .transpose()
+    }
+
+    fn decode<E: DeserializeOwned>(&self, mut bytes: &[u8]) -> Result<Vec<E>, String> {
+        let mut events = Vec::new();
+        while !bytes.is_empty() {
+            let (event, rest) = wire::decode_first(bytes).map_err(|error| error.to_string())?;
+            events.push(match &self.plan {
+                Some(plan) => plan.decode(event)?,
+                None => wire::decode(event).map_err(|error| error.to_string())?,
+            });
+            bytes = rest;
+        }
+        Ok(events)
+    }
+}

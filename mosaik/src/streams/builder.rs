@@ -1,0 +1,312 @@
+//! Builds producers, consumers and workers.
+
+use std::{collections::BTreeSet, fmt::Display, marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    consumer::Consumer,
+    handle::{Streams, Subscription},
+    position::Position,
+    producer::Producer,
+    proto::{key::Key, share::Terms, subscription::Filter},
+    receive_queue::ReceiveQueue,
+    topic::{self, Topic},
+    worker::Worker,
+    writing::DatumEncoder,
+};
+use crate::declare::{self, Declaration, Declared};
+
+/// The default limit on unconsumed bytes that each producer may send to a consumer: 2 MiB.
+pub const DEFAULT_WINDOW: usize = 2 * 1024 * 1024;
+
+/// Largest window, in bytes.
+const MAX_WINDOW: usize = 1 << 30;
+
+/// Maximum number of keys that a consumer selects. They must fit into one request.
+const MAX_KEYS: usize = 2048;
+
+/// Longest name of a share, in bytes.
+const MAX_SHARE_NAME: usize = 256;
+
+impl Streams {
+    /// Creates a producer of the topic that `T` declares, or else of a topic named after the type.
+    ///
+    /// Producers of one topic share a buffer. If the wire format does not support `T`, or `T` is an
+    /// instance of a generic declaration, the handle is *refused*. Calls on a refused handle fail
+    /// with the reason.
+    pub fn produce<T: Serialize + DeserializeOwned + Send + 'static>(&self) -> Producer<T> {
+        self.producer_builder().build()
+    }
+
+    /// Creates a consumer of the topic that `T` declares, or else of a topic named after the type.
+    pub fn consume<T: DeserializeOwned + Send + 'static>(&self) -> Consumer<T> {
+        self.consumer_builder().build()
+    }
+
+    /// Returns a builder for a consumer of `T`'s topic with custom options.
+    pub fn consumer_builder<T: DeserializeOwned + Send + 'static>(&self) -> ConsumerBuilder<T> {
+        self.builder_of(Topic::of_type::<T>())
+    }
+
+    /// Returns a builder for a producer of `T`'s topic with custom options.
+    pub fn producer_builder<T: Serialize + DeserializeOwned + Send + 'static>(
+        &self,
+    ) -> ProducerBuilder<T> {
+        self.producer_of(Topic::of_type::<T>())
+    }
+
+    /// A producer of the topic that `T` declares; registers instances of generic declarations.
+    pub(crate) fn declared_producer<T: Declared>(&self) -> ProducerBuilder<T> {
+        self.producer_of(declared::<T>())
+    }
+
+    /// A consumer of the topic that `T` declares; registers instances of generic declarations.
+    pub(crate) fn declared_consumer<T: Declared>(&self) -> ConsumerBuilder<T> {
+        self.builder_of(declared::<T>())
+    }
+
+    pub(super) fn producer_of<T>(&self, topic: Result<Topic, String>) -> ProducerBuilder<T> {
+        ProducerBuilder {
+            streams: self.clone(),
+            topic: topic.and_then(named),
+            marker: PhantomData,
+        }
+    }
+
+    pub(super) fn builder_of<T: 'static>(
+        &self,
+        topic: Result<Topic, String>,
+    ) -> ConsumerBuilder<T> {
+        let (topic, refused) = match topic.and_then(named) {
+            Ok(topic) => (topic, None),
+            Err(reason) => (Topic::refused::<T>(), Some(reason)),
+        };
+        let request = Request {
+            streams: self.clone(),
+            topic,
+            refused,
+            window: DEFAULT_WINDOW,
+            keys: None,
+            history: u32::MAX,
+            resume: Position::default(),
+        };
+        ConsumerBuilder {
+            request,
+            marker: PhantomData,
+        }
+    }
+}
+
+/// Refuses a topic whose name cannot be announced.
+fn named(topic: Topic) -> Result<Topic, String> {
+    topic::check_name(&topic.name).map_err(|error| {
+        format!("{error}: give it another with `name = \"…\"` or `streams().topic(…)`")
+    })?;
+    Ok(topic)
+}
+
+fn declared<T: Declared>() -> Result<Topic, String> {
+    let decl = T::declaration();
+    declare::register_instance(Declaration::Topic(decl.clone()))
+        .map_err(|error| error.to_string())?;
+    Topic::of_decl::<T>(&decl)
+}
+
+/// Options of a producer.
+#[derive(Debug)]
+#[must_use = "call `build` to get the producer"]
+pub struct ProducerBuilder<T> {
+    streams: Streams,
+    topic: Result<Topic, String>,
+    marker: PhantomData<fn(T)>,
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
+    /// Marks the datums with a fencing token, such as a lock's token or a leader's term.
+    ///
+    /// A consumer that knows a greater token drops them, and reports
+    /// [`Event::Fenced`](super::Event::Fenced). A producer without a token counts as token 0. On one
+    /// node, a greater token closes the earlier producers, and a smaller token is refused.
+    pub fn fence(mut self, token: u64) -> Self {
+        if let Ok(topic) = &mut self.topic {
+            topic.fence = Some(token);
+        }
+        self
+    }
+
+    /// Creates the producer.
+    pub fn build(self) -> Producer<T> {
+        let written = self.topic.and_then(|topic| {
+            let writing =
+                DatumEncoder::of::<T>(topic.is_stated()).map_err(|error| error.to_string())?;
+            Ok((writing.with_key(topic.options.key.clone()), topic))
+        });
+        let streams = &self.streams.inner;
+        match written {
+            Ok((writing, topic)) => Producer::new(streams.guard(topic), writing),
+            Err(reason) => Producer::new(
+                streams.refused_guard(Topic::refused::<T>(), reason),
+                Arc::default(),
+            ),
+        }
+    }
+}
+
+/// Options of a consumer.
+#[derive(Debug)]
+#[must_use = "call `build` to get the consumer"]
+pub struct ConsumerBuilder<T> {
+    request: Request,
+    marker: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
+    /// Sets how many unconsumed bytes each producer may send. Default: [`DEFAULT_WINDOW`]. The
+    /// value is clamped to between 1 byte and 1 GiB. The consumer may additionally hold one chunk
+    /// of up to 64 KiB, or one datum.
+    pub fn window(mut self, bytes: usize) -> Self {
+        self.request.window = bytes.clamp(1, MAX_WINDOW);
+        self
+    }
+
+    /// Receives only the datums with these keys, at most 2,048. Keys are compared by their text, at the
+    /// producer. A producer whose topic has no key refuses the consumer.
+    pub fn keys(mut self, keys: impl IntoIterator<Item: Display>) -> Self {
+        self.request
+            .keys
+            .get_or_insert_default()
+            .extend(keys.into_iter().map(|key| Key::of(&key.to_string())));
+        self
+    }
+
+    /// Receives at most this number of past datums per producer and key. Default: the whole history.
+    pub fn history(mut self, datums: usize) -> Self {
+        self.request.history = u32::try_from(datums).unwrap_or(u32::MAX);
+        self
+    }
+
+    /// Continues after a saved [`Consumer::position`].
+    ///
+    /// Each producer sends the later datums that its history or buffer still has. The others are
+    /// reported as [`Event::Lagged`](super::Event::Lagged). A position of another topic is refused.
+    pub fn resume(mut self, position: Position) -> Self {
+        self.request.resume = position;
+        self
+    }
+
+    /// Divides the datums among all workers that use this name, each datum to one worker.
+    ///
+    /// A producer starts the share when the first worker connects, without history. A share cannot be
+    /// combined with `keys`, `history` or `resume`.
+    pub fn share(self, name: impl Into<String>) -> WorkerBuilder<T> {
+        WorkerBuilder {
+            consumer: self,
+            name: name.into(),
+            terms: Terms {
+                prefetch: 32,
+                timeout: Duration::from_secs(30),
+                tries: 5,
+            },
+        }
+    }
+
+    /// Creates the consumer and starts subscribing to producers.
+    pub fn build(self) -> Consumer<T> {
+        Consumer::new(self.request.subscribe(None))
+    }
+}
+
+impl ConsumerBuilder<Bytes> {
+    pub(crate) fn build_raw(self) -> Consumer<Bytes> {
+        Consumer::raw(self.request.subscribe(None))
+    }
+}
+
+/// Options of a worker. Returned by [`ConsumerBuilder::share`].
+#[derive(Debug)]
+#[must_use = "call `build` to get the worker"]
+pub struct WorkerBuilder<T> {
+    consumer: ConsumerBuilder<T>,
+    name: String,
+    terms: Terms,
+}
+
+impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
+    /// The maximum number of unacknowledged jobs from each producer. Default 32, at least 1.
+    pub fn prefetch(mut self, jobs: u32) -> Self {
+        self.terms.prefetch = jobs;
+        self
+    }
+
+    /// How long this worker may spend on its oldest job before all its jobs go to other workers. Default
+    /// 30 s. Producers check once a second.
+    pub fn ack_timeout(mut self, limit: Duration) -> Self {
+        self.terms.timeout = limit;
+        self
+    }
+
+    /// The number of failed tries after which a datum is abandoned. Default 5, at least 1.
+    pub fn tries(mut self, tries: u32) -> Self {
+        self.terms.tries = tries;
+        self
+    }
+
+    /// Creates the worker and starts subscribing to producers.
+    pub fn build(self) -> Worker<T> {
+        Worker(Consumer::new(
+            self.consumer
+                .request
+                .subscribe(Some((self.name, self.terms))),
+        ))
+    }
+}
+
+/// The options of a consumer, without its type.
+#[derive(Debug)]
+struct Request {
+    streams: Streams,
+    topic: Topic,
+    refused: Option<String>,
+    window: usize,
+    keys: Option<BTreeSet<Key>>,
+    history: u32,
+    resume: Position,
+}
+
+impl Request {
+    fn subscribe(mut self, share: Option<(String, Terms)>) -> Subscription {
+        let filter = self.filter(share);
+        let refused = self.refused.or(filter.as_ref().err().cloned());
+        let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
+        queue.raise_fence(self.resume.fence);
+        self.streams
+            .inner
+            .subscribe(queue.selecting(filter.unwrap_or_default(), &self.resume.producers))
+    }
+
+    fn filter(&mut self, share: Option<(String, Terms)>) -> Result<Filter, String> {
+        let resumes = self.resume != Position::default();
+        if resumes && self.resume.topic != self.topic.name {
+            return Err(format!(
+                "the position belongs to the topic `{}`",
+                self.resume.topic
+            ));
+        }
+        match (share, self.keys.take(), self.history) {
+            (Some((name, _)), ..) if name.len() > MAX_SHARE_NAME => Err(format!(
+                "the share's name is longer than {MAX_SHARE_NAME} bytes"
+            )),
+            (Some((name, terms)), None, u32::MAX) if !resumes => Ok(Filter::Share { name, terms }),
+            (Some(_), ..) => {
+                Err("a share cannot be combined with `keys`, `history` or `resume`".into())
+            }
+            (None, Some(keys), _) if keys.len() > MAX_KEYS => {
+                Err(format!("a consumer can select at most {MAX_KEYS} keys"))
+            }
+            (None, None, u32::MAX) => Ok(Filter::All),
+            (None, keys, history) => Ok(Filter::Some { keys, history }),
+        }
+    }
+}

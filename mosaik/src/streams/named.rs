@@ -1,0 +1,214 @@
+//! Topics whose names and options are known only at run time.
+
+use std::{any::TypeId, fmt::Display, marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    builder::{ConsumerBuilder, ProducerBuilder},
+    consumer::Consumer,
+    handle::Streams,
+    producer::Producer,
+    topic::Topic,
+};
+use crate::{
+    declare::{self, KeyOf, Lag, TopicOptions},
+    discovery::Entry,
+    tickets::TicketValidator,
+};
+
+/// The longest `stall`: ten years. A deadline must not overflow.
+const MAX_STALL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+impl Streams {
+    /// Returns a handle to the topic `name`, with datums of type `T`.
+    pub fn topic<T>(&self, name: impl Into<String>) -> NamedTopic<T> {
+        NamedTopic {
+            streams: self.clone(),
+            name: name.into(),
+            options: TopicOptions::DEFAULT,
+            stated: None,
+            marker: PhantomData,
+        }
+    }
+}
+
+/// A topic selected by name. Returned by [`Streams::topic`].
+///
+/// The options start at their defaults. Of a declaration on `T`, only the `#[key]` applies. The
+/// producers of a topic on one node have the options of the first.
+#[derive(Debug)]
+pub struct NamedTopic<T> {
+    streams: Streams,
+    name: String,
+    options: TopicOptions,
+    stated: Option<String>,
+    marker: PhantomData<fn() -> T>,
+}
+
+impl<T> NamedTopic<T> {
+    /// Sets [`TopicOptions::capacity`].
+    #[must_use]
+    pub fn capacity(mut self, datums: usize) -> Self {
+        self.options.capacity = datums;
+        self
+    }
+
+    /// Sets [`TopicOptions::capacity_bytes`].
+    #[must_use]
+    pub fn capacity_bytes(mut self, bytes: usize) -> Self {
+        self.options.capacity_bytes = bytes;
+        self
+    }
+
+    /// Sets [`TopicOptions::stall`].
+    #[must_use]
+    pub fn stall(mut self, limit: Duration) -> Self {
+        self.options.stall = limit.min(MAX_STALL);
+        self
+    }
+
+    /// Sets [`TopicOptions::max_consumers`].
+    #[must_use]
+    pub fn max_consumers(mut self, consumers: usize) -> Self {
+        self.options.max_consumers = consumers;
+        self
+    }
+
+    /// Sets [`TopicOptions::online_when`].
+    #[must_use]
+    pub fn online_when(mut self, consumers: usize) -> Self {
+        self.options.online_when = consumers;
+        self
+    }
+
+    /// Sets [`TopicOptions::lag`].
+    #[must_use]
+    pub fn lag(mut self, policy: Lag) -> Self {
+        self.options.lag = policy;
+        self
+    }
+
+    /// Sets [`TopicOptions::history`].
+    #[must_use]
+    pub fn history(mut self, datums: usize) -> Self {
+        self.options.history = datums;
+        self
+    }
+
+    /// Sets [`TopicOptions::history_bytes`].
+    #[must_use]
+    pub fn history_bytes(mut self, bytes: usize) -> Self {
+        self.options.history_bytes = bytes;
+        self
+    }
+
+    /// Adds a predicate that producers and consumers apply to each other, unless they share a node.
+    #[must_use]
+    pub fn require(mut self, predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static) -> Self {
+        let predicate = Arc::new(predicate);
+        self.options.producer_requires.add(predicate.clone());
+        self.options.consumer_requires.add(predicate);
+        self
+    }
+
+    /// Adds a predicate that a producer applies to its consumers.
+    #[must_use]
+    pub fn producer_require(
+        mut self,
+        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.options.producer_requires.add(Arc::new(predicate));
+        self
+    }
+
+    /// Adds a predicate that a consumer applies to its producers.
+    #[must_use]
+    pub fn consumer_require(
+        mut self,
+        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.options.consumer_requires.add(Arc::new(predicate));
+        self
+    }
+
+    /// Adds to [`TopicOptions::tickets`].
+    #[must_use]
+    pub fn ticket(mut self, validator: impl TicketValidator) -> Self {
+        self.options.tickets.require(validator);
+        self
+    }
+
+    /// Selects the key of a datum, as `#[key]` does.
+    #[must_use]
+    pub fn key<K: Display + ?Sized + 'static>(mut self, key: fn(&T) -> &K) -> Self
+    where
+        T: 'static,
+    {
+        self.options.key = Some(KeyOf::new(key));
+        self
+    }
+
+    /// States a version in place of the traced schema, as `schema = "…"` does.
+    #[must_use]
+    pub fn schema(mut self, version: impl Into<String>) -> Self {
+        self.stated = Some(version.into());
+        self
+    }
+}
+
+impl NamedTopic<Bytes> {
+    /// Creates a consumer that returns datums of any type as raw postcard bytes, without a schema
+    /// check. Use [`Streams::describe`] to get the schema.
+    pub fn consume_raw(&self) -> Consumer<Bytes> {
+        self.raw_builder().build_raw()
+    }
+
+    pub(crate) fn raw_builder(&self) -> ConsumerBuilder<Bytes> {
+        self.streams.builder_of(Ok(Topic {
+            options: self.options.clone(),
+            ..Topic::raw(&self.name)
+        }))
+    }
+}
+
+impl<T: DeserializeOwned + Send + 'static> NamedTopic<T> {
+    /// Creates a producer of this topic.
+    pub fn produce(&self) -> Producer<T>
+    where
+        T: Serialize,
+    {
+        self.producer_builder().build()
+    }
+
+    /// Returns a builder for a producer with custom options.
+    pub fn producer_builder(&self) -> ProducerBuilder<T> {
+        self.streams.producer_of(self.resolved())
+    }
+
+    /// Creates a consumer of this topic with default options.
+    pub fn consume(&self) -> Consumer<T> {
+        self.consumer_builder().build()
+    }
+
+    /// Returns a builder for a consumer with custom options.
+    pub fn consumer_builder(&self) -> ConsumerBuilder<T> {
+        self.streams.builder_of(self.resolved())
+    }
+
+    fn resolved(&self) -> Result<Topic, String> {
+        let topic = match &self.stated {
+            Some(version) => Topic::stated::<T>(&self.name, version)?,
+            None => Topic::undeclared::<T>(&self.name)?,
+        };
+        let mut options = self.options.clone();
+        options.key = options.key.or_else(|| {
+            declare::topic_of_type(TypeId::of::<T>())?
+                .options
+                .key
+                .clone()
+        });
+        Ok(Topic { options, ..topic })
+    }
+}

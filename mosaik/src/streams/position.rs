@@ -1,0 +1,17 @@
+//! A consumer's place in the sequences of its producers.
+
+use serde::{Deserialize, Serialize};
+
+use super::proto::subscription;
+use crate::id::PeerId;
+
+/// The place after the last datum that a consumer has returned, for each of its producers.
+///
+/// Save it with any serde format, and pass it to [`resume`](super::ConsumerBuilder::resume) after a
+/// restart. A position also holds the greatest fencing token that the consumer knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub(super) topic: String,
+    pub(super) producers: Vec<(PeerId, subscription::Position)>,
+    pub(super) fence: u64,
+}
