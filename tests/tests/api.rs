@@ -31,6 +31,44 @@ pub struct Tick {
     pub cents: u64,
 }
 
+/// A quote of an oracle.
+#[mosaik::stream(
+    name = "oracle.quote",
+    history = 100,
+    capacity = 4096,
+    lag = drop_oldest,
+    stall = "5s",
+    max_consumers = 8,
+    online_when = 0,
+    require = |peer| peer.has_tag("trusted"),
+)]
+#[derive(Debug)]
+pub struct Quote {
+    /// The traded asset.
+    #[key]
+    pub symbol: String,
+    /// The price in cents.
+    pub cents: u64,
+}
+
+#[tokio::test]
+async fn late_consumer_gets_history_of_its_keys() -> Result<()> {
+    let name = unique("api keys");
+    let network = loopback(&name).tags(["trusted"]).build().await?;
+    let other = loopback(&name)
+        .bootstrap([network.local().addr()])
+        .tags(["trusted"])
+        .build()
+        .await?;
+    let producer = Quote::producer(&network);
+    for (symbol, cents) in [("SOL".into(), 1), ("ETH".into(), 2)] {
+        producer.send(Quote { symbol, cents }).await?;
+    }
+    let mut quotes = Quote::consumer_builder(&other).keys(["ETH", "BTC"]).build();
+    assert_eq!(within(quotes.recv()).await?.cents, 2);
+    Ok(())
+}
+
 #[tokio::test]
 async fn declared_topic_is_found_by_type() -> Result<()> {
     let name = unique("api");

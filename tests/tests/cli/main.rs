@@ -3,6 +3,7 @@
 mod charters;
 mod dht;
 mod encodings;
+mod history;
 mod importing;
 mod names;
 mod operating;

@@ -1,5 +1,5 @@
 // Each mistake is reported once, whatever else is wrong.
-#[mosaik::stream(name = "", history = 3, stall = 5)]
+#[mosaik::stream(name = "", lag = never, stall = 5)]
 struct Price {
     cents: u64,
 }

@@ -172,22 +172,24 @@ impl Cluster {
     }
 
     /// Runs `steps` while an old and a new client place orders, in bursts that are batched.
-    async fn under_load(&self, steps: impl Future<Output = ()>) {
-        self.start(3, CLIENT_1).await;
-        self.start(4, CLIENT_2).await;
-        let done = AtomicBool::new(false);
-        let load = async |at| {
-            while !done.load(Relaxed) {
-                join_all((0..20).map(|_| self.place(at))).await;
-                self.world
-                    .sleep(self.world.random_duration(Duration::from_millis(500)))
-                    .await;
-            }
-        };
-        futures::join!(load(3), load(4), async {
-            steps.await;
-            done.store(true, Relaxed);
-        });
+    fn under_load(&self, steps: impl Future<Output = ()>) -> impl Future<Output = ()> {
+        Box::pin(async move {
+            self.start(3, CLIENT_1).await;
+            self.start(4, CLIENT_2).await;
+            let done = AtomicBool::new(false);
+            let load = async |at| {
+                while !done.load(Relaxed) {
+                    join_all((0..20).map(|_| self.place(at))).await;
+                    self.world
+                        .sleep(self.world.random_duration(Duration::from_millis(500)))
+                        .await;
+                }
+            };
+            futures::join!(load(3), load(4), async {
+                steps.await;
+                done.store(true, Relaxed);
+            });
+        })
     }
 
     /// Checks that each order is there once, and returns the number of memos.

@@ -1,0 +1,5 @@
+#[mosaik::group(event)]
+#[derive(Default)]
+struct Bank(u64);
+
+fn main() {}

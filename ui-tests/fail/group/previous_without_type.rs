@@ -1,0 +1,5 @@
+#[mosaik::group(previous, upgrade_after = 5)]
+#[derive(Default)]
+struct Bank(u64);
+
+fn main() {}

@@ -1,0 +1,4 @@
+#[mosaik::stream(history = "all", history_bytes = "1M")]
+struct Price(u64);
+
+fn main() {}

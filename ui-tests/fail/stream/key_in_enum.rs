@@ -1,0 +1,9 @@
+#[mosaik::stream]
+enum Order {
+    Cancel {
+        #[key]
+        id: u64,
+    },
+}
+
+fn main() {}

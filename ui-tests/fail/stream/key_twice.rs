@@ -1,0 +1,9 @@
+#[mosaik::stream]
+struct Price {
+    #[key]
+    symbol: String,
+    #[key]
+    venue: String,
+}
+
+fn main() {}

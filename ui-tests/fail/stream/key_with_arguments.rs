@@ -1,0 +1,7 @@
+#[mosaik::stream]
+struct Price {
+    #[key(hash)]
+    symbol: String,
+}
+
+fn main() {}

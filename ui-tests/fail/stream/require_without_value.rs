@@ -1,0 +1,4 @@
+#[mosaik::stream(require, producer_require, consumer_require)]
+struct Price(u64);
+
+fn main() {}
