@@ -40,6 +40,12 @@ mod book {
     mod durability {}
     #[doc = include_str!("../../book/src/tickets.md")]
     mod tickets {}
+    #[doc = include_str!("../../book/src/history.md")]
+    mod history {}
+    #[doc = include_str!("../../book/src/shares.md")]
+    mod shares {}
+    #[doc = include_str!("../../book/src/following.md")]
+    mod following {}
     #[doc = include_str!("../../book/src/internals.md")]
     mod internals {}
     #[doc = include_str!("../../book/src/founding.md")]
