@@ -136,8 +136,8 @@ pub struct Unsupported {
     pub command: String,
     /// A voter that does not know the command.
     pub peer: PeerId,
-    /// Set if the call needs newer types than the group writes. The text names the value, and says
-    /// what the switch waits for. If the switch waits for no member, `peer` is the member that was asked.
+    /// Set if the call needs newer types than the group writes. The text names the value and the reason
+    /// for the delay. `peer` is a member that delays the switch, or else the member that got the call.
     pub schema: Option<String>,
 }
 

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flood_of_one_key_spares_others_and_flood_of_keys_is_bounded() {
+    fn flooded_history_stays_fair_and_bounded() {
         let mut history = History::new(2, 10 * OVERHEAD);
         for seq in 0..100 {
             history.push(

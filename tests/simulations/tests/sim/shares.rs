@@ -56,7 +56,7 @@ fn key_stays_with_one_worker_in_order() {
 }
 
 #[test]
-fn each_datum_is_acknowledged_once_while_workers_come_and_go() {
+fn changing_workers_ack_each_datum_once() {
     simulate(6, 3, async |fleet| {
         let (producer, done) = (Task::producer(&fleet.nodes[0]), RefCell::new(Vec::new()));
         let work = async |node| loop {
