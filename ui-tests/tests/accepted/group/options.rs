@@ -26,6 +26,7 @@ fn checks(class: &str) -> Jwt {
     election_timeout = ("200ms", "300ms"),
     quiesce_after = "9s",
     leader = prefer,
+    event = (u64, String),
     key = SECRET,
     ticket = checks("a"),
     ticket = checks("b"),

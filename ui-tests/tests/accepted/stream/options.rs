@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mosaik::{
-    declare::{Declared, SchemaSource},
+    declare::{Declared, Lag, SchemaSource},
     tickets::{Algorithm, Jwt},
 };
 
@@ -21,15 +21,26 @@ fn checks(class: &str) -> Jwt {
     stall = "250ms",
     max_consumers = 8,
     online_when = 0,
+    history = 3,
+    history_bytes = 1024,
+    require = |peer| peer.has_tag("eu"),
+    producer_require = |peer| peer.has_tag("trader"),
+    consumer_require = |peer| peer.rtt().is_some(),
     ticket = checks("a"),
     ticket = checks("b"),
     schema = "v1",
     crate = ::mosaik,
 )]
-struct Price(#[allow(dead_code)] u64);
+struct Price(#[key] u64);
 
-#[mosaik::stream(stall = "2h")]
+#[mosaik::stream(stall = "2h", lag = drop_oldest)]
 struct Slow;
+
+#[mosaik::stream(lag = disconnect)]
+struct Strict {
+    #[key]
+    venue: String,
+}
 
 #[test]
 fn runs() {
@@ -43,5 +54,11 @@ fn runs() {
     assert!(decl.options.tickets.classes().eq(["a", "b"]));
     assert!(matches!(decl.schema, SchemaSource::Stated("v1")));
     assert_eq!(Slow::declaration().options.stall, Duration::from_secs(7200));
-    assert_eq!(here!().len(), 2);
+    assert_eq!(
+        (decl.options.history, decl.options.history_bytes),
+        (3, 1024)
+    );
+    assert_eq!(Slow::declaration().options.lag, Lag::DropOldest);
+    assert_eq!(Strict::declaration().options.lag, Lag::Disconnect);
+    assert_eq!(here!().len(), 3);
 }
