@@ -31,6 +31,8 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     for addr in &node.reach.external {
         builder = builder.external_addr(nth(*addr, index)?);
     }
+    let tcp = nth(([0; 4], node.reach.tcp_port).into(), index)?;
+    builder = builder.tcp(!node.reach.no_tcp).tcp_port(tcp.port());
     if !node.reach.relays.is_empty() {
         builder = builder.relays(&node.reach.relays);
     }

@@ -132,6 +132,8 @@ where
                 Err(TrySendError::Failed(error)) => self.sent(Err(error))?,
             }
         }
+        // A line counts as lost if its consumer is killed before the acknowledgement.
+        self.producer.request_acks();
         self.settle();
         // Sending may never wait, so let other tasks run.
         tokio::task::consume_budget().await;

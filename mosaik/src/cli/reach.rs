@@ -16,6 +16,12 @@ pub(super) struct Reach {
     /// may be repeated. With several networks, each takes the port after that of the one before
     #[arg(long = "external-addr", value_name = "ADDR")]
     pub(super) external: Vec<SocketAddr>,
+    /// TCP port on which busy streams are served, for a firewall rule; 0 selects free ports
+    #[arg(long, value_name = "PORT", default_value_t = 0)]
+    pub(super) tcp_port: u16,
+    /// Keep all streams on QUIC
+    #[arg(long, conflicts_with = "tcp_port")]
+    pub(super) no_tcp: bool,
 }
 
 fn parse_url(text: &str) -> Result<String, String> {

@@ -24,6 +24,7 @@ use crate::{
     tickets::AccessTicket,
     transport::{
         Alpn, BindError, CarrierConfig, Config, Endpoint, Identity, Pool, Reach, parse_relay,
+        tcp::TcpCarrier,
     },
 };
 
@@ -41,6 +42,8 @@ pub struct Builder {
     also_accepted: Vec<String>,
     offline: bool,
     bind: Vec<SocketAddr>,
+    tcp: bool,
+    tcp_port: u16,
     relays: Option<Vec<String>>,
     external: BTreeSet<SocketAddr>,
     local_rendezvous: bool,
@@ -67,6 +70,8 @@ impl Builder {
             also_accepted: Vec::new(),
             offline: false,
             bind: Vec::new(),
+            tcp: true,
+            tcp_port: 0,
             relays: None,
             external: BTreeSet::new(),
             local_rendezvous: true,
@@ -168,6 +173,27 @@ impl Builder {
     /// [`bootstrap`](Self::bootstrap) by host name.
     pub fn bind(mut self, addr: SocketAddr) -> Self {
         self.bind.push(addr);
+        self
+    }
+
+    /// Whether busy streams move from QUIC to TCP with TLS 1.3, if the peers reach each other
+    /// directly. Default: yes.
+    ///
+    /// If TCP is blocked or fails, a stream continues over QUIC. If TCP stops silently, the stream
+    /// first pauses for about 0.6 s. TCP is faster on a good network. QUIC recovers sooner from a
+    /// lost packet.
+    pub fn tcp(mut self, on: bool) -> Self {
+        self.tcp = on;
+        self
+    }
+
+    /// Sets the port on which this node's producers accept [`tcp`](Self::tcp), for a firewall rule.
+    /// Default: 0, which selects a free port for each stream.
+    ///
+    /// The node listens only while it expects a consumer. If the port is in use, streams stay on
+    /// QUIC. Bootstrap by host name uses the port of [`bind`](Self::bind), so choose another port.
+    pub fn tcp_port(mut self, port: u16) -> Self {
+        self.tcp_port = port;
         self
     }
 
@@ -316,7 +342,6 @@ impl Builder {
         let (streams_pool, streams_connections) = pool(Alpn::Streams);
         let (groups_pool, groups_connections) = pool(Alpn::Groups);
         let is_public = self.is_public() && !simulated;
-        let rendezvous = self.local_rendezvous && !simulated;
         let groups_config = groups::Config {
             founders: self.founders,
             dir: data_dir.as_ref().map(DataDir::groups),
@@ -332,7 +357,7 @@ impl Builder {
             hosts: (!simulated).then(|| self.hosts()),
             tags: self.tags,
             tickets: self.access_tickets,
-            local_rendezvous: rendezvous,
+            local_rendezvous: self.local_rendezvous && !simulated,
             rendezvous_dir: self.rendezvous_dir,
             #[cfg(feature = "dht")]
             dht,
@@ -349,6 +374,7 @@ impl Builder {
         let streams = Streams::start(
             streams_pool.clone(),
             streams_connections,
+            TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port)),
             discovery.clone(),
             tasks.clone(),
         );

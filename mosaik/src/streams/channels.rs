@@ -17,7 +17,7 @@ use super::{
         key::{Key, RingKeys},
         losses::Losses,
         reader::Reader,
-        record::{self, Piece},
+        record::{self, Control, Piece},
         ring::{CursorId, PushError, Ring},
         share::Receipt,
         subscription::{Filter, Position},
@@ -105,6 +105,8 @@ pub(super) struct Channel {
     consumed_bytes: Option<Arc<ConsumedBytes>>,
     pub(super) state: SubscriberState,
     reader: Reader,
+    /// Whether to request an acknowledgement once all datums are sent.
+    wants_ack: bool,
     /// The datums that `drop_oldest` has dropped since the last warning.
     dropped: u64,
     pub(super) counters: Arc<Counters>,
@@ -205,6 +207,9 @@ impl Channels {
             } else if let Some(batch) = self.ring.read(cursor) {
                 channel.reader.add(batch, &self.keys);
             } else {
+                if std::mem::take(&mut channel.wants_ack) {
+                    pieces.push(Piece::Control(Control::AckNow));
+                }
                 break;
             }
         }
@@ -275,6 +280,16 @@ impl Channels {
         self.channels.is_empty() && !self.shares.has_work()
     }
 
+    /// Asks each consumer with unacknowledged datums to acknowledge them without delay.
+    pub(super) fn request_acks(&mut self) {
+        for (cursor, channel) in &mut self.channels {
+            if self.ring.lag(*cursor) > 0 {
+                channel.wants_ack = true;
+                channel.wake.notify_one();
+            }
+        }
+    }
+
     pub(super) fn wake_all(&self) {
         for channel in self.channels.values() {
             channel.wake.notify_one();
@@ -326,6 +341,7 @@ impl Channels {
             consumed_bytes,
             state: SubscriberState::Connected,
             reader,
+            wants_ack: false,
             dropped: 0,
             counters: Arc::default(),
         };
@@ -371,6 +387,7 @@ impl Channels {
                 .held_by(*cursor)
                 .unwrap_or(self.ring.lag(*cursor)),
             rtt: channel.counters.rtt(),
+            is_tcp: channel.counters.is_tcp(),
         };
         let awaited = self.channels.iter().filter(|(_, c)| !c.has_lapsed());
         awaited.map(info).collect()

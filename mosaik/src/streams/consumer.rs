@@ -314,7 +314,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         current.next = end;
         current.consumed_bytes.take(end - start);
         if end == len {
-            current.consumed_bytes.wake();
+            current.consumed_bytes.end_batch();
             self.current = None;
         }
         match datum? {

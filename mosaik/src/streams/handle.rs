@@ -27,7 +27,7 @@ use crate::{
     discovery::{Discovery, Entry},
     id::{PeerAddr, PeerId, TopicId},
     rt::{self, Tasks, watch},
-    transport::{CloseCode, Connection, Pool},
+    transport::{CloseCode, Connection, Pool, tcp::TcpCarrier},
 };
 
 /// Maximum number of refusals kept for [`Network::explain`](crate::Network::explain).
@@ -44,12 +44,14 @@ impl Streams {
     pub(crate) fn start(
         pool: Pool,
         connections: mpsc::Receiver<Connection>,
+        tcp: TcpCarrier,
         discovery: Discovery,
         tasks: Tasks,
     ) -> Self {
         let shared = StreamsShared {
             me: discovery.me().peer(),
             pool,
+            tcp,
             discovery,
             consumers: tasks.child(),
             sessions: tasks.nested(),
@@ -139,6 +141,7 @@ pub(crate) struct Inner(Arc<StreamsShared>);
 struct StreamsShared {
     me: PeerId,
     pool: Pool,
+    tcp: TcpCarrier,
     discovery: Discovery,
     tasks: Tasks,
     /// Cancelled to make all consumers unsubscribe.
@@ -188,6 +191,10 @@ impl Inner {
 
     pub(super) fn pool(&self) -> &Pool {
         &self.0.pool
+    }
+
+    pub(super) fn tcp(&self) -> &TcpCarrier {
+        &self.0.tcp
     }
 
     pub(super) fn discovery(&self) -> &Discovery {

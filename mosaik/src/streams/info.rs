@@ -1,7 +1,7 @@
 //! State and statistics of a channel between a producer and a consumer.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -24,6 +24,8 @@ pub struct ChannelInfo {
     pub lag: u64,
     /// Round-trip time of the connection. `None` for a local channel or before the first sample.
     pub rtt: Option<Duration>,
+    /// Whether the last datums travelled over [TCP](crate::Builder::tcp).
+    pub is_tcp: bool,
 }
 
 /// The connection state of a channel.
@@ -49,6 +51,7 @@ pub(crate) struct Counters {
     bytes: AtomicU64,
     /// In nanoseconds; zero for not measured.
     rtt: AtomicU64,
+    is_tcp: AtomicBool,
 }
 
 impl Counters {
@@ -60,6 +63,14 @@ impl Counters {
     pub(crate) fn set_rtt(&self, rtt: Duration) {
         let nanos = u64::try_from(rtt.as_nanos()).unwrap_or(u64::MAX);
         self.rtt.store(nanos, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_tcp(&self, is_tcp: bool) {
+        self.is_tcp.store(is_tcp, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.is_tcp.load(Ordering::Relaxed)
     }
 
     pub(crate) fn datums(&self) -> u64 {

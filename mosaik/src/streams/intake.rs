@@ -72,7 +72,7 @@ impl<'a> Intake<'a> {
                 queue.drop_jobs(peer);
                 queue.deliver(peer, 0, Item::Revoked(self.receipts.clone()));
             }
-            Piece::Control(Control::End { .. }) => {}
+            Piece::Control(Control::End { .. } | Control::PaceAcks { .. } | Control::AckNow) => {}
         }
         0
     }

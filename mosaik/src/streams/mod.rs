@@ -42,7 +42,9 @@
 //! - `receive_queue` is the state shared by a consumer's sessions. `consumed` counts the bytes that
 //!   the application has read.
 //! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
+//!   `ack_timer` delays acknowledgements.
 
+mod ack_timer;
 mod admission;
 mod builder;
 mod channels;

@@ -82,10 +82,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             Ok(()) => Ok(()),
             Err(Refusal::Full { .. }) => Err(TrySendError::Full(datum)),
             Err(Refusal::Offline) => Err(TrySendError::Offline(datum)),
-            Err(Refusal::Fenced) => Err(TrySendError::Failed(SendError::Fenced)),
-            Err(Refusal::Closed) => Err(TrySendError::Failed(SendError::Closed)),
-            Err(Refusal::Refused(why)) => Err(TrySendError::Failed(SendError::Refused(why))),
-            Err(Refusal::Encode(why)) => Err(TrySendError::Failed(SendError::Encode(why))),
+            Err(refusal) => failed(refusal).map_err(TrySendError::Failed),
         }
     }
 
@@ -120,6 +117,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             return Err(SendError::Refused(reason.into()));
         }
         let seq = topic_producer.next();
+        self.request_acks();
         let reported = self.reported.load(Ordering::Relaxed);
         loop {
             let changed = topic_producer.changed();
@@ -173,6 +171,11 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Bytes buffered for consumers. At most the topic's `capacity_bytes` plus one datum.
     pub fn buffered_bytes(&self) -> usize {
         self.topic_producer().buffered_bytes()
+    }
+
+    /// Asks the consumers to acknowledge all sent datums without delay.
+    pub(crate) fn request_acks(&self) {
+        self.topic_producer().state().request_acks();
     }
 
     fn topic_producer(&self) -> &Arc<TopicProducer> {

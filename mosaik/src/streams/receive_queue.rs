@@ -506,6 +506,7 @@ impl ReceiveQueue {
             bytes: source.counters.bytes(),
             lag: source.lag(),
             rtt: source.counters.rtt(),
+            is_tcp: source.counters.is_tcp(),
         };
         state.sources.iter().map(info).collect()
     }

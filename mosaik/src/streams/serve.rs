@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{debug, warn};
 
@@ -28,7 +29,7 @@ use crate::{
     declare::Schema,
     id::TopicId,
     metrics, rt,
-    transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, SendHalf},
+    transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp},
 };
 
 /// Timeout for the first message on a new stream.
@@ -213,10 +214,12 @@ async fn subscribed(
     link.tx.send(&ProducerMessage::Accept(accept)).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");
     let sending = Mutex::new(Sending::new(request.limit));
-    let mut half = link.tx.into_half();
+    let half = streams.tcp().sender(connection, link.tx.into_half());
+    let mut half = half.tolerating(topic_producer.topic().options.stall);
+    let pace = (!connection.is_streams_v1()).then(|| topic_producer.ack_pace());
     let left = tokio::select! {
         biased;
-        written = write(&slot, &sending, &mut half) => match written {
+        written = write(&slot, &sending, &mut half, pace) => match written {
             // The end record or a reset was sent. Wait for the consumer to leave.
             Ok(()) => acks(&slot, &sending, connection, &mut link.rx, true).await,
             // Process the acknowledgements that arrived before the connection closed.
@@ -225,7 +228,10 @@ async fn subscribed(
                     .await
                     .and(Err(error))
             }
-            Err(error) => Err(error),
+            // A consumer that leaves also stops the stream.
+            Err(error) => acks(&slot, &sending, connection, &mut link.rx, false)
+                .now_or_never()
+                .unwrap_or(Err(error)),
         },
         acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
         (code, denial) = streams.lost(admission) => {
@@ -235,6 +241,11 @@ async fn subscribed(
             Ok(())
         }
     };
+    release(slot, left)
+}
+
+/// Releases the slot if the consumer has left. Otherwise, the slot stays reserved.
+fn release(slot: SubscriberSlot, left: Result<(), LinkError>) -> Result<(), LinkError> {
     match left {
         Ok(()) => slot.leave(),
         // A graceful shutdown ends all of the peer's subscriptions.
@@ -247,20 +258,24 @@ async fn subscribed(
     Ok(())
 }
 
-/// Writes batches as credit allows, until the producer ends the channel.
+/// Writes batches as credit allows, until the producer ends the channel. A consumer of the first
+/// release gets no `pace`, and always acknowledges soon.
 async fn write(
     slot: &SubscriberSlot,
     sending: &Mutex<Sending>,
-    half: &mut SendHalf,
+    half: &mut tcp::Sender,
+    pace: Option<Control>,
 ) -> Result<(), LinkError> {
     let locked = || sending.lock().unwrap_or_else(PoisonError::into_inner);
     let mut pieces = Vec::new();
-    let mut chunks: Vec<Bytes> = Vec::new();
+    let mut chunks: Vec<Bytes> = pace
+        .iter()
+        .map(Control::to_record)
+        .collect::<Result<_, _>>()?;
     loop {
         let limit = locked().credit().min(WRITE_SIZE);
         match slot.read(limit, &mut pieces) {
-            Next::Go if pieces.is_empty() => slot.wake.notified().await,
-            Next::Go => {
+            Next::Go if !pieces.is_empty() => {
                 let (mut datums, mut bytes) = (0, 0);
                 for piece in pieces.drain(..) {
                     chunks.push(match piece {
@@ -269,6 +284,7 @@ async fn write(
                             bytes += records.len();
                             records
                         }
+                        Piece::Control(Control::AckNow) if pace.is_none() => continue,
                         Piece::Control(control) => control.to_record()?,
                     });
                 }
@@ -283,7 +299,7 @@ async fn write(
                         return Ok(());
                     }
                 }
-                chunks.clear();
+                slot.counters.set_tcp(half.is_tcp());
                 slot.counters.add(datums, bytes);
                 metrics::sent(datums, bytes);
                 if bytes < SMALL_WRITE {
@@ -292,7 +308,11 @@ async fn write(
                     tokio::task::yield_now().await;
                 }
             }
-            Next::Idle => slot.wake.notified().await,
+            Next::Go | Next::Idle => tokio::select! {
+                biased;
+                driven = half.drive() => driven?,
+                () = slot.wake.notified() => {}
+            },
             Next::End(code, reason) => return finish(slot, half, code, reason).await,
         }
     }
@@ -301,7 +321,7 @@ async fn write(
 /// Sends the end record and waits for its delivery, as long as the consumer makes progress.
 async fn finish(
     slot: &SubscriberSlot,
-    half: &mut SendHalf,
+    half: &mut tcp::Sender,
     code: CloseCode,
     reason: &str,
 ) -> Result<(), LinkError> {
@@ -311,7 +331,7 @@ async fn finish(
     };
     let record = end.to_record()?;
     let send_and_finish = async {
-        half.write_all(&record).await?;
+        half.write_chunks(&mut vec![record]).await?;
         half.finish().await
     };
     let stuck = async {

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use tracing::{debug, info, warn};
 
 use super::{
+    ack_timer::AckTimer,
     admission::Admission,
     channels::Identity,
     closed_producers::ProducerLookup,
@@ -29,14 +30,12 @@ use super::{
 use crate::{
     id::PeerId,
     metrics,
-    rt::{self, Instant, Tasks},
-    transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, RecvHalf},
+    rt::{self, Tasks},
+    transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp},
 };
 
 /// How long a producer may take to answer a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a non-urgent acknowledgement is delayed to coalesce updates.
-const ACK_DELAY: Duration = Duration::from_millis(5);
 /// Timeout for delivering the final acknowledgement.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of receipts in one message.
@@ -437,14 +436,14 @@ impl Session {
         self.joined(accept.epoch, accept.first, &start);
         let (first, consumed) = (accept.first, start.consumed_bytes.consumed());
         let flow = Receiving::new(first, start.held, consumed, window, accept.ack_every);
-        let (half, buffer) = link.rx.into_half();
         Ok(ActiveSubscription {
             session: self,
             intake: Intake::new(&self.receive_queue, self.peer, negotiation.plan(), &start),
             start,
             flow,
-            half,
-            buffer,
+            ack_timer: AckTimer::default(),
+            half: self.streams.tcp().receiver(connection, link.rx.into_half()),
+            buffer: BytesMut::new(),
             tx: link.tx,
         })
     }
@@ -456,7 +455,8 @@ struct ActiveSubscription<'a> {
     intake: Intake<'a>,
     start: Start,
     flow: Receiving,
-    half: RecvHalf,
+    ack_timer: AckTimer,
+    half: tcp::Receiver,
     buffer: BytesMut,
     tx: LinkSender<ConsumerMessage>,
 }
@@ -465,37 +465,25 @@ impl ActiveSubscription<'_> {
     async fn run(mut self, connection: &Connection, admission: Option<Admission>) -> AttemptEnd {
         let streams = self.session.streams.clone();
         let mut lost = pin!(streams.lost(admission));
-        let mut ack_at: Option<Instant> = None;
+        let mut dropped = pin!(self.session.consumer.cancelled());
         loop {
             match self.split() {
                 Ok(None) => {}
                 Ok(Some(code)) => return self.leave(AttemptEnd::Finished(code)).await,
-                Err(error) => {
-                    warn!(peer = %self.session.peer.short(), %error, "producer sent garbage");
-                    metrics::malformed();
-                    self.half.stop(CloseCode::Malformed);
-                    return AttemptEnd::Refused(CloseCode::Malformed, error.to_string());
-                }
+                Err(error) => return self.reject(&error),
             }
             if let Err(error) = self.send_receipts().await {
                 return AttemptEnd::Broken(error);
             }
+            self.start.consumed_bytes.set_paced(false);
             // If no acknowledgement is scheduled, the next consumed datum must wake this task.
-            let consumed = match ack_at {
-                None => self.start.consumed_bytes.watch(),
-                Some(_) => self.start.consumed_bytes.consumed(),
+            let consumed = match self.ack_timer.is_set() {
+                false => self.start.consumed_bytes.watch(),
+                true => self.start.consumed_bytes.consumed(),
             };
             let held = self.session.receive_queue.held(self.session.peer);
             self.flow.on_taken(held, consumed);
-            match self.flow.due() {
-                Due::Never => ack_at = None,
-                Due::Soon => {
-                    ack_at.get_or_insert_with(|| rt::now() + ACK_DELAY);
-                }
-                Due::Now => ack_at = Some(rt::now()),
-            }
-            if ack_at.is_some_and(|at| at <= rt::now()) {
-                ack_at = None;
+            if self.ack_timer.update(self.flow.due()) {
                 self.measure(connection);
                 let ack = ConsumerMessage::Ack(self.flow.next_ack());
                 if let Err(error) = self.tx.send(&ack).await {
@@ -504,29 +492,43 @@ impl ActiveSubscription<'_> {
                 // Loop again to call `watch` before sleeping.
                 continue;
             }
-            let ack_due = async {
-                match ack_at {
-                    Some(at) => rt::sleep_until(at).await,
-                    None => std::future::pending().await,
+            self.start
+                .consumed_bytes
+                .set_paced(self.flow.due() == Due::Paced);
+            let read = async {
+                if self.flow.has_room() {
+                    return self.half.read_buf(&mut self.buffer).await;
+                }
+                // Reads are paused while the window is full, so watch for the close separately.
+                tokio::select! {
+                    biased;
+                    closed = connection.closed() => Err(LinkError::Connection(closed)),
+                    never = self.half.pause() => match never {},
                 }
             };
             tokio::select! {
                 biased;
-                () = self.session.consumer.cancelled() => return self.leave(AttemptEnd::Dropped).await,
-                () = ack_due => {}
+                () = &mut dropped => return self.leave(AttemptEnd::Dropped).await,
+                () = self.ack_timer.expired() => {}
                 (code, reason) = &mut lost => return self.leave(AttemptEnd::Refused(code, reason)).await,
-                read = self.half.read_buf(&mut self.buffer), if self.flow.has_room() => match read {
+                read = read => match read {
                     Ok(0) => return AttemptEnd::Broken(LinkError::Truncated),
-                    Ok(_) => {}
+                    Ok(_) => self.start.counters.set_tcp(self.half.is_tcp()),
+                    Err(error @ (LinkError::Decode(_) | LinkError::Stream(CloseCode::Malformed))) => {
+                        return self.reject(&error);
+                    }
                     Err(error) => return AttemptEnd::Broken(error),
                 },
-                // Reads are paused while the window is full, so watch for the close separately.
-                closed = connection.closed(), if !self.flow.has_room() => {
-                    return AttemptEnd::Broken(LinkError::Connection(closed));
-                }
                 () = self.start.consumed_bytes.woken() => {}
             }
         }
+    }
+
+    fn reject(&mut self, error: &LinkError) -> AttemptEnd {
+        warn!(peer = %self.session.peer.short(), %error, "producer sent garbage");
+        metrics::malformed();
+        self.half.stop(CloseCode::Malformed);
+        AttemptEnd::Refused(CloseCode::Malformed, error.to_string())
     }
 
     async fn send_receipts(&mut self) -> Result<(), LinkError> {
@@ -559,6 +561,11 @@ impl ActiveSubscription<'_> {
                 Front::Control(Control::End { code, .. }) => {
                     return Ok(Some(CloseCode::from_code(code)));
                 }
+                Front::Control(Control::PaceAcks { millis, bytes }) => {
+                    self.ack_timer.pace = Duration::from_millis(millis.into());
+                    self.flow.on_pace(bytes);
+                }
+                Front::Control(Control::AckNow) => self.flow.on_request(),
                 Front::Control(control) => {
                     self.flow.on_gap(self.intake.take(Piece::Control(control)))
                 }

@@ -2,13 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt as _;
 use tokio::sync::mpsc;
 
 use super::{
-    ChannelState, Consumer, Event, ReceivedRange, SendError, Streams, TrySendError,
+    ChannelInfo, ChannelState, Consumer, Event, ReceivedRange, SendError, Streams, TrySendError,
     proto::{
         credit::Ack,
-        record::{self, Control},
+        record::{self, Control, JobHeader},
         subscription::{Accept, ConsumerMessage, Filter, MAX_MESSAGE, ProducerMessage, Subscribe},
     },
     topic::MAX_TOPICS,
@@ -18,8 +19,8 @@ use crate::{
     id::{NetworkId, SecretKey, TopicId},
     rt::{self, Tasks},
     transport::{
-        Alpn, CarrierConfig, CloseCode, Config, Connection, Endpoint, Identity, Link, Pool,
-        RecvHalf, SendHalf, memory::Fabric,
+        Alpn, CarrierConfig, CloseCode, Config, Connection, Endpoint, Identity, Link, Pool, Reach,
+        RecvHalf, SendHalf, memory::Fabric, tcp::TcpCarrier,
     },
     wire::{self, EncodeError},
 };
@@ -37,11 +38,18 @@ struct Bare {
 
 impl Bare {
     async fn start(fabric: &Fabric, peers: &[&Self]) -> (Self, mpsc::Receiver<Connection>) {
+        Self::start_on(CarrierConfig::memory(fabric.clone()), peers).await
+    }
+
+    async fn start_on(
+        carrier: CarrierConfig,
+        peers: &[&Self],
+    ) -> (Self, mpsc::Receiver<Connection>) {
         let network = NetworkId::from("hostile");
         let identity = Identity::new(SecretKey::generate(), network, None);
         let endpoint = Endpoint::bind(Config {
             identity: Arc::new(identity),
-            carrier: CarrierConfig::memory(fabric.clone()),
+            carrier,
         })
         .await
         .unwrap();
@@ -79,10 +87,15 @@ impl Bare {
 
     /// A node that runs the real streams implementation.
     async fn good(fabric: &Fabric, peers: &[&Self]) -> (Self, Streams) {
-        let (bare, connections) = Self::start(fabric, peers).await;
+        Self::good_on(CarrierConfig::memory(fabric.clone()), peers).await
+    }
+
+    async fn good_on(carrier: CarrierConfig, peers: &[&Self]) -> (Self, Streams) {
+        let (bare, connections) = Self::start_on(carrier, peers).await;
         let streams = Streams::start(
             bare.pool.clone(),
             connections,
+            TcpCarrier::new(&bare.endpoint, Some(0)),
             bare.discovery.clone(),
             bare.tasks.clone(),
         );
@@ -470,4 +483,104 @@ async fn producer_over_topic_limit_is_refused() {
     drop(producers);
     let again = produce(MAX_TOPICS).try_send(1);
     assert!(matches!(again, Err(TrySendError::Offline(1))), "{again:?}");
+}
+
+/// A consumer of the first release can read neither frames nor the new control records.
+#[tokio::test]
+async fn first_protocol_carries_plain_records() {
+    let quic = CarrierConfig::Iroh {
+        bind: vec![([127, 0, 0, 1], 0).into()],
+        reach: Reach::default(),
+    };
+    let (producing, streams) = Bare::good_on(quic.clone(), &[]).await;
+    producing.endpoint.accept_only_v1();
+    let producer = streams.topic::<u64>(TOPIC).produce();
+    let (_new, consumer_streams) = Bare::good_on(quic.clone(), &[&producing]).await;
+    let mut consumer = consumer_streams.topic::<u64>(TOPIC).consume();
+    let (old, _connections) = Bare::start_on(quic, &[]).await;
+    let addr = producing.endpoint.addr().borrow().clone();
+    let connection = within(old.pool.connect(&addr)).await.unwrap();
+    let mut link = Link::<_, ProducerMessage>::open(&connection, MAX_MESSAGE)
+        .await
+        .unwrap();
+    link.tx.send(&subscribe(1 << 20)).await.unwrap();
+    within(link.rx.recv()).await.unwrap();
+    within(producer.when().subscribed().at_least(2)).await;
+    let (mut half, mut buffer) = link.rx.into_half();
+    for value in 0..100 {
+        producer.send(value).await.unwrap();
+        assert!(producer.flush().now_or_never().is_none());
+        assert_eq!(within(consumer.next()).await, Some(value));
+        while buffer.len() < datum(value).len() {
+            within(half.read_buf(&mut buffer)).await.unwrap();
+        }
+        assert_eq!(buffer.split(), datum(value));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn steady_stream_is_acknowledged_at_its_pace_or_on_flush() {
+    let fabric = Fabric::default();
+    fabric.set_latency(Duration::from_millis(1));
+    let (producing, streams) = Bare::good(&fabric, &[]).await;
+    let (_consuming, consumer_streams) = Bare::good(&fabric, &[&producing]).await;
+    let producer = streams.topic::<u64>(TOPIC).produce();
+    let _consumer = consumer_streams.topic::<u64>(TOPIC).consume();
+    let mut longest_lag = 0;
+    for value in 0..100 {
+        producer.send(value).await.unwrap();
+        rt::sleep(Duration::from_millis(10)).await;
+        longest_lag = longest_lag.max(producer.consumers()[0].lag);
+    }
+    assert!((8..=11).contains(&longest_lag), "{longest_lag}");
+    for value in 0..10 {
+        producer.send(value).await.unwrap();
+        rt::timeout(Duration::from_millis(4), producer.flush())
+            .await
+            .unwrap()
+            .unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consumer_survives_absurd_control_records() {
+    let job = JobHeader {
+        seq: u64::MAX,
+        failures: u32::MAX,
+        is_abandoned: true,
+    };
+    for control in [
+        Control::Skip { count: u64::MAX },
+        Control::Skip { count: 1 << 62 },
+        Control::Job(job),
+        Control::Revoked,
+        Control::PaceAcks {
+            millis: u16::MAX,
+            bytes: u64::MAX,
+        },
+        Control::AckNow,
+    ] {
+        let accept = frame(&ProducerMessage::Accept(Accept {
+            epoch: 1,
+            first: 0,
+            ack_every: 0,
+        }));
+        let garbage = vec![1, 0, 0, 0x80, 99];
+        let bytes = [
+            accept,
+            control.to_record().unwrap().repeat(8),
+            datum(0),
+            garbage,
+        ];
+        let (mut consumer, producer, _nodes) = beside(bytes.concat()).await;
+        let is_refused = |info: &ChannelInfo| matches!(info.state, ChannelState::Refused(_));
+        within(async {
+            while !consumer.producers().iter().any(is_refused) {
+                rt::sleep(Duration::from_millis(10)).await;
+            }
+            producer.send(7).await.unwrap();
+            while consumer.recv().await.unwrap() != 7 {}
+        })
+        .await;
+    }
 }

@@ -16,6 +16,7 @@ use super::{
     consumed::ConsumedBytes,
     info::ChannelInfo,
     proto::{
+        record::Control,
         ring::PushError,
         subscription::{Filter, Position},
     },
@@ -36,6 +37,8 @@ use super::channels::ReceivedRange;
 
 /// Consumers acknowledge every `capacity / ACK_DIVISOR` datums.
 const ACK_DIVISOR: usize = 8;
+/// The longest interval between the acknowledgements of a steady stream, in milliseconds.
+const ACK_PACE: u128 = 100;
 
 /// The producers of a topic on this node.
 #[derive(Debug)]
@@ -54,7 +57,6 @@ pub(crate) struct TopicProducer {
 impl TopicProducer {
     pub(crate) fn new(topic: Arc<Topic>, refused: Option<String>) -> Self {
         let options = &topic.options;
-
         let online = refused.is_none() && options.online_when == 0;
         Self {
             epoch: rt::random_u64(),
@@ -100,6 +102,19 @@ impl TopicProducer {
         (self.topic.options.capacity / ACK_DIVISOR).max(1) as u64
     }
 
+    /// How long a consumer may delay acknowledgements, without filling the ring or seeming stalled.
+    pub(super) fn ack_pace(&self) -> Control {
+        let options = &self.topic.options;
+        Control::PaceAcks {
+            millis: (options.stall.as_millis() / ACK_DIVISOR as u128).min(ACK_PACE) as u16,
+            // The other policies lose datums when the ring is full, so they need all of its room.
+            bytes: match options.lag {
+                Lag::Block => (options.capacity_bytes / ACK_DIVISOR) as u64,
+                _ => 0,
+            },
+        }
+    }
+
     pub(crate) fn try_push<T: Serialize + 'static>(
         &self,
         datum: &T,
@@ -122,7 +137,10 @@ impl TopicProducer {
             }
             match state.push(key, |out| writing.write(datum, out)) {
                 Ok(()) => return Ok(()),
-                Err(PushError::Encode(error)) => return Err(unencodable(error)),
+                Err(PushError::Encode(error)) => {
+                    drop(state);
+                    return Err(unencodable(error));
+                }
                 Err(PushError::Full) => self.make_room(state)?,
             }
         }

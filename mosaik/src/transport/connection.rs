@@ -1,6 +1,6 @@
 //! An authenticated connection to a peer, and the halves of its streams.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 
@@ -37,6 +37,16 @@ pub(super) enum Carrier {
     Iroh(iroh::Connection),
     #[cfg(any(test, feature = "sim"))]
     Memory(memory::Connection),
+}
+
+/// A network path without a relay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DirectPath {
+    /// The local address, with port 0.
+    pub(super) local: SocketAddr,
+    pub(super) remote: SocketAddr,
+    /// Whether the connection sends its data on this path.
+    pub(super) is_selected: bool,
 }
 
 /// Why a connection is closed.
@@ -121,6 +131,24 @@ impl Connection {
         carried!(&self.carrier, c => c.rtt())
     }
 
+    /// Whether the peer knows only `mosaik/streams/1`, as the first release does.
+    pub(crate) fn is_streams_v1(&self) -> bool {
+        matches!(&self.carrier, Carrier::Iroh(c) if c.is_streams_v1())
+    }
+
+    /// Whether both ends frame a subscription's data, so that the data can move to TCP.
+    pub(super) fn has_tcp_frames(&self) -> bool {
+        matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v1())
+    }
+
+    pub(super) fn direct_paths(&self) -> Vec<DirectPath> {
+        match &self.carrier {
+            Carrier::Iroh(c) => c.direct_paths(),
+            #[cfg(any(test, feature = "sim"))]
+            Carrier::Memory(_) => Vec::new(),
+        }
+    }
+
     /// A counter that changes whenever a packet arrives from the peer, including keep-alives.
     pub(crate) fn activity(&self) -> u64 {
         carried!(&self.carrier, c => c.activity())
@@ -200,7 +228,8 @@ impl SendHalf {
         }
     }
 
-    /// Writes all of `chunks` without copying them, waiting for room.
+    /// Writes all of `chunks` without copying them, waiting for room. If the call is cancelled,
+    /// `chunks` holds exactly the unwritten bytes.
     pub(crate) async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
         match self {
             Self::Iroh(half) => half.write_chunks(chunks).await,
@@ -239,10 +268,19 @@ impl RecvHalf {
     /// Waits for data and appends it to `buffer`, up to the spare capacity. Returns zero at the end
     /// of the stream. Cancel-safe.
     pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
+        self.read_up_to(buffer, usize::MAX).await
+    }
+
+    /// Like `read_buf`, but reads at most `limit` bytes.
+    pub(super) async fn read_up_to(
+        &mut self,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Result<usize, LinkError> {
         match self {
-            Self::Iroh(half) => half.read_buf(buffer).await,
+            Self::Iroh(half) => half.read_up_to(buffer, limit).await,
             #[cfg(any(test, feature = "sim"))]
-            Self::Memory(half) => half.read_buf(buffer).await,
+            Self::Memory(half) => half.read_up_to(buffer, limit).await,
         }
     }
 

@@ -38,7 +38,10 @@ pub(crate) enum Alpn {
 impl Alpn {
     pub(crate) const ALL: [Self; 3] = [Self::Discovery, Self::Streams, Self::Groups];
 
-    /// The ALPN identifier on the wire.
+    /// The preferred identifier of `Streams`. It adds the frames of TCP and paced acknowledgements.
+    pub(super) const STREAMS_V2: &str = "mosaik/streams/2";
+
+    /// The ALPN identifier that all releases know.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Discovery => "mosaik/discovery/1",
@@ -48,6 +51,9 @@ impl Alpn {
     }
 
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
+        if name == Self::STREAMS_V2.as_bytes() {
+            return Some(Self::Streams);
+        }
         Self::ALL
             .into_iter()
             .find(|alpn| alpn.name().as_bytes() == name)
@@ -145,6 +151,13 @@ impl Endpoint {
             Kind::Iroh(endpoint) => endpoint.sockets(),
             #[cfg(any(test, feature = "sim"))]
             Kind::Memory(_) => Vec::new(),
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn accept_only_v1(&self) {
+        if let Kind::Iroh(endpoint) = &self.kind {
+            endpoint.accept_only_v1();
         }
     }
 

@@ -11,16 +11,16 @@ use std::{
 use ::iroh::{
     EndpointAddr, PublicKey, TransportAddr, Watcher as _,
     endpoint::{
-        self, ConnectionError, IdleTimeout, QuicTransportConfig, ReadError, RecvStream, SendStream,
-        VarInt, WriteError,
+        self, ConnectOptions, ConnectionError, IdleTimeout, LocalTransportAddr,
+        QuicTransportConfig, ReadError, RecvStream, SendStream, VarInt, WriteError,
     },
 };
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use tokio::{io::AsyncReadExt as _, sync::oneshot};
 
 use super::{
     Alpn, BindError, CONNECTION_IDLE, CONNECTION_WINDOW, CloseCode, Closed, ConnectError, Identity,
-    KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW,
+    KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW, connection::DirectPath,
 };
 use crate::{
     id::{PeerAddr, PeerId},
@@ -127,9 +127,13 @@ impl Endpoint {
                     reason: error.to_string(),
                 })?;
         }
+        // The acceptor chooses the first identifier that the dialer knows too.
+        let alpns = [Alpn::STREAMS_V2]
+            .into_iter()
+            .chain(Alpn::ALL.map(Alpn::name));
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
-            .alpns(Alpn::ALL.map(|alpn| alpn.name().into()).to_vec())
+            .alpns(alpns.map(Vec::from).collect())
             .transport_config(transport_config())
             .bind()
             .await
@@ -169,6 +173,13 @@ impl Endpoint {
         &self.shared.reach
     }
 
+    /// Accepts only the protocols of the first release.
+    #[cfg(test)]
+    pub(super) fn accept_only_v1(&self) {
+        let alpns = Alpn::ALL.map(|alpn| alpn.name().into());
+        self.inner().as_ref().unwrap().set_alpns(alpns.to_vec());
+    }
+
     pub(super) fn sockets(&self) -> Vec<SocketAddr> {
         let inner = self.inner();
         inner
@@ -184,7 +195,13 @@ impl Endpoint {
         let addr = endpoint_addr(addr, &self.shared.reach)?;
         let inner = self.inner().clone().ok_or(ConnectError::Closed)?;
         let handshake = async move {
-            let connected = inner.connect(addr, alpn.name().as_bytes()).await;
+            let newer = (alpn == Alpn::Streams).then(|| Alpn::STREAMS_V2.into());
+            let options = ConnectOptions::new().with_additional_alpns(Vec::from_iter(newer));
+            let connecting = inner.connect_with_opts(addr, alpn.name().as_bytes(), options);
+            let connected = match connecting.await {
+                Ok(connecting) => connecting.await.map_err(Into::into),
+                Err(error) => Err(error.into()),
+            };
             connected.map_err(|error| match error {
                 endpoint::ConnectError::Connection { source, .. } => closed(source).into(),
                 endpoint::ConnectError::Connecting {
@@ -278,6 +295,31 @@ impl Connection {
             .map(|path| path.rtt())
     }
 
+    pub(super) fn is_streams_v1(&self) -> bool {
+        self.0.alpn() == Alpn::Streams.name().as_bytes()
+    }
+
+    pub(super) fn direct_paths(&self) -> Vec<DirectPath> {
+        let paths = self.0.paths();
+        let direct = paths.iter().filter_map(|path| {
+            let (&LocalTransportAddr::Ip(ip), &TransportAddr::Ip(remote)) =
+                (path.local_addr(), path.remote_addr())
+            else {
+                return None;
+            };
+            // A link-local address needs the scope id, which only the remote address has.
+            let mut local = remote;
+            local.set_ip(ip?.to_canonical());
+            local.set_port(0);
+            Some(DirectPath {
+                local,
+                remote,
+                is_selected: path.is_selected(),
+            })
+        });
+        direct.collect()
+    }
+
     pub(super) fn activity(&self) -> u64 {
         self.0.stats().udp_rx.datagrams
     }
@@ -347,7 +389,19 @@ impl SendHalf {
     }
 
     pub(super) async fn write_chunks(&mut self, chunks: &mut [Bytes]) -> Result<(), LinkError> {
-        self.0.write_all_chunks(chunks).await.map_err(write_error)
+        let mut done = 0;
+        while done < chunks.len() {
+            let mut rest = &mut chunks[done..];
+            let before = rest.len();
+            self.0
+                .write_many_chunks(&mut rest)
+                .await
+                .map_err(write_error)?;
+            let written = before - rest.len();
+            chunks[done..done + written].fill(Bytes::new());
+            done += written;
+        }
+        Ok(())
     }
 
     pub(super) async fn finish(&mut self) -> Result<(), LinkError> {
@@ -372,13 +426,20 @@ impl SendHalf {
 pub(crate) struct RecvHalf(RecvStream);
 
 impl RecvHalf {
-    pub(super) async fn read_buf(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
-        self.0.read_buf(buffer).await.map_err(|error| {
-            match error.into_inner().map(|e| e.downcast::<ReadError>()) {
-                Some(Ok(error)) => read_error(*error),
-                _ => LinkError::Truncated,
-            }
-        })
+    pub(super) async fn read_up_to(
+        &mut self,
+        buffer: &mut BytesMut,
+        limit: usize,
+    ) -> Result<usize, LinkError> {
+        self.0
+            .read_buf(&mut buffer.limit(limit))
+            .await
+            .map_err(
+                |error| match error.into_inner().map(|e| e.downcast::<ReadError>()) {
+                    Some(Ok(error)) => read_error(*error),
+                    _ => LinkError::Truncated,
+                },
+            )
     }
 
     pub(super) fn stop(&mut self, code: CloseCode) {

@@ -11,6 +11,8 @@
 //!   peer id. A connection to a peer's new incarnation replaces the old connection.
 //! - **Close codes** ([`CloseCode`]): numbered, stable, each with a readable reason.
 //! - **Explicit ends**: a stream that merely stops is [`LinkError::Truncated`], never a clean end.
+//!
+//! On a direct path of iroh, the data of a busy stream can move to [`tcp`].
 
 mod admission;
 mod close;
@@ -22,6 +24,7 @@ mod link;
 pub(crate) mod memory;
 mod pool;
 mod reach;
+pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
 

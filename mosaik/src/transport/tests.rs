@@ -17,8 +17,8 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const LIMIT: usize = 1024;
 
 #[derive(Clone)]
-struct Node {
-    endpoint: Endpoint,
+pub(super) struct Node {
+    pub(super) endpoint: Endpoint,
     pool: Pool,
     tasks: Tasks,
 }
@@ -80,7 +80,7 @@ fn accept(node: &Node, pools: Vec<Pool>) {
     });
 }
 
-fn carriers() -> [CarrierConfig; 2] {
+pub(super) fn carriers() -> [CarrierConfig; 2] {
     [
         CarrierConfig::memory(Fabric::default()),
         CarrierConfig::Iroh {
@@ -90,14 +90,14 @@ fn carriers() -> [CarrierConfig; 2] {
     ]
 }
 
-async fn within<T>(future: impl Future<Output = T>) -> T {
+pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
     rt::timeout(DEADLINE, future)
         .await
         .expect("test deadline exceeded")
 }
 
 /// A raw stream from `a` to `b`, both ends.
-async fn streams(
+pub(super) async fn streams(
     carrier: CarrierConfig,
 ) -> (
     Node,

@@ -61,6 +61,11 @@ pub(crate) struct Receiving {
     consumed: u64,
     last_ack: Ack,
     acked_bytes: u64,
+    /// Acknowledgements are paced below this number of unacknowledged bytes.
+    paced_bytes: u64,
+    /// Whether datums of unknown size were skipped since the last acknowledgement.
+    has_skipped: bool,
+    is_requested: bool,
 }
 
 /// When an acknowledgement is due.
@@ -68,6 +73,8 @@ pub(crate) struct Receiving {
 pub(crate) enum Due {
     /// Nothing has changed since the last acknowledgement.
     Never,
+    /// At the pace that the producer has set.
+    Paced,
     /// After a short delay, to coalesce further updates.
     Soon,
     /// Immediately, because the producer may be blocked.
@@ -92,6 +99,9 @@ impl Receiving {
                 consumed,
             },
             acked_bytes: 0,
+            paced_bytes: 0,
+            has_skipped: false,
+            is_requested: false,
         }
     }
 
@@ -110,6 +120,17 @@ impl Receiving {
     /// Records that the producer skipped `missed` datums.
     pub(crate) fn on_gap(&mut self, missed: u64) {
         self.received = self.received.saturating_add(missed);
+        self.has_skipped |= missed > 0;
+    }
+
+    /// Records that the producer can wait for the acknowledgement of `bytes` bytes.
+    pub(crate) fn on_pace(&mut self, bytes: u64) {
+        self.paced_bytes = bytes;
+    }
+
+    /// Records that the producer waits for the acknowledgement of all received datums.
+    pub(crate) fn on_request(&mut self) {
+        self.is_requested = self.received > self.last_ack.received;
     }
 
     /// Updates the bytes of the window in use (`held`) and the total bytes consumed (`consumed`).
@@ -125,13 +146,17 @@ impl Receiving {
 
     pub(crate) fn due(&self) -> Due {
         let ack = self.ack();
+        let unacked = self.received_bytes.saturating_sub(self.acked_bytes);
         if ack == self.last_ack {
             Due::Never
         } else if ack.received.saturating_sub(self.last_ack.received) >= self.ack_every
             || ack.limit.saturating_sub(self.last_ack.limit) >= self.window / 4
-            || self.received_bytes.saturating_sub(self.acked_bytes) >= self.window / 4
+            || self.is_requested
+            || unacked >= self.window / 4
         {
             Due::Now
+        } else if unacked < self.paced_bytes && !self.has_skipped && self.held < self.window / 2 {
+            Due::Paced
         } else {
             Due::Soon
         }
@@ -141,6 +166,7 @@ impl Receiving {
     pub(crate) fn next_ack(&mut self) -> Ack {
         self.last_ack = self.ack();
         self.acked_bytes = self.received_bytes;
+        (self.has_skipped, self.is_requested) = (false, false);
         self.last_ack
     }
 
@@ -258,5 +284,22 @@ mod tests {
                 prop_assert!(held < window + 300);
             }
         }
+    }
+
+    #[test]
+    fn ack_is_paced_only_while_nobody_waits() {
+        let due_after = |event: fn(&mut Receiving)| {
+            let mut flow = Receiving::new(0, 0, 0, 1000, 4);
+            flow.on_pace(100);
+            flow.on_received(1, 10);
+            event(&mut flow);
+            flow.due()
+        };
+        assert_eq!(due_after(|flow| flow.on_received(1, 89)), Due::Paced);
+        assert_eq!(due_after(|flow| flow.on_received(1, 90)), Due::Soon);
+        assert_eq!(due_after(|flow| flow.on_gap(1)), Due::Soon);
+        assert_eq!(due_after(|flow| flow.on_taken(500, 0)), Due::Soon);
+        assert_eq!(due_after(|flow| flow.on_received(3, 3)), Due::Now);
+        assert_eq!(due_after(Receiving::on_request), Due::Now);
     }
 }

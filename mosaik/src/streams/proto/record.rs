@@ -38,6 +38,10 @@ pub(crate) enum Control {
     Job(JobHeader),
     /// The member took too long. Its jobs go to other members, and it gets none until it is ready.
     Revoked,
+    /// Up to `bytes` bytes of records need only one acknowledgement every `millis` milliseconds.
+    PaceAcks { millis: u16, bytes: u64 },
+    /// The producer waits for an acknowledgement.
+    AckNow,
 }
 
 /// Describes one delivery of a shared datum.

@@ -96,7 +96,7 @@ pub(crate) struct SendHalf {
 
 impl SendHalf {
     pub(in crate::transport) async fn write_all(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
-        self.write(Bytes::copy_from_slice(bytes)).await
+        self.write(&mut Bytes::copy_from_slice(bytes)).await
     }
 
     pub(in crate::transport) async fn write_chunks(
@@ -104,12 +104,12 @@ impl SendHalf {
         chunks: &mut [Bytes],
     ) -> Result<(), LinkError> {
         for chunk in chunks {
-            self.write(std::mem::take(chunk)).await?;
+            self.write(chunk).await?;
         }
         Ok(())
     }
 
-    async fn write(&mut self, mut bytes: Bytes) -> Result<(), LinkError> {
+    async fn write(&mut self, bytes: &mut Bytes) -> Result<(), LinkError> {
         while !bytes.is_empty() {
             let Self { pipe, side, .. } = self;
             let direction = side.direction.clone();
@@ -213,9 +213,10 @@ pub(crate) struct RecvHalf {
 }
 
 impl RecvHalf {
-    pub(in crate::transport) async fn read_buf(
+    pub(in crate::transport) async fn read_up_to(
         &mut self,
         buffer: &mut BytesMut,
+        limit: usize,
     ) -> Result<usize, LinkError> {
         let Self { pipe, side } = self;
         let (back, closed) = (side.back.clone(), side.closed.clone());
@@ -232,7 +233,7 @@ impl RecvHalf {
                 return Step::Done(Err(LinkError::Stream(code)));
             }
             match flow.segments.front() {
-                Some((due, _)) if here(*due) => Step::Done(Ok(flow.take(buffer))),
+                Some((due, _)) if here(*due) => Step::Done(Ok(flow.take(buffer, limit))),
                 Some((due, _)) => Step::Due(*due, None),
                 None => match (flow.reset, flow.end) {
                     (Some((due, _)), _) => Step::Due(due, None),
@@ -270,12 +271,12 @@ impl Flow {
     }
 
     /// Moves bytes from the first segment to `buffer`, and returns their count.
-    fn take(&mut self, buffer: &mut BytesMut) -> usize {
+    fn take(&mut self, buffer: &mut BytesMut, limit: usize) -> usize {
         let Some((_, segment)) = self.segments.front_mut() else {
             return 0;
         };
         let spare = (buffer.capacity() - buffer.len()).max(1);
-        let take = spare.min(segment.len());
+        let take = spare.min(segment.len()).min(limit);
         buffer.extend_from_slice(&segment[..take]);
         segment.advance(take);
         if segment.is_empty() {

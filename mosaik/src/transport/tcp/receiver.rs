@@ -1,0 +1,205 @@
+//! The receiving half of a stream that may move to TCP.
+
+use std::{
+    convert::Infallible,
+    future::poll_fn,
+    io,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf as _, BytesMut};
+use tracing::debug;
+
+use super::{
+    frame::{Frame, Offer},
+    route::{Handshake, Route},
+    socket_reader::SocketReader,
+};
+use crate::{
+    rt::{self, Instant},
+    transport::{CloseCode, LinkError, RecvHalf},
+};
+
+/// Bytes read at once in search of a frame. Longer data goes straight to the caller's buffer.
+const READ_AHEAD: usize = 2048;
+/// The shortest interval between dials. Only a faulty sender makes offers faster.
+const DIAL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Reads the byte stream of a [`Sender`](super::Sender).
+pub(crate) struct Receiver {
+    half: RecvHalf,
+    /// `None` if the sender writes plain data without frames.
+    route: Option<Box<dyn Route>>,
+    /// Bytes read ahead from the QUIC stream.
+    input: BytesMut,
+    /// Bytes of data before the next frame.
+    remaining: u64,
+    /// Bytes of data to skip, because the last socket has delivered them.
+    repeated: u64,
+    dial_at: Instant,
+    state: State,
+}
+
+enum State {
+    Quic,
+    Dialing(Handshake),
+    /// The socket waits for the upgrade.
+    Connected(Box<SocketReader>),
+    Tcp(Box<SocketReader>),
+    /// The socket failed after `received` bytes, and the fallback has not arrived.
+    Failed {
+        received: u64,
+    },
+}
+
+impl Receiver {
+    pub(super) fn new((half, input): (RecvHalf, BytesMut), route: Option<Box<dyn Route>>) -> Self {
+        let remaining = if route.is_some() { 0 } else { u64::MAX };
+        Self {
+            half,
+            route,
+            input,
+            remaining,
+            repeated: 0,
+            dial_at: rt::now(),
+            state: State::Quic,
+        }
+    }
+
+    pub(crate) fn is_tcp(&self) -> bool {
+        matches!(self.state, State::Tcp(_))
+    }
+
+    /// Waits for data and appends it to `buffer`. Returns zero at the end of the stream. Cancel-safe.
+    pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
+        buffer.reserve(1);
+        loop {
+            if let len @ 1.. = self.take_input(buffer)? {
+                return Ok(len);
+            }
+            if self.remaining > 0 && self.repeated == 0 {
+                let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+                let len = tokio::select! {
+                    biased;
+                    never = poll_fn(|cx| self.state.poll_paused(cx)) => match never {},
+                    read = self.half.read_up_to(buffer, limit) => read?,
+                };
+                self.remaining -= len as u64;
+                return Ok(len);
+            }
+            self.input.reserve(READ_AHEAD);
+            tokio::select! {
+                biased;
+                len = poll_fn(|cx| self.state.poll_read(cx, buffer)) => return Ok(len),
+                read = self.half.read_up_to(&mut self.input, READ_AHEAD) => if read? == 0 {
+                    return Ok(0);
+                },
+            }
+            // Frames without data must not keep other tasks from running.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Keeps the socket alive while the caller has no room for data. Cancel-safe.
+    pub(crate) async fn pause(&mut self) -> Infallible {
+        poll_fn(|cx| self.state.poll_paused(cx)).await
+    }
+
+    /// Asks the peer to stop sending.
+    pub(crate) fn stop(&mut self, code: CloseCode) {
+        self.half.stop(code);
+        self.state = State::Quic;
+    }
+
+    /// Handles all complete frames in `input`. Returns the number of bytes appended to `buffer`.
+    fn take_input(&mut self, buffer: &mut BytesMut) -> Result<usize, LinkError> {
+        let before = buffer.len();
+        loop {
+            let len = self.remaining.min(self.input.len() as u64);
+            let skipped = self.repeated.min(len);
+            buffer.extend_from_slice(&self.input[skipped as usize..len as usize]);
+            self.input.advance(len as usize);
+            self.remaining -= len;
+            self.repeated -= skipped;
+            match Frame::split_front(&mut self.input)? {
+                Some(frame) => self.handle(frame)?,
+                None => return Ok(buffer.len() - before),
+            }
+        }
+    }
+
+    fn handle(&mut self, frame: Frame) -> Result<(), LinkError> {
+        let received = match &self.state {
+            State::Quic | State::Dialing(_) | State::Connected(_) => None,
+            State::Tcp(reader) => Some(reader.received()),
+            State::Failed { received } => Some(*received),
+        };
+        match (frame, received) {
+            (Frame::Data { len }, None) => self.remaining = len,
+            (Frame::Offer(offer), None) => self.dial(offer),
+            (Frame::Upgrade, None) if self.repeated == 0 => {
+                let failed = State::Failed { received: 0 };
+                if let State::Connected(reader) = std::mem::replace(&mut self.state, failed) {
+                    self.state = State::Tcp(reader);
+                }
+            }
+            (Frame::Fallback { confirmed }, Some(received)) if confirmed <= received => {
+                self.repeated = received - confirmed;
+                self.state = State::Quic;
+            }
+            _ => return Err(LinkError::Stream(CloseCode::Malformed)),
+        }
+        Ok(())
+    }
+
+    fn dial(&mut self, offer: Offer) {
+        self.state = State::Quic;
+        let Some(route) = self.route.as_ref().filter(|_| rt::now() >= self.dial_at) else {
+            return;
+        };
+        self.dial_at = rt::now() + DIAL_INTERVAL;
+        match route.dial(offer) {
+            Ok(handshake) => self.state = State::Dialing(handshake),
+            Err(error) => debug!(%error, "an offer of TCP is ignored"),
+        }
+    }
+}
+
+impl State {
+    fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut BytesMut) -> Poll<usize> {
+        if let Self::Tcp(reader) = self {
+            match ready!(reader.poll_read(cx, buffer)) {
+                Ok(len) => return Poll::Ready(len),
+                Err(error) => self.close(&error),
+            }
+        }
+        self.poll_paused(cx).map(|never| match never {})
+    }
+
+    /// Continues a handshake, or keeps a socket alive.
+    fn poll_paused(&mut self, cx: &mut Context<'_>) -> Poll<Infallible> {
+        if let Self::Dialing(handshake) = self {
+            match ready!(handshake.as_mut().poll(cx)) {
+                Ok(socket) => *self = Self::Connected(Box::new(SocketReader::new(socket))),
+                Err(error) => self.close(&error),
+            }
+        }
+        if let Self::Connected(reader) | Self::Tcp(reader) = self {
+            let error = ready!(reader.poll_paused(cx));
+            self.close(&error);
+        }
+        Poll::Pending
+    }
+
+    /// Drops a failed socket. The sender notices the failure too, and falls back.
+    fn close(&mut self, error: &io::Error) {
+        debug!(%error, "the TCP socket is closed");
+        *self = match self {
+            Self::Tcp(reader) => Self::Failed {
+                received: reader.received(),
+            },
+            _ => Self::Quic,
+        };
+    }
+}
