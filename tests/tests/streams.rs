@@ -1,5 +1,8 @@
 //! Streams between nodes: order, backpressure, conditions, joining and leaving.
 
+#[path = "streams/tcp.rs"]
+mod tcp;
+
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt, stream};
 use mosaik::{streams::*, *};

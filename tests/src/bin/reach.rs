@@ -1,4 +1,4 @@
-//! Checks how nodes are reached from outside their local network.
+//! Checks how nodes are reached from outside their local network, and through a firewall.
 //!
 //! Run `cargo run -p mosaik-tests --bin reach`. Linux only, as root or with unprivileged user
 //! namespaces.
@@ -15,17 +15,18 @@ use std::{
 };
 
 use anyhow::{bail, ensure};
-use mosaik::Network;
+use mosaik::{Network, streams::Event};
 use mosaik_tests::{
     Child,
     namespaces::{Net, address, enter},
 };
 
-const CASES: [&str; 2] = [
+const CASES: [&str; 3] = [
     // An offline node still uses a relay that is configured explicitly.
     "relay",
     // Two nodes find each other through a directory, but all packets between them are dropped.
-    "apart",
+    "apart", // A firewall drops the TCP packets of a running stream for a while.
+    "firewall",
 ];
 /// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "MOSAIK_REACH";
@@ -38,6 +39,8 @@ fn main() -> anyhow::Result<()> {
     match args.as_slice() {
         ["relay"] if env::var_os(INSIDE).is_some() => relay(),
         ["apart"] if env::var_os(INSIDE).is_some() => apart(),
+        ["firewall"] if env::var_os(INSIDE).is_some() => firewall(),
+        ["stream", role, dir] => stream(role, dir),
         ["serve"] => serve(),
         ["node", case, at] => node(case, at),
         [] => {
@@ -83,6 +86,65 @@ fn apart() -> anyhow::Result<()> {
     }
     std::fs::remove_dir_all(&dir)?;
     println!("apart: ok");
+    Ok(())
+}
+
+fn firewall() -> anyhow::Result<()> {
+    let net = Net::new(2)?;
+    let rule = |host, verb| {
+        net.ip(host, &format!("rule {verb} ipproto tcp blackhole"))
+            .and_then(|()| net.ip(host, &format!("-6 rule {verb} ipproto tcp blackhole")))
+    };
+    if let Err(error) = rule(0, "add") {
+        println!("firewall: SKIPPED: this kernel has no routing rules: {error:#}");
+        return Ok(());
+    }
+    let dir = env::temp_dir().join(format!("mosaik-firewall-{}", std::process::id()));
+    let path = dir.to_string_lossy();
+    let _producer = start(&net, 0, &["stream", "produce", &path])?;
+    let consumer = start(&net, 1, &["stream", "consume", &path])?;
+    consumer.expect("tcp: false");
+    for (host, verb) in [(0, "delete"), (1, "add"), (1, "delete"), (0, "add")] {
+        rule(host, verb)?;
+        consumer.expect(&format!("tcp: {}", verb == "delete"));
+    }
+    std::fs::remove_dir_all(&dir)?;
+    println!("firewall: ok");
+    Ok(())
+}
+
+/// Streams numbers. The consumer prints each change of carrier, and fails at a gap or a reconnect.
+#[tokio::main]
+async fn stream(role: &str, dir: &str) -> anyhow::Result<()> {
+    let node = Network::builder("reach")
+        .offline()
+        .rendezvous_dir(dir)
+        .build()
+        .await?;
+    let topic = node.streams().topic::<u64>("numbers");
+    if role == "produce" {
+        let producer = topic.produce();
+        let mut ticks = tokio::time::interval(Duration::from_millis(2));
+        for number in 0.. {
+            ticks.tick().await;
+            producer.send(number).await?;
+        }
+        return Ok(());
+    }
+    let mut consumer = topic.consume();
+    ensure!(consumer.recv().await? == 0);
+    let mut was_tcp = None;
+    for number in 1.. {
+        let event = consumer.next_event().await;
+        ensure!(
+            event == Some(Event::Datum(number)),
+            "{event:?} instead of {number}"
+        );
+        let is_tcp = consumer.producers()[0].is_tcp;
+        if was_tcp.replace(is_tcp) != Some(is_tcp) {
+            println!("tcp: {is_tcp}");
+        }
+    }
     Ok(())
 }
 
