@@ -47,6 +47,7 @@ impl Seat {
         self.dir.join(self.number.to_string())
     }
 
+    #[cfg(any(test, feature = "etcd", feature = "hiqlite"))]
     pub(crate) fn own_addresses(&self) -> Addresses {
         self.addresses[self.number]
     }

@@ -1,5 +1,6 @@
-//! Compares the throughput and latency of streams with the raw transport.
+//! Compares the throughput and latency of streams with raw QUIC.
 //!
+//! mosaik runs with its default options, and on QUIC alone.
 //! Each row alternates between the raw transport and mosaik, and compares the medians. No datum may
 //! be lost or reordered. A row below its floor fails a full run.
 
@@ -70,8 +71,8 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
         .collect();
     if !rows.is_empty() {
         println!(
-            "{:<16} {:>14} {:>14} {:>8}   {:>10} {:>10}",
-            "streams", "raw /s", "mosaik /s", "ratio", "raw MB/s", "MB/s"
+            "{:<16} {:>14} {:>14} {:>8}   {:>10} {:>10} {:>12}",
+            "streams", "raw /s", "mosaik /s", "ratio", "raw MB/s", "MB/s", "QUIC alone"
         );
     }
     let mut below = vec![];
@@ -83,9 +84,13 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     if plan.wants(SUBJECT, LATENCY) {
         let samples = plan.samples();
         let half = raw::ping(samples).await? / 2;
-        let ours = ours::latency(samples).await?;
-        let ratio = ours.as_secs_f64() / half.as_secs_f64();
-        println!("{LATENCY}: half the raw round trip {half:?}, mosaik {ours:?}, ratio {ratio:.2}");
+        for (name, tcp) in [("mosaik", true), ("QUIC alone", false)] {
+            let ours = ours::latency(tcp, samples).await?;
+            let ratio = ours.as_secs_f64() / half.as_secs_f64();
+            println!(
+                "{LATENCY}: half the raw round trip {half:?}, {name} {ours:?}, ratio {ratio:.2}"
+            );
+        }
     }
     if plan.wants(SUBJECT, decoding::ROW) {
         decoding::run(plan.samples() * 400)?;
@@ -98,31 +103,34 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures and prints a row. Returns mosaik's rate as a fraction of the raw rate.
+/// Measures and prints a row. Returns mosaik's lower rate as a fraction of the raw rate.
 async fn measure(row: &Row, plan: &Plan) -> anyhow::Result<f64> {
     let datums = if plan.is_quick() {
         row.datums / 4
     } else {
         row.datums
     };
-    let (mut raw, mut ours) = (vec![], vec![]);
+    let (mut raw, mut ours, mut quic) = (vec![], vec![], vec![]);
     for _ in 0..plan.rounds() {
         let took = raw::run(row.size, row.consumers, datums).await?;
         raw.push(rate(row, datums, took));
-        let took = ours::run(row.size, row.consumers, datums).await?;
-        ours.push(rate(row, datums, took));
+        for (rates, tcp) in [(&mut ours, true), (&mut quic, false)] {
+            let took = ours::run(tcp, row.size, row.consumers, datums).await?;
+            rates.push(rate(row, datums, took));
+        }
     }
     let (raw, ours) = (median(&mut raw), median(&mut ours));
-    let ratio = ours / raw;
+    let (ratio, quic_ratio) = (ours / raw, median(&mut quic) / raw);
     let megabytes = |rate: f64| rate * row.size as f64 / 1e6;
     println!(
-        "{:<16} {raw:>14.0} {ours:>14.0} {:>7.1}%   {:>10.0} {:>10.0}",
+        "{:<16} {raw:>14.0} {ours:>14.0} {:>7.1}%   {:>10.0} {:>10.0} {:>11.1}%",
         row.name,
         ratio * 100.0,
         megabytes(raw),
-        megabytes(ours)
+        megabytes(ours),
+        quic_ratio * 100.0
     );
-    Ok(ratio)
+    Ok(ratio.min(quic_ratio))
 }
 
 /// Datums per second across all consumers.

@@ -18,7 +18,8 @@ pub(crate) async fn run(setup: Setup) -> anyhow::Result<()> {
     drop(tokio_rustls::rustls::crypto::ring::default_provider().install_default());
     let requests = read_requests();
     match setup.system {
-        System::Mosaik => serve(mosaik::open(&setup).await?, &setup, requests).await,
+        System::Mosaik => serve(mosaik::open(&setup, true).await?, &setup, requests).await,
+        System::MosaikQuic => serve(mosaik::open(&setup, false).await?, &setup, requests).await,
         System::ZenohQuic => serve(zenoh::open(&setup, "quic").await?, &setup, requests).await,
         System::ZenohTls => serve(zenoh::open(&setup, "tls").await?, &setup, requests).await,
         System::Nats => serve(nats::open(&setup).await?, &setup, requests).await,

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum System {
     Mosaik,
+    /// mosaik with `tcp(false)`.
+    MosaikQuic,
     ZenohQuic,
     ZenohTls,
     Nats,
@@ -17,8 +19,9 @@ pub(crate) enum System {
 }
 
 impl System {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Mosaik,
+        Self::MosaikQuic,
         Self::ZenohQuic,
         Self::ZenohTls,
         Self::Nats,
@@ -52,6 +55,7 @@ impl System {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Mosaik => "mosaik",
+            Self::MosaikQuic => "mosaik-quic",
             Self::ZenohQuic => "zenoh-quic",
             Self::ZenohTls => "zenoh-tls",
             Self::Nats => "nats",
@@ -62,7 +66,8 @@ impl System {
 
     pub(crate) fn transport(self) -> &'static str {
         match self {
-            Self::Mosaik | Self::ZenohQuic | Self::BareQuic => "QUIC",
+            Self::Mosaik => "QUIC and TLS",
+            Self::MosaikQuic | Self::ZenohQuic | Self::BareQuic => "QUIC",
             Self::ZenohTls | Self::BareTls => "TLS",
             Self::Nats => "TLS, via a server",
         }
@@ -79,7 +84,7 @@ impl System {
 
     fn version(self) -> anyhow::Result<String> {
         match self {
-            Self::Mosaik => locked("mosaik"),
+            Self::Mosaik | Self::MosaikQuic => locked("mosaik"),
             Self::ZenohQuic | Self::ZenohTls => locked("zenoh"),
             Self::BareQuic => locked("iroh"),
             Self::BareTls => locked("rustls"),

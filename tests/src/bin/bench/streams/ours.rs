@@ -24,13 +24,18 @@ struct Large {
 }
 
 /// Sends `datums` datums of `size` bytes to each consumer, and returns the time until all arrive.
-pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::Result<Duration> {
+pub(crate) async fn run(
+    tcp: bool,
+    size: usize,
+    consumers: usize,
+    datums: u64,
+) -> anyhow::Result<Duration> {
     if size == 32 {
         let make = |number: u64| Small {
             number: number.to_le_bytes(),
             padding: [7; 24],
         };
-        stream(consumers, datums, make, |small| {
+        stream(tcp, consumers, datums, make, |small| {
             u64::from_le_bytes(small.number)
         })
         .await
@@ -43,7 +48,7 @@ pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::R
             number: number.to_le_bytes(),
             padding: padding.clone(),
         };
-        stream(consumers, datums, make, |large| {
+        stream(tcp, consumers, datums, make, |large| {
             u64::from_le_bytes(large.number)
         })
         .await
@@ -51,6 +56,7 @@ pub(crate) async fn run(size: usize, consumers: usize, datums: u64) -> anyhow::R
 }
 
 async fn stream<T>(
+    tcp: bool,
     consumers: usize,
     datums: u64,
     make: impl Fn(u64) -> T,
@@ -59,12 +65,12 @@ async fn stream<T>(
 where
     T: Serialize + serde::de::DeserializeOwned + Send + 'static,
 {
-    let producing = node(None).await?;
+    let producing = node(tcp, None).await?;
     let producer = producing.streams().topic::<T>("bench").produce();
     let mut nodes = vec![];
     let mut receiving = vec![];
     for _ in 0..consumers {
-        let node = node(Some(producing.local().addr())).await?;
+        let node = node(tcp, Some(producing.local().addr())).await?;
         receiving.push(node.streams().topic::<T>("bench").consume());
         nodes.push(node);
     }
@@ -98,10 +104,10 @@ where
 }
 
 /// Returns the median one-way latency of 32-byte datums, sent at 1,000 per second.
-pub(crate) async fn latency(samples: usize) -> anyhow::Result<Duration> {
-    let producing = node(None).await?;
+pub(crate) async fn latency(tcp: bool, samples: usize) -> anyhow::Result<Duration> {
+    let producing = node(tcp, None).await?;
     let producer = producing.streams().topic::<Small>("latency").produce();
-    let consuming = node(Some(producing.local().addr())).await?;
+    let consuming = node(tcp, Some(producing.local().addr())).await?;
     let mut consumer = consuming.streams().topic::<Small>("latency").consume();
     producer.when().online().await;
     let receiver = tokio::spawn(async move {
@@ -128,9 +134,10 @@ pub(crate) async fn latency(samples: usize) -> anyhow::Result<Duration> {
     Ok(measure::median_duration(&mut trips))
 }
 
-async fn node(bootstrap: Option<PeerAddr>) -> anyhow::Result<Network> {
+async fn node(tcp: bool, bootstrap: Option<PeerAddr>) -> anyhow::Result<Network> {
     let network = Network::builder(format!("bench {}", std::process::id()))
         .offline()
+        .tcp(tcp)
         .bind("127.0.0.1:0".parse()?)
         .local_rendezvous(false)
         .bootstrap(bootstrap)

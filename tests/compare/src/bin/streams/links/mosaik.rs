@@ -8,9 +8,10 @@ use mosaik::{
 use super::Link;
 use crate::{datum::Datum, setup::Setup};
 
-pub(crate) async fn open(setup: &Setup) -> anyhow::Result<impl Link> {
+pub(crate) async fn open(setup: &Setup, tcp: bool) -> anyhow::Result<impl Link> {
     let network = Network::builder(setup.dir.to_string_lossy().as_ref())
         .offline()
+        .tcp(tcp)
         .bind((setup.addr.ip(), 0).into())
         .rendezvous_dir(setup.dir.join("rendezvous"))
         .build()

@@ -1,11 +1,9 @@
-//! A reference and the prototype of a TCP carrier: one TCP connection with TLS 1.3 per receiver.
+//! A reference: one TCP connection with TLS 1.3 per receiver.
 //!
-//! The prototype pays the costs of multiplexing, although the loads use only one stream. A writer
+//! Like QUIC, it pays the costs of multiplexing, although the loads use only one stream. A writer
 //! task and a reader task own the connection. Each frame starts with a kind, a stream id and a byte
 //! count. Data needs credit, which the peer returns when its application has read the data. The
 //! reader task therefore never waits for a slow stream.
-//!
-//! A real carrier would also open and close streams, schedule them fairly, and authenticate clients.
 
 use std::{collections::HashMap, sync::Arc};
 
