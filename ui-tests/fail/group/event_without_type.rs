@@ -2,4 +2,7 @@
 #[derive(Default)]
 struct Bank(u64);
 
+#[mosaik::group]
+impl Bank {}
+
 fn main() {}
