@@ -29,7 +29,7 @@ use crate::{
             remote::Unanswered,
             session::ClientSession,
         },
-        proto::journal::{Bookmark, Emitted, Page},
+        proto::journal::{Bookmark, Emitted, Page, each_event},
     },
     wire,
 };
@@ -62,8 +62,9 @@ pub enum Followed<E> {
 impl<M: Emits> Group<M> {
     /// Streams the events after the version `after`, in log order and without duplicates.
     ///
-    /// The replica keeps up to 64 MiB of events. After a restart, it has the events since its last
-    /// snapshot. A slow follower never delays the group, and gets [`Followed::Reset`] instead.
+    /// The replica keeps up to 128 MiB of events. After a restart, it has the events of its log, with at
+    /// most 64 MiB from before its snapshot. A slow follower never delays the group, and gets
+    /// [`Followed::Reset`] instead.
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
         Follower::new(self.caller(), after)
     }
@@ -208,16 +209,15 @@ impl Reading {
             .transpose()
     }
 
-    fn decode<E: DeserializeOwned>(&self, mut bytes: &[u8]) -> Result<Vec<E>, String> {
-        let mut events = Vec::new();
-        while !bytes.is_empty() {
-            let (event, rest) = wire::decode_first(bytes).map_err(|error| error.to_string())?;
-            events.push(match &self.plan {
-                Some(plan) => plan.decode(event)?,
-                None => wire::decode(event).map_err(|error| error.to_string())?,
-            });
-            bytes = rest;
-        }
-        Ok(events)
+    fn decode<E: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<E>, String> {
+        each_event(bytes)
+            .map(|event| {
+                let event = event.map_err(|error| error.to_string())?;
+                match &self.plan {
+                    Some(plan) => plan.decode(event),
+                    None => wire::decode(event).map_err(|error| error.to_string()),
+                }
+            })
+            .collect()
     }
 }

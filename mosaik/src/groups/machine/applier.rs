@@ -1,6 +1,11 @@
 //! Applies log entries to the state of a replica.
 
-use std::{cell::Cell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    sync::{Arc, MutexGuard},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
@@ -8,6 +13,7 @@ use super::{
     Ctx, FatalError,
     application::Released,
     ctx::MAX_TIME,
+    emitter::EventType,
     entry::{Batch, Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine, SwitchError},
     import::{ImportContext, ImportReply, Step},
@@ -22,6 +28,7 @@ use crate::{
                 charter::{Charter, CharterId},
                 verdict::takes_effect,
             },
+            journal::{Journal, SavedEvents},
             log_id::LogId,
             session::{Request, Verdict},
         },
@@ -30,6 +37,7 @@ use crate::{
         storage::{Kind, Record},
     },
     id::PeerId,
+    rt::lock,
     wire::EncodeError,
 };
 
@@ -83,6 +91,8 @@ pub(crate) struct StateImage {
     pub(crate) membership_at: Option<LogId>,
     /// Writes the replicated metadata, followed by the user's state.
     pub(crate) encode: Encode,
+    /// The events of the last entries, if the program declares events.
+    pub(crate) events: Option<SavedEvents>,
 }
 
 impl From<FatalError> for ApplyError {
@@ -143,7 +153,9 @@ impl Applier {
                 self.apply_entry(record.id, format, &record.payload, &mut answers)?;
             }
         }
-        self.machine.reached(self.charter_id, record.id.index, true);
+        if let Some(mut journal) = self.journal() {
+            journal.commit(self.charter_id, record.id.index);
+        }
         self.state.digests.end(answers.digest);
         self.state.last = Some(record.id);
         self.broken = false;
@@ -502,6 +514,9 @@ impl Applier {
                 write.write_all(&encoded)?;
                 encode(write)
             }),
+            events: self
+                .journal()
+                .and_then(|journal| journal.save(self.charter_id, last.index)),
         })
     }
 
@@ -527,10 +542,17 @@ impl Applier {
         self.state.membership_at = self.state.last;
     }
 
-    /// Completes a restore that `restoring` began.
-    pub(super) fn restored(&mut self, state: State) {
-        if let Some(last) = state.last {
-            self.machine.reached(self.charter_id, last.index, false);
+    /// Returns the type of the program's events if the journal has not reached the entry at `index`.
+    pub(super) fn lacking_events(&self, index: u64) -> Option<Arc<EventType>> {
+        let emitter = self.machine.emitter()?;
+        let has_reached = lock(&emitter.journal).has_reached(self.charter_id, index);
+        (!has_reached).then(|| emitter.of.clone())
+    }
+
+    /// Completes a restore that `restoring` began. `events` are those saved with the snapshot.
+    pub(super) fn restored(&mut self, state: State, events: Option<SavedEvents>) {
+        if let (Some(last), Some(mut journal)) = (state.last, self.journal()) {
+            journal.restored(self.charter_id, last.index, events);
         }
         self.state = state;
         self.broken = false;
@@ -594,6 +616,10 @@ impl Applier {
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
             self.machine.publish(last.index);
         }
+    }
+
+    fn journal(&self) -> Option<MutexGuard<'_, Journal>> {
+        Some(lock(&self.machine.emitter()?.journal))
     }
 
     fn hide(&mut self) {

@@ -6,11 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde::Serialize;
-use tracing::error;
+use serde::{Serialize, de::DeserializeOwned};
+use tracing::{error, warn};
 
 use crate::{
-    groups::proto::journal::Journal,
+    declare::{Plan, Schema},
+    groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::lock,
     wire::{self, ReadBack, Rules},
 };
@@ -23,11 +24,52 @@ pub(super) struct EventType {
     pub(super) schema: Bytes,
     pub(super) rules: Rules,
     pub(super) read_back: Option<ReadBack>,
+    pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
+    pub(super) is_readable: fn(&Plan, &[u8]) -> bool,
+}
+
+impl EventType {
+    /// Whether a plan decodes an event as an `E`.
+    pub(super) fn is_readable<E: DeserializeOwned>(plan: &Plan, event: &[u8]) -> bool {
+        plan.decode::<E>(event).is_ok()
+    }
+
+    /// Drops saved events up to the last event that this type cannot read. A follower then gets a
+    /// reset, and not an error that every retry would repeat.
+    pub(super) fn drop_unreadable(&self, saved: &mut SavedEvents) {
+        let unreadable = saved.runs().rev().find_map(|(schema, entries)| {
+            if *schema == self.schema {
+                return None;
+            }
+            let plan = self.plan_for(schema);
+            let can_read = |plan, events| {
+                each_event(events)
+                    .all(|event| event.is_ok_and(|event| (self.is_readable)(plan, event)))
+            };
+            let mut entries = entries.iter().rev();
+            entries.find(|(_, events)| !plan.as_ref().is_some_and(|plan| can_read(plan, events)))
+        });
+        if let Some(&(index, _)) = unreadable {
+            warn!(
+                index,
+                "saved events have a type that this program cannot read, so followers reset"
+            );
+            saved.drop_through(index);
+        }
+    }
+
+    fn plan_for(&self, written: &[u8]) -> Option<Plan> {
+        let (own, written) = (
+            Schema::decode(&self.schema).ok()?,
+            Schema::decode(written).ok()?,
+        );
+        (self.resolve)(&own, &written).ok()
+    }
 }
 
 /// Writes events of one type to a replica's journal.
 #[derive(Debug)]
-pub(super) struct Emitter {
+pub(crate) struct Emitter {
     pub(super) of: Arc<EventType>,
     pub(super) journal: Arc<Mutex<Journal>>,
 }

@@ -10,13 +10,14 @@ use super::{
     Application, Ctx,
     application::{AskError, Released, Reply, Unencodable, Unknown},
     converted::Converted,
+    emitter::Emitter,
     entry::{MAX_CALLS_OUTPUT, MAX_COMMANDS},
     interface::number,
 };
 use crate::{
     declare::Transcoder,
     groups::{
-        proto::{founding::charter::CharterId, group_time::Source},
+        proto::group_time::Source,
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
@@ -121,8 +122,10 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Drops the checkpoint.
     fn forget(&mut self);
 
-    /// Notifies the machine that its state is at `index`, by applying that entry or from a snapshot.
-    fn reached(&mut self, _charter: CharterId, _index: u64, _is_applied: bool) {}
+    /// The emitter of the program's newest event type, if the program declares events.
+    fn emitter(&self) -> Option<&Emitter> {
+        None
+    }
 
     /// Sets the conversion of each output of the next batch.
     fn convert_outputs(&mut self, _transcoders: Vec<Option<Arc<Transcoder>>>) {}

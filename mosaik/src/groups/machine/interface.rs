@@ -210,6 +210,8 @@ impl Interface {
             schema: schema.with_aliases().encode().into(),
             rules,
             read_back,
+            resolve: Schema::resolve::<E>,
+            is_readable: EventType::is_readable::<E>,
         }));
     }
 

@@ -8,17 +8,19 @@
 //! The process terminates, because each step either advances in the log or finds one more item that
 //! panics.
 
-use std::{future::Future, ops::Range};
+use std::{future::Future, ops::Range, sync::Arc};
 
 use tokio::task::coop::consume_budget;
 
 use super::{
     FatalError,
     applier::{Applier, ApplyError},
+    emitter::EventType,
     entry::ItemReply,
 };
 use crate::{
     groups::{
+        proto::journal::SavedEvents,
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{GroupLog, Record},
     },
@@ -86,8 +88,25 @@ async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalErr
             &"the snapshot does not match its header",
         ));
     }
-    applier.restored(state);
+    let events = match applier.lacking_events(snapshot.header().last.index) {
+        Some(event_type) => saved_events(snapshot, event_type).await,
+        None => None,
+    };
+    applier.restored(state, events);
     Ok(())
+}
+
+/// The state is whole without its events, so an unreadable file does not stop the replica.
+async fn saved_events(snapshot: &Snapshot, event_type: Arc<EventType>) -> Option<SavedEvents> {
+    let mut saved = snapshot.events().await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot read the events of a snapshot, so followers may reset");
+        None
+    })?;
+    rt::blocking(move || {
+        event_type.drop_unreadable(&mut saved);
+        Some(saved)
+    })
+    .await
 }
 
 /// Rewinds a broken applier to just before the entry at `end`. Handles further panics during the

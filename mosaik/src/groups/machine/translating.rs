@@ -15,7 +15,7 @@ use super::{
 use crate::{
     declare::{Dropped, Transcoder},
     groups::{
-        proto::{founding::charter::CharterId, group_time::Source, journal::Journal},
+        proto::{group_time::Source, journal::Journal},
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
@@ -95,8 +95,8 @@ impl Translating {
             .chain([&mut self.current])
     }
 
-    fn journal(&self, change: impl FnOnce(&mut Journal)) {
-        if let Some(emitter) = self.emitters.iter().flatten().next() {
+    fn change_journal(&self, change: fn(&mut Journal)) {
+        if let Some(emitter) = self.emitter() {
             change(&mut lock(&emitter.journal));
         }
     }
@@ -294,19 +294,16 @@ impl Machine for Translating {
 
     fn imported(&mut self, charter_id: [u8; 16], index: u64) {
         self.running().imported(charter_id, index);
-        self.journal(Journal::lose);
+        self.change_journal(Journal::lose);
     }
 
-    fn reached(&mut self, charter: CharterId, index: u64, is_applied: bool) {
-        self.journal(|journal| match is_applied {
-            true => journal.commit(charter, index),
-            false => journal.restored(charter, index),
-        });
+    fn emitter(&self) -> Option<&Emitter> {
+        self.emitters.iter().find_map(Option::as_deref)
     }
 
     fn reset(&mut self) -> Result<(), RestoreError> {
         self.all().try_for_each(|machine| machine.reset())?;
-        self.journal(Journal::abort);
+        self.change_journal(Journal::abort);
         self.set_schema(&SchemaState::default());
         Ok(())
     }
@@ -316,7 +313,7 @@ impl Machine for Translating {
     }
 
     fn hide(&mut self) {
-        self.journal(Journal::abort);
+        self.change_journal(Journal::abort);
         self.all().for_each(|machine| machine.hide());
         self.changed();
     }

@@ -1,17 +1,22 @@
 //! The events that recent log entries have emitted on one replica.
 //!
 //! Events are not replicated. Each replica computes the same events when it applies an entry, also
-//! when it replays its log after a restart.
+//! when it replays its log after a restart. The events before that replay are saved with the snapshot.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::founding::charter::CharterId;
+use super::{compaction::Limits, founding::charter::CharterId};
+use crate::wire::{self, DecodeError};
 
-/// Memory for events: 64 MiB, as for the log between two snapshots.
-const MAX_BYTES: usize = 64 << 20;
+/// Memory for events: 128 MiB, which is more than the log takes between two snapshots.
+const MAX_BYTES: usize = 128 << 20;
+
+/// Maximum size of the events that are saved with a snapshot: 64 MiB, which is more than the log that
+/// the snapshot leaves.
+const MAX_SAVED: usize = 64 << 20;
 
 /// Maximum size of the encoded events of one entry: 8 MiB, so that they fit in a frame.
 const MAX_ENTRY: usize = 8 << 20;
@@ -34,6 +39,17 @@ pub(crate) struct Bookmark {
 /// The events of one entry. Each event is a postcard byte string.
 pub(crate) type Emitted = (u64, Bytes);
 
+/// Splits the events of one entry. Ends after an error.
+pub(crate) fn each_event(mut events: &[u8]) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
+    std::iter::from_fn(move || {
+        let bytes = Some(std::mem::take(&mut events)).filter(|bytes| !bytes.is_empty())?;
+        Some(wire::decode_first(bytes).map(|(event, rest)| {
+            events = rest;
+            event
+        }))
+    })
+}
+
 /// Consecutive entries with events of one type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Page {
@@ -43,6 +59,29 @@ pub(crate) struct Page {
     pub(crate) schema: Bytes,
     pub(crate) entries: VecDeque<Emitted>,
     pub(crate) next: Bookmark,
+}
+
+/// The events of the entries after `floor`, up to and including the last entry of a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedEvents {
+    floor: u64,
+    /// Consecutive entries with events of one type, each run with its encoded schema.
+    runs: Vec<(Bytes, Vec<Emitted>)>,
+}
+
+impl SavedEvents {
+    /// Each encoded schema with its consecutive entries, oldest first.
+    pub(crate) fn runs(&self) -> impl DoubleEndedIterator<Item = &(Bytes, Vec<Emitted>)> {
+        self.runs.iter()
+    }
+
+    /// Drops the events up to and including the entry at `index`.
+    pub(crate) fn drop_through(&mut self, index: u64) {
+        self.floor = self.floor.max(index);
+        for (_, run) in &mut self.runs {
+            run.retain(|entry| entry.0 > index);
+        }
+    }
 }
 
 /// All events of the entries after `floor`, up to and including `last`.
@@ -70,7 +109,7 @@ impl Journal {
         self.is_incomplete = self.is_incomplete
             || known != schema
             || events.len() + event.len() > MAX_ENTRY
-            || crate::wire::encode_onto(event, events).is_err();
+            || wire::encode_onto(event, events).is_err();
     }
 
     /// Makes followers reset at the entry that is being applied.
@@ -85,35 +124,88 @@ impl Journal {
 
     /// Completes an entry. An entry that is replayed adds nothing.
     pub(crate) fn commit(&mut self, charter: CharterId, index: u64) {
-        self.restored(charter, index.saturating_sub(1));
+        self.restored(charter, index.saturating_sub(1), None);
         let (events, schema) = std::mem::take(&mut self.pending);
         let is_incomplete = std::mem::take(&mut self.is_incomplete);
         if index <= self.last {
             return;
         }
         if is_incomplete {
-            return self.restored(charter, index);
+            return self.restored(charter, index, None);
         }
         self.last = index;
         if !events.is_empty() {
-            self.bytes += events.len() + OVERHEAD;
-            self.entries
-                .push_back(((index, events.into_boxed_slice().into()), schema));
-        }
-        while self.bytes > MAX_BYTES
-            && let Some(((index, events), _)) = self.entries.pop_front()
-        {
-            self.bytes -= events.len() + OVERHEAD;
-            self.floor = index;
+            self.push((index, events.into_boxed_slice().into()), schema);
         }
     }
 
-    /// Records that the state has reached `index`. If entries were skipped, their events are lost.
-    pub(crate) fn restored(&mut self, charter: CharterId, index: u64) {
-        if self.charter.replace(charter) != Some(charter) || index > self.last {
-            (self.floor, self.last, self.bytes) = (index, index, 0);
-            self.entries.clear();
+    /// Adds an entry, and evicts the oldest entries if the memory is used up.
+    fn push(&mut self, entry: Emitted, schema: Bytes) {
+        self.bytes += size(&entry);
+        self.entries.push_back((entry, schema));
+        while self.bytes > MAX_BYTES
+            && let Some((oldest, _)) = self.entries.pop_front()
+        {
+            self.bytes -= size(&oldest);
+            self.floor = oldest.0;
         }
+    }
+
+    /// Whether the entry at `index` was committed or skipped.
+    pub(crate) fn has_reached(&self, charter: CharterId, index: u64) -> bool {
+        self.charter == Some(charter) && index <= self.last
+    }
+
+    /// Returns the events of the entries that the log keeps after a snapshot at `index`. Returns
+    /// `None` if the journal has not reached that entry.
+    pub(crate) fn save(&self, charter: CharterId, index: u64) -> Option<SavedEvents> {
+        if !self.has_reached(charter, index) {
+            return None;
+        }
+        let first_kept = index.saturating_sub(Limits::default().keep.entries);
+        let mut saved = SavedEvents {
+            floor: self.floor.max(first_kept).min(index),
+            runs: Vec::new(),
+        };
+        let covered = self.entries.range(..self.count_through(index));
+        let mut bytes = 0;
+        for (entry, _) in covered.rev().take_while(|(entry, _)| entry.0 > first_kept) {
+            bytes += size(entry);
+            if bytes > MAX_SAVED {
+                saved.floor = entry.0;
+                break;
+            }
+        }
+        let kept = self.count_through(saved.floor)..self.count_through(index);
+        for (entry, schema) in self.entries.range(kept) {
+            match saved.runs.last_mut() {
+                Some((known, run)) if known == schema => run.push(entry.clone()),
+                _ => saved.runs.push((schema.clone(), vec![entry.clone()])),
+            }
+        }
+        Some(saved)
+    }
+
+    /// Records that the state has reached `index`. If entries were skipped, only the `saved` events
+    /// remain.
+    pub(crate) fn restored(&mut self, charter: CharterId, index: u64, saved: Option<SavedEvents>) {
+        if self.has_reached(charter, index) {
+            return;
+        }
+        self.charter = Some(charter);
+        self.floor = saved.as_ref().map_or(index, |saved| saved.floor);
+        (self.last, self.bytes) = (index, 0);
+        self.entries.clear();
+        for (schema, run) in saved.into_iter().flat_map(|saved| saved.runs) {
+            for entry in run {
+                self.push(entry, schema.clone());
+            }
+        }
+    }
+
+    /// The number of entries up to and including `index`.
+    fn count_through(&self, index: u64) -> usize {
+        self.entries.partition_point(|(entry, _)| entry.0 <= index)
     }
 
     /// Returns the next events up to the entry `visible`.
@@ -137,9 +229,7 @@ impl Journal {
                 after,
             },
         };
-        let start = self
-            .entries
-            .partition_point(|((index, _), _)| *index <= from.after);
+        let start = self.count_through(from.after);
         let mut bytes = 0;
         for (entry, schema) in self
             .entries
@@ -150,12 +240,17 @@ impl Journal {
                 page.next.after = entry.0 - 1;
                 break;
             }
-            bytes += entry.1.len() + OVERHEAD;
+            bytes += size(entry);
             page.schema = schema.clone();
             page.entries.push_back(entry.clone());
         }
         page
     }
+}
+
+/// The approximate memory of an entry, in bytes.
+fn size((_, events): &Emitted) -> usize {
+    events.len() + OVERHEAD
 }
 
 #[cfg(test)]
@@ -197,7 +292,7 @@ mod tests {
         journal.lose();
         apply(&mut journal, 9);
         check(&journal, (8, 9), (true, &[], 9));
-        journal.restored(CharterId::from_bytes([2; 16]), 4);
+        journal.restored(CharterId::from_bytes([2; 16]), 4, None);
         check(&journal, (9, 4), (true, &[], 4));
     }
 
@@ -210,5 +305,54 @@ mod tests {
         }
         check(&journal, (0, 17), (true, &[], 2));
         check(&journal, (2, 17), (false, &[3], 3));
+        // Seven entries fit, because each has an overhead.
+        check(&restarted(&journal, 17), (0, 17), (true, &[], 10));
+        check(&restarted(&journal, 17), (10, 17), (false, &[11], 11));
+    }
+
+    /// The journal of a replica that starts from a snapshot at `index`.
+    fn restarted(journal: &Journal, index: u64) -> Journal {
+        let mut restarted = Journal::default();
+        restarted.restored(CHARTER, index, journal.save(CHARTER, index));
+        restarted
+    }
+
+    #[test]
+    fn saved_events_reach_as_far_back_as_log() {
+        let kept = Limits::default().keep.entries;
+        let mut journal = Journal::default();
+        (1..=kept + 5).for_each(|index| apply(&mut journal, index));
+        let mut journal = restarted(&journal, kept + 3);
+        check(&journal, (2, 9), (true, &[], 3));
+        check(&journal, (3, 5), (false, &[4, 5], 5));
+        check(
+            &journal,
+            (kept + 2, u64::MAX),
+            (false, &[kept + 3], kept + 3),
+        );
+        apply(&mut journal, kept + 4);
+        let last = [kept + 3, kept + 4];
+        check(&journal, (kept + 2, u64::MAX), (false, &last, kept + 4));
+    }
+
+    #[test]
+    fn saved_events_keep_gaps_and_schemas() {
+        let mut journal = Journal::default();
+        apply(&mut journal, 1);
+        journal.lose();
+        (2..=3).for_each(|index| apply(&mut journal, index));
+        journal.emit(&Bytes::from_static(b"new"), b"event");
+        journal.commit(CHARTER, 4);
+        let after = restarted(&journal, 4);
+        for from in 0..=4 {
+            let from = Bookmark {
+                charter: None,
+                after: from,
+            };
+            assert_eq!(after.page(from, 4), journal.page(from, 4));
+        }
+        check(&restarted(&journal, 1), (0, 4), (true, &[], 1));
+        assert_eq!(journal.save(CHARTER, 5), None);
+        assert_eq!(journal.save(CharterId::from_bytes([2; 16]), 4), None);
     }
 }

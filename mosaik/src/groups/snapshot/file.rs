@@ -20,9 +20,12 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::format::{CHECK_LEN, CHUNK, Header, MAX_MEMBERSHIP};
+use super::{
+    events,
+    format::{CHECK_LEN, CHUNK, Header, MAX_MEMBERSHIP},
+};
 use crate::{
-    groups::proto::log_id::LogId,
+    groups::proto::{journal::SavedEvents, log_id::LogId},
     id::GroupId,
     rt::{
         self,
@@ -94,7 +97,7 @@ fn prefix(group: GroupId) -> String {
     format!("{group}.")
 }
 
-/// Removes all snapshot files of a group, except `kept`.
+/// Removes all snapshot files of a group and their events, except those of `kept`.
 pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> io::Result<()> {
     let prefix = prefix(group);
     let mut removed = false;
@@ -102,9 +105,13 @@ pub(crate) fn remove_others(dir: &Path, group: GroupId, kept: Option<&Path>) -> 
         let name = path.file_name().and_then(|name| name.to_str());
         let ours = name.is_some_and(|name| {
             let rest = name.strip_prefix(&prefix);
-            rest.is_some_and(|rest| rest.ends_with(".snapshot") || rest.ends_with(".snapshot.new"))
+            let extension = rest.and_then(|rest| Some(rest.split_once('.')?.1));
+            matches!(
+                extension,
+                Some("snapshot" | "snapshot.new" | events::EXTENSION)
+            )
         });
-        if ours && kept != Some(&path) {
+        if ours && !kept.is_some_and(|kept| path == kept || path == events::path(kept)) {
             fs::remove(&path)?;
             removed = true;
         }
@@ -203,6 +210,7 @@ impl SnapshotFile {
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         StaleFiles::add(&self.stale_files, &self.path);
+        StaleFiles::add(&self.stale_files, &events::path(&self.path));
     }
 }
 
@@ -243,6 +251,11 @@ impl Draft {
         self.file.write_at(chunk_offset(n), chunk)
     }
 
+    /// Writes the file of events, which is durable after [`finish`](Self::finish).
+    pub(crate) fn write_events(&self, saved: &SavedEvents) -> io::Result<()> {
+        events::write(&self.path, saved)
+    }
+
     /// Writes the header, syncs the file, and durably renames it to its final name.
     pub(crate) fn finish(&self, header: &Header) -> io::Result<SnapshotFile> {
         let mut tail = wire::encode(header).map_err(io::Error::other)?;
@@ -268,6 +281,7 @@ impl Drop for Draft {
     fn drop(&mut self) {
         if !self.finished.load(Ordering::Relaxed) {
             StaleFiles::add(&self.stale_files, &self.partial);
+            StaleFiles::add(&self.stale_files, &events::path(&self.path));
         }
     }
 }

@@ -5,11 +5,11 @@ use std::{fmt, io, path::Path, sync::Arc};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::file::SnapshotFile;
+use super::{events, file::SnapshotFile};
 use crate::{
     groups::{
         machine::state::MAX_INDEX,
-        proto::{founding::charter::CharterId, log_id::LogId},
+        proto::{founding::charter::CharterId, journal::SavedEvents, log_id::LogId},
     },
     id::GroupId,
     rt,
@@ -184,6 +184,12 @@ impl Snapshot {
             Ok(content)
         })
         .await
+    }
+
+    /// Reads the events that this node has saved with the snapshot, if there are any.
+    pub(crate) async fn events(&self) -> io::Result<Option<SavedEvents>> {
+        let snapshot = self.clone();
+        rt::blocking(move || snapshot.path().map_or(Ok(None), events::read)).await
     }
 
     /// The random part of the file name, or 0 for an in-memory snapshot.

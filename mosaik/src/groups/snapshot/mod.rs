@@ -2,6 +2,7 @@
 //!
 //! Start with [`mod@format`].
 
+mod events;
 pub(crate) mod file;
 pub(crate) mod format;
 pub(crate) mod image;

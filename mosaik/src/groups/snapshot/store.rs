@@ -278,6 +278,9 @@ impl SnapshotStoreInner {
             let mut chunker = Chunker::new(|n, chunk: Bytes| draft.write(n, &chunk));
             (frozen.encode)(&mut chunker)?;
             let header = header(chunker.finish()?)?;
+            if let Some(events) = &frozen.events {
+                draft.write_events(events)?;
+            }
             let file = draft.finish(&header)?;
             Ok(Snapshot::new(
                 header,

@@ -1,5 +1,7 @@
 //! Members and clients that follow the events of a group.
 
+use std::{cell::Cell, time::Duration};
+
 use mosaik::{
     groups::{Followed, Follower, Version},
     *,
@@ -33,6 +35,38 @@ impl Fans {
         self.0
     }
 }
+
+thread_local! {
+    /// The number of times that `store` has run in this simulation.
+    static STORED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Declares one version of a group, whose event is made from the number of the command.
+macro_rules! archive {
+    ($version:ident, $event:ty, $make:expr) => {
+        mod $version {
+            use super::*;
+
+            #[mosaik::group(name = "archive", event = $event)]
+            #[derive(Debug, Default)]
+            pub(super) struct Archive(u64);
+
+            #[mosaik::group]
+            impl Archive {
+                #[command]
+                pub(super) fn store(&mut self, ctx: &Ctx, _content: String) {
+                    STORED.set(STORED.get() + 1);
+                    self.0 += 1;
+                    ctx.emit::<$event>(($make)(self.0));
+                }
+            }
+        }
+    };
+}
+
+archive!(first, (u32, String), |n| (n as u32, String::new()));
+archive!(wider, (u64, String), |n| (n, String::new()));
+archive!(other, String, |n| format!("{n}"));
 
 async fn expect(follower: &mut Follower<(u64, String)>, number: u64) -> Version {
     let Followed::Events { version, events } = follower.recv().await.unwrap() else {
@@ -81,6 +115,58 @@ fn events_that_are_not_kept_are_reset() {
         member.submit(9 << 20, false).await.unwrap();
         let mut follower = member.follow(Version::ZERO);
         assert!(matches!(follower.recv().await, Ok(Followed::Reset(_))));
+        member.submit(0, false).await.unwrap();
+        expect(&mut follower, 2).await;
+    });
+}
+
+#[test]
+fn events_before_snapshot_survive_restart_while_readable() {
+    // A snapshot is due after 64 MiB of log.
+    const COMMANDS: u64 = 80;
+    simulate(1, 2, async |fleet| {
+        let archive = first::Archive::join(&fleet.nodes[0]);
+        archive.when().online().await;
+        for _ in 0..COMMANDS {
+            archive.store(" ".repeat(900 << 10)).await.unwrap();
+            // At this pace the snapshot is written before the last command.
+            fleet.world.sleep(Duration::from_millis(200)).await;
+        }
+
+        STORED.set(0);
+        let node = fleet.restart(0).await;
+        let archive = wider::Archive::join(&node);
+        archive.when().online().await;
+        let in_snapshot = COMMANDS - STORED.get();
+        assert!(in_snapshot > 0, "the replica starts from a snapshot");
+        archive.store(String::new()).await.unwrap();
+        let client = wider::Archive::connect(&fleet.nodes[1]);
+        for mut follower in [archive.follow(Version::ZERO), client.follow(Version::ZERO)] {
+            for number in 1..=COMMANDS + 1 {
+                expect(&mut follower, number).await;
+            }
+        }
+
+        let node = fleet.restart(0).await;
+        let archive = other::Archive::join(&node);
+        let mut follower = archive.follow(Version::ZERO);
+        assert!(matches!(follower.recv().await, Ok(Followed::Reset(_))));
+        let Ok(Followed::Events { events, .. }) = follower.recv().await else {
+            panic!("the events after the snapshot are computed again")
+        };
+        assert_eq!(events, [(in_snapshot + 1).to_string()]);
+    });
+}
+
+#[test]
+fn observer_follows_events() {
+    simulate(1, 4, async |fleet| {
+        let [member, _second, _third] = [0, 1, 2].map(|at| Sequencer::join(&fleet.nodes[at]));
+        member.when().online().await;
+        member.submit(0, false).await.unwrap();
+        let observer = Sequencer::observe(&fleet.nodes[3]);
+        let mut follower = observer.follow(Version::ZERO);
+        expect(&mut follower, 1).await;
         member.submit(0, false).await.unwrap();
         expect(&mut follower, 2).await;
     });

@@ -9,7 +9,10 @@ use super::{
     *,
 };
 use crate::{
-    groups::storage::{Op, Storage},
+    groups::{
+        proto::journal::SavedEvents,
+        storage::{Op, Storage},
+    },
     rt::{Tasks, machine::Machine, simulated},
 };
 
@@ -45,7 +48,11 @@ async fn append(
 /// Creates and receives snapshots, both behind and ahead of the log.
 async fn live(home: &StoreFixture, known: &mut DurableIndices) -> io::Result<()> {
     let publish = async |index| {
-        let snapshot = home.store.write(frozen(index, LEN)).await?;
+        let image = StateImage {
+            events: Some(SavedEvents::default()),
+            ..frozen(index, LEN)
+        };
+        let snapshot = home.store.write(image).await?;
         home.store.publish(&home.log, snapshot).await
     };
     append(home, 0..6, known).await?;
@@ -81,14 +88,20 @@ async fn check(home: &StoreFixture, known: &DurableIndices) {
     );
     assert!(held.map(|held| held.index) >= known.snapshot);
     assert!(last.map(|last| last.index) >= known.last);
+    // The snapshot at 20 is received, so it has no events.
+    let has_events = held.is_some_and(|held| held.index != 20);
     if let Some(current) = current {
         let index = current.header().last.index;
+        assert_eq!(current.events().await.unwrap().is_some(), has_events);
         assert_eq!(current.content().await.unwrap(), content(index, LEN));
     }
     let files = crate::rt::fs::list(Path::new(DIR)).unwrap();
-    let is_snapshot = |path: &&std::path::PathBuf| path.to_string_lossy().contains("snapshot");
-    let files = files.iter().filter(is_snapshot).count();
-    assert_eq!(files, usize::from(held.is_some()));
+    for (kind, exists) in [("snapshot", held.is_some()), ("events", has_events)] {
+        let of_kind = files
+            .iter()
+            .filter(|path| path.to_string_lossy().contains(kind));
+        assert_eq!(of_kind.count(), usize::from(exists), "{kind}");
+    }
     let log = home.log.read_all(0..u64::MAX).await.unwrap();
     let first = purged.map_or(0, |purged| purged.index + 1);
     let end = last.map_or(0, |last| last.index + 1);

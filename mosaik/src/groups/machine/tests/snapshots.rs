@@ -8,6 +8,7 @@ use std::{
 use super::*;
 use crate::{
     groups::{
+        proto::journal::SavedEvents,
         snapshot::{
             format::{
                 CHECK_LEN, CHUNK, Header, HeaderError, MAX_MEMBERSHIP, MAX_SNAPSHOT, Snapshot,
@@ -88,6 +89,7 @@ pub(super) fn frozen(index: u64, len: usize) -> StateImage {
                 .chunks(100_003)
                 .try_for_each(|piece| write.write_all(piece))
         }),
+        events: None,
     }
 }
 
@@ -432,6 +434,37 @@ async fn install_keeps_matching_log_suffix() {
         let next = record(1, last.index + 1);
         home.log.write(vec![Op::Append(vec![next])]).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn events_live_as_long_as_their_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = || {
+        let files = fs::list(dir.path()).unwrap().into_iter();
+        files
+            .filter(|path| path.extension().is_some_and(|it| it == "events"))
+            .count()
+    };
+    let with_events = |index| StateImage {
+        events: Some(SavedEvents::default()),
+        ..frozen(index, 1)
+    };
+    let home = StoreFixture::open(Some(dir.path())).await.unwrap();
+    for index in [5, 6] {
+        let snapshot = home.store.write(with_events(index)).await.unwrap();
+        home.store.publish(&home.log, snapshot).await.unwrap();
+        assert_eq!(files(), 1);
+    }
+    // The process stops before it publishes a snapshot.
+    let unpublished = home.store.write(with_events(7)).await.unwrap();
+    assert_eq!(files(), 2);
+    let reopened = SnapshotStore::open(dir.path(), CHARTER_ID, &home.log)
+        .await
+        .unwrap();
+    assert_eq!(files(), 1);
+    let events = reopened.current().unwrap().events().await.unwrap();
+    assert_eq!(events, Some(SavedEvents::default()));
+    assert_eq!(unpublished.events().await.unwrap(), None);
 }
 
 #[tokio::test]

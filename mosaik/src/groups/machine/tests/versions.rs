@@ -164,7 +164,7 @@ fn used_commands_survive_snapshot_and_panic() {
     (frozen.encode)(&mut content).unwrap();
     let mut other = applier::<2>();
     let state = other.restoring()(&content).unwrap();
-    other.restored(state);
+    other.restored(state, None);
     assert_eq!(used(&other), used(&replica));
     // A panicked command is undone, but stays in the log and so counts as used.
     for replica in [&mut replica, &mut other] {

@@ -1,0 +1,86 @@
+//! The file of events beside a snapshot file.
+//!
+//! The log keeps some entries that a snapshot covers. A replica cannot apply those entries again,
+//! so this file keeps their events across a restart. It never leaves the node.
+//!
+//! The file holds a format byte, [`SavedEvents`] as postcard, and the BLAKE3 digest of both.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    groups::proto::journal::SavedEvents,
+    rt::fs::{self, File},
+    wire,
+};
+
+/// The extension of the file, whose name is otherwise that of its snapshot.
+pub(super) const EXTENSION: &str = "events";
+/// The format that this version writes and reads.
+const FORMAT: u8 = 1;
+
+/// The path of the events that belong to a snapshot file.
+pub(super) fn path(snapshot: &Path) -> PathBuf {
+    snapshot.with_extension(EXTENSION)
+}
+
+/// Writes and syncs the file. The caller must sync the directory.
+pub(super) fn write(snapshot: &Path, events: &SavedEvents) -> io::Result<()> {
+    let mut bytes = wire::encode(&(FORMAT, events)).map_err(io::Error::other)?;
+    let digest = blake3::hash(&bytes);
+    bytes.extend_from_slice(digest.as_bytes());
+    let file = File::create_private(&path(snapshot))?;
+    file.write_at(0, &bytes)?;
+    file.sync_data()
+}
+
+/// Returns `None` if the snapshot has no events, as after a transfer from another member.
+pub(super) fn read(snapshot: &Path) -> io::Result<Option<SavedEvents>> {
+    let bytes = match fs::read(&path(snapshot)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    match bytes.split_last_chunk() {
+        Some((content @ [FORMAT, events @ ..], digest)) if blake3::hash(content) == *digest => {
+            wire::decode(events).map(Some).map_err(io::Error::other)
+        }
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the file is damaged, or has a newer format",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::groups::proto::{founding::charter::CharterId, journal::Journal};
+
+    #[test]
+    fn damaged_file_is_an_error_and_missing_file_is_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = dir.path().join("group.1.snapshot");
+        assert_eq!(read(&snapshot).unwrap(), None);
+
+        let (mut journal, charter) = (Journal::default(), CharterId::from_bytes([1; 16]));
+        journal.emit(&Bytes::from_static(b"schema"), b"event");
+        journal.commit(charter, 1);
+        let events = journal.save(charter, 1).unwrap();
+        write(&snapshot, &events).unwrap();
+        assert_eq!(read(&snapshot).unwrap(), Some(events));
+
+        let whole = std::fs::read(path(&snapshot)).unwrap();
+        for at in 0..whole.len() {
+            let mut flipped = whole.clone();
+            flipped[at] ^= 1;
+            for damaged in [&flipped[..], &whole[..at]] {
+                std::fs::write(path(&snapshot), damaged).unwrap();
+                assert!(read(&snapshot).is_err(), "byte {at}");
+            }
+        }
+    }
+}
