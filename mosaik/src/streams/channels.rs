@@ -187,7 +187,9 @@ impl Channels {
             self.advance_shares();
         }
         self.full = None;
-        self.wake_idle();
+        if !self.idle.is_empty() {
+            self.wake_idle();
+        }
         Ok(())
     }
 

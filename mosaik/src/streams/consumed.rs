@@ -21,6 +21,7 @@ pub(crate) struct ConsumedBytes {
 
 impl ConsumedBytes {
     /// Records that the application consumed a record of `bytes` bytes.
+    #[inline]
     pub(crate) fn take(&self, bytes: usize) {
         self.consumed.fetch_add(bytes as u64, Ordering::SeqCst);
         // `SeqCst` on both sides prevents a lost wake-up: either `watch` counts this datum, or the

@@ -29,11 +29,7 @@ use super::{
     receipts::Receipts,
     receive_queue::{Delivery, Envelope, Item, Taken},
 };
-use crate::{
-    id::PeerId,
-    metrics,
-    wire::{self, DecodeError},
-};
+use crate::{id::PeerId, metrics, wire};
 
 /// Receives datums of type `T` from all current and future producers of a topic, local or remote.
 ///
@@ -49,12 +45,20 @@ pub struct Consumer<T> {
     /// The producer of the most recently opened batch.
     origin: Option<PeerId>,
     decode: Decode<T>,
+    /// The last records that yielded no datum, until they are reported.
+    skipped: Option<Skipped>,
     /// Set if the last event came from a job.
     pub(super) job: Option<(JobHeader, Arc<Receipts>)>,
 }
 
-/// Decodes a datum from a range of a buffer.
-type Decode<T> = fn(&Bytes, Range<usize>) -> Result<T, DecodeError>;
+/// Decodes a datum from a range of a batch. Logs the error of an undecodable datum.
+type Decode<T> = fn(&Current, Range<usize>) -> Option<T>;
+
+/// Records that yield an event instead of a datum.
+enum Skipped {
+    Fenced { producer: PeerId, dropped: u64 },
+    Undecodable { producer: PeerId },
+}
 
 /// The batch of records being consumed.
 struct Current {
@@ -69,6 +73,26 @@ struct Current {
 }
 
 impl Current {
+    fn decode<T: DeserializeOwned>(&self, part: Range<usize>) -> Option<T> {
+        let bytes = &self.records[part];
+        match &self.envelope.plan {
+            None => wire::decode(bytes)
+                .map_err(|error| self.log_undecodable(&error))
+                .ok(),
+            Some(plan) => plan
+                .decode(bytes)
+                .map_err(|error| self.log_undecodable(&error))
+                .ok(),
+        }
+    }
+
+    #[cold]
+    fn log_undecodable(&self, error: &dyn fmt::Display) {
+        warn!(peer = %self.peer.short(), %error, "skipping undecodable datum");
+        metrics::datum_undecodable();
+        metrics::missed(1);
+    }
+
     /// Drops the unread datums of a fenced producer, and returns their number.
     fn discard(self) -> u64 {
         let unread = &self.records[self.next..];
@@ -117,7 +141,7 @@ pub enum Event<T> {
 
 impl<T: DeserializeOwned> Consumer<T> {
     pub(super) fn new(subscription: Subscription) -> Self {
-        Self::with(subscription, |bytes, part| wire::decode(&bytes[part]))
+        Self::with(subscription, Current::decode)
     }
 
     fn with(subscription: Subscription, decode: Decode<T>) -> Self {
@@ -125,6 +149,7 @@ impl<T: DeserializeOwned> Consumer<T> {
             subscription,
             current: None,
             origin: None,
+            skipped: None,
             job: None,
             decode,
         }
@@ -229,7 +254,18 @@ impl<T: DeserializeOwned> Consumer<T> {
         &self.subscription.receive_queue().topic().name
     }
 
+    /// Takes a short path inside a batch. The header of `producer.rs` has the figures.
     fn poll_datum(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
+        if self.current.is_some() {
+            ready!(tokio::task::coop::poll_proceed(cx)).made_progress();
+            if let datum @ Some(_) = self.next_in_batch() {
+                return Poll::Ready(datum);
+            }
+        }
+        self.poll_datum_among_events(cx)
+    }
+
+    fn poll_datum_among_events(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         loop {
             match ready!(self.poll_event(cx)) {
                 Some(Event::Datum(datum)) => return Poll::Ready(Some(datum)),
@@ -293,42 +329,48 @@ impl<T: DeserializeOwned> Consumer<T> {
         }
     }
 
-    /// Decodes the next datum of the current batch.
+    /// The next event of the current batch.
     fn step(&mut self) -> Option<Event<T>> {
-        let current = self.current.as_mut()?;
-        let peer = current.peer;
+        if let Some(datum) = self.next_in_batch() {
+            return Some(Event::Datum(datum));
+        }
+        Some(match self.skipped.take()? {
+            Skipped::Fenced { producer, dropped } => Event::Fenced { producer, dropped },
+            Skipped::Undecodable { producer } => Event::Lagged {
+                producer,
+                missed: 1,
+            },
+        })
+    }
+
+    /// Decodes the next datum of the current batch. Returns `None` without a batch, and while
+    /// skipped records are not reported.
+    #[inline]
+    fn next_in_batch(&mut self) -> Option<T> {
+        let current = self.current.as_mut().filter(|_| self.skipped.is_none())?;
         if current.envelope.fence < self.subscription.receive_queue().fence() {
+            let producer = current.peer;
             let dropped = self.current.take()?.discard();
-            return Some(Event::Fenced {
-                producer: peer,
-                dropped,
-            });
+            self.skipped = Some(Skipped::Fenced { producer, dropped });
+            return None;
         }
         let (start, len) = (current.next, current.records.len());
         let part = record::payload_at(&current.records, start);
         let end = part.as_ref().map_or(len, |part| part.end);
-        let datum = part.map(|part| match &current.envelope.plan {
-            None => (self.decode)(&current.records, part).map_err(|error| error.to_string()),
-            Some(plan) => plan.decode(&current.records[part]),
-        });
+        let is_record = part.is_some();
+        let datum = part.and_then(|part| (self.decode)(current, part));
+        if is_record && datum.is_none() {
+            self.skipped = Some(Skipped::Undecodable {
+                producer: current.peer,
+            });
+        }
         current.next = end;
         current.consumed_bytes.take(end - start);
         if end == len {
             current.consumed_bytes.end_batch();
             self.current = None;
         }
-        match datum? {
-            Ok(datum) => Some(Event::Datum(datum)),
-            Err(error) => {
-                warn!(peer = %peer.short(), %error, "skipping undecodable datum");
-                metrics::datum_undecodable();
-                metrics::missed(1);
-                Some(Event::Lagged {
-                    producer: peer,
-                    missed: 1,
-                })
-            }
-        }
+        datum
     }
 
     /// The error that `recv` returns once no datum can follow.
@@ -343,7 +385,9 @@ impl<T: DeserializeOwned> Consumer<T> {
 impl Consumer<Bytes> {
     /// Creates a consumer that returns datums undecoded.
     pub(super) fn raw(subscription: Subscription) -> Self {
-        Self::with(subscription, |bytes, part| Ok(bytes.slice(part)))
+        Self::with(subscription, |current, part| {
+            Some(current.records.slice(part))
+        })
     }
 }
 

@@ -494,6 +494,7 @@ pub(crate) struct ProducerGuard {
 }
 
 impl ProducerGuard {
+    #[inline]
     pub(super) fn topic_producer(&self) -> &Arc<TopicProducer> {
         &self.topic_producer
     }
@@ -529,6 +530,7 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
+    #[inline]
     pub(super) fn receive_queue(&self) -> &Arc<ReceiveQueue> {
         &self.receive_queue
     }

@@ -1,4 +1,8 @@
 //! The producer's side of a subscription: answers the request, then sends datums from the ring.
+//!
+//! The writer does not yield after a single datum, because a yield wakes another thread. Under the load
+//! of the row "CPU per datum at 90/s", the producer's process alone takes 271 µs, and 317 µs with that
+//! yield (medians of 7 alternating runs).
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -42,7 +46,7 @@ const MAX_REQUESTS: usize = 64;
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum bytes per write. May be exceeded by one chunk.
 const WRITE_SIZE: u64 = 256 * 1024;
-/// After a write smaller than this, in bytes, the writer yields to other tasks.
+/// After a write smaller than this, in bytes, the writer of a busy stream yields to other tasks.
 const SMALL_WRITE: usize = 32 * 1024;
 
 type ConsumerLink = Link<ProducerMessage, ConsumerMessage>;
@@ -272,6 +276,7 @@ async fn write(
         .iter()
         .map(Control::to_record)
         .collect::<Result<_, _>>()?;
+    let mut has_waited = true;
     loop {
         let limit = locked().credit().min(WRITE_SIZE);
         match slot.read(limit, &mut pieces) {
@@ -302,17 +307,21 @@ async fn write(
                 slot.counters.set_tcp(half.is_tcp());
                 slot.counters.add(datums, bytes);
                 metrics::sent(datums, bytes);
-                if bytes < SMALL_WRITE {
+                let is_single = std::mem::take(&mut has_waited) && datums <= 1;
+                if bytes < SMALL_WRITE && !is_single {
                     // The datum that woke this task is already sent. Yielding lets a busy producer
                     // build a larger next batch.
                     tokio::task::yield_now().await;
                 }
             }
-            Next::Go | Next::Idle => tokio::select! {
-                biased;
-                driven = half.drive() => driven?,
-                () = slot.wake.notified() => {}
-            },
+            Next::Go | Next::Idle => {
+                has_waited = true;
+                tokio::select! {
+                    biased;
+                    driven = half.drive() => driven?,
+                    () = slot.wake.notified() => {}
+                }
+            }
             Next::End(code, reason) => return finish(slot, half, code, reason).await,
         }
     }

@@ -61,6 +61,7 @@ impl Attached {
 }
 
 impl Shares {
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.shares.is_empty()
     }

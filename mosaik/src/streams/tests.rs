@@ -584,3 +584,18 @@ async fn consumer_survives_absurd_control_records() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn next_skips_undecodable_datum_inside_batch() {
+    let accept = frame(&ProducerMessage::Accept(Accept {
+        epoch: 1,
+        first: 0,
+        ack_every: 1,
+    }));
+    let undecodable = record::of_payload(&[0xff; 11]);
+    let bytes = [&accept[..], &datum(1), &undecodable, &datum(2), &datum(3)].concat();
+    let (mut consumer, _producer, _nodes) = beside(bytes).await;
+    assert_eq!(within(consumer.next()).await, Some(1));
+    assert_eq!(within(consumer.next()).await, Some(2));
+    assert_eq!(within(consumer.next_event()).await, Some(Event::Datum(3)));
+}

@@ -295,6 +295,7 @@ impl TopicProducer {
         self.state().ring.bytes()
     }
 
+    #[inline]
     pub(super) fn state(&self) -> MutexGuard<'_, Channels> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -78,6 +78,7 @@ impl DatumEncoder {
     ///
     /// # Errors
     /// Fails if consumers would not decode the same value. `out` may then end with a partial datum.
+    #[inline]
     pub(crate) fn write<T: Serialize>(
         &self,
         datum: &T,

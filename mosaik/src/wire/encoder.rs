@@ -16,6 +16,7 @@ use super::rules::{Field, Rules, Tuple, Unwritable};
 
 /// Appends a value as postcard, applying the rules for its type. On error, `bytes` may contain a
 /// partial value.
+#[inline]
 pub(crate) fn write<T: Serialize + ?Sized>(
     value: &T,
     rules: &Rules,

@@ -48,6 +48,7 @@ pub(crate) fn encode_onto<T: Serialize + ?Sized>(
 }
 
 /// Decodes a value from the start of `bytes`, and returns it with the remaining bytes.
+#[inline]
 pub(crate) fn decode_first<'a, T: Deserialize<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), DecodeError> {
@@ -55,6 +56,7 @@ pub(crate) fn decode_first<'a, T: Deserialize<'a>>(
 }
 
 /// Decodes a value that fills `bytes`.
+#[inline]
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     let (value, rest) = decode_first(bytes)?;
     if rest.is_empty() {

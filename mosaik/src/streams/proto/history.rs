@@ -36,6 +36,7 @@ impl History {
         }
     }
 
+    #[inline]
     pub(crate) fn is_enabled(&self) -> bool {
         self.depth > 0
     }

@@ -82,33 +82,31 @@ impl Control {
 ///
 /// # Errors
 /// On error, `buffer` is unchanged.
+#[inline]
 pub(crate) fn append<E: From<EncodeError>>(
     buffer: &mut Vec<u8>,
     encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<usize, E> {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; HEADER_LEN]);
-    let mut result = encode(buffer);
+    if let Err(error) = encode(buffer) {
+        buffer.truncate(start);
+        return Err(error);
+    }
     let len = buffer.len() - start - HEADER_LEN;
-    if result.is_ok() && len > MAX_FRAME {
+    if len > MAX_FRAME {
+        buffer.truncate(start);
         let limit = MAX_FRAME;
-        result = Err(EncodeError::TooLarge { len, limit }.into());
+        return Err(EncodeError::TooLarge { len, limit }.into());
     }
-    match result {
-        Ok(()) => {
-            let header = u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
-            buffer[start..start + HEADER_LEN].copy_from_slice(&header);
-            Ok(HEADER_LEN + len)
-        }
-        Err(error) => {
-            buffer.truncate(start);
-            Err(error)
-        }
-    }
+    let header = u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes();
+    buffer[start..start + HEADER_LEN].copy_from_slice(&header);
+    Ok(HEADER_LEN + len)
 }
 
 /// The payload range of the record at offset `start`, or `None` past the last record. `records`
 /// must contain only complete datum records.
+#[inline]
 pub(crate) fn payload_at(records: &[u8], start: usize) -> Option<Range<usize>> {
     let header = records.get(start..)?.first_chunk::<HEADER_LEN>()?;
     let payload = start + HEADER_LEN;

@@ -121,12 +121,14 @@ impl Ring {
 
     /// Whether another datum fits while the datums since `from` are kept. An empty ring accepts any
     /// datum.
+    #[inline]
     fn has_room(&self, from: u64) -> bool {
         let held = self.next - from;
         held == 0 || (held < self.capacity && self.bytes < self.capacity_bytes)
     }
 
     /// Writes a datum that `encode` appends, and returns its sequence number.
+    #[inline]
     pub(crate) fn push(
         &mut self,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::{StreamExt as _, future::join_all, stream};
 use mosaik::{
     Network,
     declare::Lag,
-    streams::{Consumer, Event, NamedTopic},
+    streams::{Consumer, Event, NamedTopic, Producer},
 };
 
 use crate::fleet::{Fleet, simulate};
@@ -30,9 +30,8 @@ fn consumer(node: &Network, lag: Lag) -> Consumer<Datum> {
     topic(node, lag).consumer_builder().window(0).build()
 }
 
-/// Sends all numbers, 100 a second. The caller keeps another handle of the producer.
-async fn send(fleet: &Fleet<'_>, lag: Lag) {
-    let producer = topic(&fleet.nodes[0], lag).produce();
+/// Sends all numbers, 100 a second.
+async fn send(fleet: &Fleet<'_>, producer: &Producer<Datum>) {
     for n in 0..COUNT {
         producer.send((n, " ".repeat(1000))).await.unwrap();
         fleet.world.sleep(Duration::from_millis(10)).await;
@@ -68,7 +67,7 @@ fn slow_consumer_holds_back_only_blocking_producer() {
             producer.when().subscribed().await;
             let began = fleet.world.elapsed();
             let sending = async {
-                send(&fleet, lag).await;
+                send(&fleet, &producer).await;
                 fleet.world.elapsed() - began
             };
             let (took, holes) = futures::join!(
@@ -121,7 +120,7 @@ fn holes_are_reported_gaps_under_random_faults() {
             let reading = consumers[..3]
                 .iter_mut()
                 .map(|one| receive(&fleet, one, pause()));
-            futures::join!(send(&fleet, lag), faults, join_all(reading));
+            futures::join!(send(&fleet, &producer), faults, join_all(reading));
             let node = fleet.restart(3).await;
             let mut back = consumer(&node, lag);
             back.when().online().await;
@@ -144,11 +143,60 @@ fn consumers_that_never_read_cost_others_no_datum() {
                 .iter_mut()
                 .map(|one| receive(&fleet, one, Duration::ZERO));
             assert_eq!(
-                futures::join!(send(&fleet, lag), join_all(reading)).1,
+                futures::join!(send(&fleet, &producer), join_all(reading)).1,
                 [0; 56],
                 "{lag:?}"
             );
             assert!(receive(&fleet, &mut consumers[1], Duration::ZERO).await > 0);
+        });
+    }
+}
+
+#[test]
+fn sink_with_room_lets_other_tasks_run() {
+    simulate(1, 1, async |fleet| {
+        let topic = || fleet.nodes[0].streams().topic::<u64>("numbers");
+        let producer = topic().lag(Lag::DropOldest).capacity(1024).produce();
+        let consumer = topic().consume();
+        producer.when().online().await;
+        stream::iter(0..10_000)
+            .map(Ok)
+            .forward(producer)
+            .await
+            .unwrap();
+        assert!(
+            consumer
+                .take(9)
+                .collect::<Vec<_>>()
+                .await
+                .into_iter()
+                .eq(0..9)
+        );
+    });
+}
+
+#[test]
+fn killed_producer_returns_with_new_sequence() {
+    for lag in POLICIES {
+        simulate(3, 2, async |fleet| {
+            let mut producer = topic(&fleet.nodes[0], lag).produce();
+            let mut slow = consumer(&fleet.nodes[1], lag);
+            let pause = fleet.world.random_duration(Duration::from_millis(50));
+            producer.when().subscribed().await;
+            let lifetime =
+                Duration::from_secs(1) + fleet.world.random_duration(Duration::from_secs(2));
+            let first = async {
+                futures::join!(send(&fleet, &producer), receive(&fleet, &mut slow, pause))
+            };
+            assert!(tokio::time::timeout(lifetime, first).await.is_err());
+            fleet.hosts[0].crash().await;
+            slow.when().offline().await;
+            while slow.try_recv().is_ok() {}
+
+            let node = fleet.restart(0).await;
+            producer = topic(&node, lag).produce();
+            producer.when().subscribed().await;
+            futures::join!(send(&fleet, &producer), receive(&fleet, &mut slow, pause));
         });
     }
 }
