@@ -1,4 +1,4 @@
-//! Group metrics, as a program sees them through the `metrics` crate.
+//! Metrics, as a program sees them through the `metrics` crate.
 
 use std::{
     collections::BTreeMap,
@@ -6,12 +6,20 @@ use std::{
 };
 
 use metrics::{
-    Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
+    Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
+    SharedString, Unit,
 };
-use mosaik::metric_names::{GROUP_COMMAND_SECONDS, GROUP_QUERY_SECONDS};
+use mosaik::{
+    declare::Lag,
+    metric_names::{
+        GROUP_COMMAND_SECONDS, GROUP_QUERY_SECONDS, STREAM_DATUMS_ABANDONED, STREAM_DATUMS_DROPPED,
+        STREAM_DATUMS_FENCED, STREAM_DATUMS_MISSED,
+    },
+    streams::Event,
+};
 use mosaik_tests::{DEADLINE, machines, node, unique, within};
 
-/// Recorded histogram samples by metric name.
+/// Recorded histogram samples and counter increments by metric name.
 #[derive(Clone, Default)]
 struct Recorded(Arc<Mutex<BTreeMap<String, Vec<f64>>>>);
 
@@ -22,12 +30,22 @@ impl Recorded {
     }
 }
 
-struct NamedHistogram(String, Recorded);
+struct NamedMetric(String, Recorded);
 
-impl HistogramFn for NamedHistogram {
+impl HistogramFn for NamedMetric {
     fn record(&self, value: f64) {
         let mut recorded = self.1.0.lock().expect("the lock is not poisoned");
         recorded.entry(self.0.clone()).or_default().push(value);
+    }
+}
+
+impl CounterFn for NamedMetric {
+    fn increment(&self, value: u64) {
+        self.record(value as f64);
+    }
+
+    fn absolute(&self, _: u64) {
+        unreachable!("counters are only incremented");
     }
 }
 
@@ -38,8 +56,8 @@ impl Recorder for Recorded {
 
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
-    fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::noop()
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(Arc::new(NamedMetric(key.name().into(), self.clone())))
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
@@ -47,31 +65,35 @@ impl Recorder for Recorded {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::new(NamedHistogram(key.name().into(), self.clone())))
+        Histogram::from_arc(Arc::new(NamedMetric(key.name().into(), self.clone())))
     }
 }
 
-#[test]
-fn calls_of_groups_are_timed() {
+/// Runs a scenario, and returns its metrics.
+fn record(scenario: impl Future<Output = ()>) -> Recorded {
     let recorded = Recorded::default();
     // The recorder is thread-local, so all tasks must run on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .expect("a runtime");
-    metrics::with_local_recorder(&recorded, || {
-        runtime.block_on(async {
-            let network = node(&unique("metrics"), &[]).await;
-            let group = network.groups().join::<machines::Counter>("counts");
-            within(group.execute(7)).await.unwrap();
-            within(group.execute_all(vec![1, 2, 3])).await.unwrap();
-            assert_eq!(within(group.query(())).await.unwrap(), 13);
-            let client = network.groups().connect::<machines::Counter>("counts");
-            within(client.execute(1)).await.unwrap();
-            assert_eq!(within(client.query(())).await.unwrap(), 14);
-            network.shutdown().await;
-            assert!(group.execute(1).await.is_err(), "there is no network");
-        });
+    metrics::with_local_recorder(&recorded, || runtime.block_on(scenario));
+    recorded
+}
+
+#[test]
+fn calls_of_groups_are_timed() {
+    let recorded = record(async {
+        let network = node(&unique("metrics"), &[]).await;
+        let group = network.groups().join::<machines::Counter>("counts");
+        within(group.execute(7)).await.unwrap();
+        within(group.execute_all(vec![1, 2, 3])).await.unwrap();
+        assert_eq!(within(group.query(())).await.unwrap(), 13);
+        let client = network.groups().connect::<machines::Counter>("counts");
+        within(client.execute(1)).await.unwrap();
+        assert_eq!(within(client.query(())).await.unwrap(), 14);
+        network.shutdown().await;
+        assert!(group.execute(1).await.is_err(), "there is no network");
     });
     let check = |name: &str, calls: usize| {
         let seconds = recorded.of(name);
@@ -85,4 +107,49 @@ fn calls_of_groups_are_timed() {
     // A batch counts as one call, and failed calls count too.
     check(GROUP_COMMAND_SECONDS, 4);
     check(GROUP_QUERY_SECONDS, 2);
+}
+
+#[test]
+fn lost_datums_are_counted_by_cause() {
+    let recorded = record(async {
+        let network = node(&unique("metrics"), &[]).await;
+        let topic = |name| network.streams().topic::<u64>(name);
+
+        let producer = topic("lag").lag(Lag::DropOldest).capacity(8).produce();
+        let mut consumer = topic("lag").consume();
+        within(producer.when().online()).await;
+        (0..20).for_each(|n| producer.try_send(n).unwrap());
+        assert_eq!(within(consumer.next()).await, Some(12));
+
+        let lead = |token| topic("lead").producer_builder().fence(token).build();
+        let (old, mut consumer) = (lead(1), topic("lead").consume());
+        within(old.send_all(futures::stream::iter(0..3)))
+            .await
+            .unwrap();
+        within(old.flush()).await.unwrap();
+        let new = lead(2);
+        within(new.send(3)).await.unwrap();
+        within(new.flush()).await.unwrap();
+        assert_eq!(within(consumer.next()).await, Some(3));
+
+        let producer = topic("jobs").produce();
+        let mut worker = topic("jobs")
+            .consumer_builder()
+            .share("all")
+            .tries(1)
+            .build();
+        within(producer.send(0)).await.unwrap();
+        drop(within(worker.recv()).await.unwrap());
+        let event = within(worker.next_event()).await;
+        assert!(matches!(event, Some(Event::Abandoned { .. })));
+        network.shutdown().await;
+    });
+    for (name, count) in [
+        (STREAM_DATUMS_DROPPED, 12.0),
+        (STREAM_DATUMS_MISSED, 12.0),
+        (STREAM_DATUMS_FENCED, 3.0),
+        (STREAM_DATUMS_ABANDONED, 1.0),
+    ] {
+        assert_eq!(recorded.of(name).iter().sum::<f64>(), count, "{name}");
+    }
 }

@@ -20,6 +20,7 @@ mod import;
 mod lag;
 mod locks;
 mod missed_datums;
+mod named_options;
 mod one_way_partition;
 mod online;
 mod peers_of_topics;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use mosaik::{
     Topic as _,
-    streams::{ChannelState, Event},
+    sim::Conditions,
+    streams::{ChannelState, Event, SendError},
 };
 
 use crate::fleet::simulate;
@@ -73,5 +74,100 @@ fn late_datum_of_old_lead_is_dropped() {
             (vec![3], vec![(fleet.hosts[0].peer(), 1)])
         );
         assert_eq!(fleet.nodes[1].discovery().me().fence("blocks"), Some(2));
+    });
+}
+
+#[test]
+fn predicate_follows_round_trip_time() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            let topic = fleet.nodes[at].streams().topic::<u64>("quotes");
+            topic.consumer_require(|peer| peer.rtt().is_some_and(|rtt| rtt.as_millis() < 20))
+        };
+        let (producer, mut consumer) = (topic(0).produce(), topic(1).consume());
+        for round in 0..2 {
+            fleet.world.set_conditions(Conditions::lan());
+            producer.send(round).await.unwrap();
+            assert_eq!(consumer.next().await, Some(round));
+            fleet.world.set_conditions(Conditions {
+                latency: Duration::from_millis(30),
+                ..Conditions::lan()
+            });
+            consumer.when().offline().await;
+            producer.when().offline().await;
+            let state = consumer.producers().remove(0).state;
+            assert!(matches!(state, ChannelState::Refused(_)), "{state:?}");
+        }
+    });
+}
+
+#[test]
+fn token_in_catalog_fences_rest_of_batch() {
+    simulate(1, 3, async |fleet| {
+        let topic = |at: usize| fleet.nodes[at].streams().topic::<u64>("blocks");
+        let old = topic(0).producer_builder().fence(1).build();
+        let mut consumer = topic(2).consume();
+        old.send_all(futures::stream::iter(1..=3)).await.unwrap();
+        old.flush().await.unwrap();
+        assert_eq!(consumer.next().await, Some(1));
+        // The new lead refuses the consumer, so only the catalog carries its token.
+        let new = topic(1).producer_require(|peer| peer.has_tag("builder"));
+        let new = new.producer_builder().fence(2).build();
+        while consumer.producers().len() < 2 {
+            fleet.world.sleep(Duration::from_millis(10)).await;
+        }
+        let late = tokio::time::timeout(Duration::from_secs(5), consumer.next()).await;
+        assert!(late.is_err(), "{late:?}");
+        fleet.nodes[2].discovery().add_tags(["builder"]).unwrap();
+        new.send(4).await.unwrap();
+        assert_eq!(consumer.next().await, Some(4));
+    });
+}
+
+#[test]
+fn saved_position_keeps_token() {
+    simulate(1, 3, async |fleet| {
+        let topic = |at: usize| fleet.nodes[at].streams().topic::<u64>("blocks");
+        let new = topic(1).producer_builder().fence(2).build();
+        let mut consumer = topic(2).consume();
+        new.send(2).await.unwrap();
+        assert_eq!(consumer.next().await, Some(2));
+        let position = consumer.position();
+        drop(consumer);
+        fleet.hosts[1].crash().await;
+        while fleet.nodes[2]
+            .discovery()
+            .catalog()
+            .contains(&fleet.hosts[1].peer())
+        {
+            fleet.world.sleep(Duration::from_millis(100)).await;
+        }
+        let old = topic(0).producer_builder().fence(1).build();
+        let mut consumer = topic(2).consumer_builder().resume(position).build();
+        old.send(1).await.unwrap();
+        let producer = fleet.hosts[0].peer();
+        for event in [
+            Event::Joined(producer),
+            Event::Fenced {
+                producer,
+                dropped: 1,
+            },
+        ] {
+            assert_eq!(consumer.next_event().await, Some(event));
+        }
+    });
+}
+
+#[test]
+fn greatest_token_of_node_produces() {
+    simulate(1, 1, async |fleet| {
+        let topic = || fleet.nodes[0].streams().topic::<u64>("blocks");
+        let [first, greater, smaller] =
+            [1, 3, 2].map(|token| topic().producer_builder().fence(token).build());
+        let mut consumer = topic().consume();
+        assert!(matches!(first.send(1).await, Err(SendError::Fenced)));
+        assert!(matches!(smaller.send(2).await, Err(SendError::Refused(_))));
+        greater.send(3).await.unwrap();
+        assert_eq!(consumer.next().await, Some(3));
     });
 }

@@ -9,6 +9,7 @@ use std::{
 use mosaik::{
     Builder, Group, Network,
     collections::Map,
+    declare::Lag,
     groups::{Durability, ExportError, GroupError, Unavailable},
     sim::{Host, World},
     streams::Event,
@@ -372,5 +373,24 @@ fn duplicate_key_is_refused_with_reason() {
         // The copy searches for peers about every 30 s.
         let taken_over = tokio::time::timeout(LONG * 4, second.send(4));
         taken_over.await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn dropped_datums_are_logged_with_their_number() {
+    logged(|world, log| async move {
+        let node = simulated(&world, &world.make_hosts(1)[0]).await;
+        let topic = || node.streams().topic::<u64>("numbers");
+        let producer = topic().lag(Lag::DropOldest).capacity(8).produce();
+        let mut consumer = topic().consume();
+        producer.when().online().await;
+        (0..20).for_each(|n| producer.try_send(n).unwrap());
+        assert_eq!(consumer.next().await, Some(12));
+        world.sleep(LONG).await;
+        let warnings = log.warnings("a slow consumer skips datums");
+        assert!(
+            matches!(&warnings[..], [line] if line.contains("dropped=12")),
+            "{warnings:?}"
+        );
     });
 }

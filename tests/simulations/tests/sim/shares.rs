@@ -147,3 +147,18 @@ fn open_job_of_closed_producer_does_not_hold_consumer() {
         assert_eq!(consumer.recv().await.unwrap().id, 1);
     });
 }
+
+#[test]
+fn late_job_moves_after_ack_timeout() {
+    simulate(1, 3, async |fleet| {
+        let producer = Task::producer(&fleet.nodes[0]);
+        let late = Task::consumer_builder(&fleet.nodes[1]).share("workers");
+        let mut late = late.ack_timeout(Duration::from_secs(3)).build();
+        producer.send(task(7)).await.unwrap();
+        let _held = late.recv().await.unwrap();
+        let began = fleet.world.elapsed();
+        assert_eq!(worker(&fleet.nodes[2], 5).recv().await.unwrap().ack().id, 7);
+        let took = (fleet.world.elapsed() - began).as_secs();
+        assert!((2..=4).contains(&took), "{took} s");
+    });
+}
