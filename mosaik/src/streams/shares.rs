@@ -153,13 +153,18 @@ impl Shares {
                 let dropped = one.share.open_before(ring.next());
                 warn!(
                     share = name,
-                    dropped, "dropping the jobs of a share without active members, because the buffer is full"
+                    dropped, "the buffer is full, so an inactive share loses its jobs"
                 );
                 metrics::dropped(dropped);
                 self.dropped += dropped;
                 ring.detach(one.cursor);
-                return one.begin_anew(ring); } ring.ack(one.cursor, oldest);
-if one.has_lapsed && one.share.has_active_members() { one.has_lapsed = false; ring.pin(one.cursor); }
+                return one.begin_anew(ring);
+            }
+            ring.ack(one.cursor, oldest);
+            if one.has_lapsed && one.share.has_active_members() {
+                one.has_lapsed = false;
+                ring.pin(one.cursor);
+            }
             one.share.dispatch(one.began.elapsed(), |member| {
                 self.wakers[&member].notify_one()
             });
