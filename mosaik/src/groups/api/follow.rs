@@ -62,9 +62,9 @@ pub enum Followed<E> {
 impl<M: Emits> Group<M> {
     /// Streams the events after the version `after`, in log order and without duplicates.
     ///
-    /// The replica keeps up to 128 MiB of events. After a restart, it has the events of its log, with at
-    /// most 64 MiB from before its snapshot. A slow follower never delays the group, and gets
-    /// [`Followed::Reset`] instead.
+    /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
+    /// its log, with at most 64 MiB from before its snapshot. A slow follower never delays the group,
+    /// and gets [`Followed::Reset`] instead.
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
         Follower::new(self.caller(), after)
     }

@@ -12,7 +12,7 @@ use tracing::{error, warn};
 use crate::{
     declare::{Plan, Schema},
     groups::proto::journal::{Journal, SavedEvents, each_event},
-    rt::lock,
+    rt::{self, lock},
     wire::{self, ReadBack, Rules},
 };
 
@@ -29,9 +29,10 @@ pub(super) struct EventType {
 }
 
 impl EventType {
-    /// Whether a plan decodes an event as an `E`.
+    /// Whether a plan decodes an event as an `E`. A panic in the user's `Deserialize` must not stop
+    /// the replica.
     pub(super) fn is_readable<E: DeserializeOwned>(plan: &Plan, event: &[u8]) -> bool {
-        plan.decode::<E>(event).is_ok()
+        rt::caught(|| plan.decode::<E>(event).is_ok()).unwrap_or(false)
     }
 
     /// Drops saved events up to the last event that this type cannot read. A follower then gets a
@@ -95,5 +96,49 @@ impl Emitter {
                 lock(&self.journal).lose();
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+    use crate::groups::proto::founding::charter::CharterId;
+
+    /// A wider number than the saved `u16`, whose conversion panics on one value.
+    #[derive(Deserialize)]
+    #[serde(from = "u32")]
+    struct Lucky;
+
+    impl From<u32> for Lucky {
+        fn from(number: u32) -> Self {
+            assert_ne!(number, 1313, "the conversion fails on purpose");
+            Self
+        }
+    }
+
+    #[test]
+    fn events_through_last_unreadable_event_are_dropped() {
+        let encoded = |schema: Schema| Bytes::from(schema.with_aliases().encode());
+        let old = encoded(Schema::trace_written::<u16>(false).0.unwrap());
+        let (new, rules) = Schema::trace_written::<u32>(false);
+        let event_type = EventType {
+            id: TypeId::of::<Lucky>(),
+            schema: encoded(new.unwrap()),
+            rules,
+            read_back: None,
+            resolve: Schema::resolve::<u32>,
+            is_readable: EventType::is_readable::<Lucky>,
+        };
+        let (mut journal, charter) = (Journal::default(), CharterId::from_bytes([1; 16]));
+        for (index, number) in (1..).zip([1_u16, 1313, 3, 4]) {
+            journal.emit(&old, &wire::encode(&number).unwrap());
+            journal.commit(charter, index);
+        }
+        let mut saved = journal.save(charter, 4).unwrap();
+        event_type.drop_unreadable(&mut saved);
+        let entries = saved.runs().flat_map(|(_, run)| run);
+        assert!(entries.map(|entry| entry.0).eq([3, 4]));
     }
 }
