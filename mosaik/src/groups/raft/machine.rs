@@ -514,7 +514,7 @@ impl Builder {
                 if !is_full(error.kind()) {
                     return Err(SnapshotBuildError::Failed(error));
                 }
-                *lock(&self.frozen) = Some(frozen);
+                *lock(&self.frozen) = Some(*frozen);
                 return Err(SnapshotBuildError::Full(error));
             }
         };

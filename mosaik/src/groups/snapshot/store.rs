@@ -62,7 +62,7 @@ pub(crate) struct State {
 
 pub(crate) struct SnapshotWriteError {
     /// The state to be written, returned so that the caller can retry.
-    pub(crate) frozen: StateImage,
+    pub(crate) frozen: Box<StateImage>,
     pub(crate) error: io::Error,
 }
 
@@ -178,7 +178,10 @@ impl SnapshotStore {
         let shared = self.shared.clone();
         let written = rt::blocking(move || match shared.write(&frozen) {
             Ok(snapshot) => Ok(snapshot),
-            Err(error) => Err(SnapshotWriteError { frozen, error }),
+            Err(error) => Err(SnapshotWriteError {
+                frozen: Box::new(frozen),
+                error,
+            }),
         })
         .await;
         if written.is_err() {
