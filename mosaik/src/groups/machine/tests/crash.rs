@@ -27,6 +27,14 @@ struct DurableIndices {
     last: Option<u64>,
 }
 
+/// The state of a local snapshot, which has a file of events too.
+fn with_events(index: u64) -> StateImage {
+    StateImage {
+        events: Some(SavedEvents::default()),
+        ..frozen(index, LEN)
+    }
+}
+
 async fn append(
     home: &StoreFixture,
     range: Range<u64>,
@@ -48,11 +56,7 @@ async fn append(
 /// Creates and receives snapshots, both behind and ahead of the log.
 async fn live(home: &StoreFixture, known: &mut DurableIndices) -> io::Result<()> {
     let publish = async |index| {
-        let image = StateImage {
-            events: Some(SavedEvents::default()),
-            ..frozen(index, LEN)
-        };
-        let snapshot = home.store.write(image).await?;
+        let snapshot = home.store.write(with_events(index)).await?;
         home.store.publish(&home.log, snapshot).await
     };
     append(home, 0..6, known).await?;
@@ -162,10 +166,10 @@ fn cancelled_publish_loses_no_snapshot() {
             let mut known = DurableIndices::default();
             let home = StoreFixture::open(Some(DIR.as_ref())).await.unwrap();
             append(&home, 0..6, &mut known).await.unwrap();
-            let first = home.store.write(frozen(2, LEN)).await.unwrap();
+            let first = home.store.write(with_events(2)).await.unwrap();
             home.store.publish(&home.log, first).await.unwrap();
             known.snapshot = Some(2);
-            let second = home.store.write(frozen(4, LEN)).await.unwrap();
+            let second = home.store.write(with_events(4)).await.unwrap();
             {
                 let publish = home.store.publish(&home.log, second);
                 tokio::pin!(publish);
@@ -182,8 +186,8 @@ fn cancelled_publish_loses_no_snapshot() {
             };
             cut(after);
             // Writing a snapshot removes stale files.
-            drop(home.store.write(frozen(5, LEN)).await);
-            drop(home.store.write(frozen(5, LEN)).await);
+            drop(home.store.write(with_events(5)).await);
+            drop(home.store.write(with_events(5)).await);
             machine.disk().crash();
             drop(home);
             let home = StoreFixture::open(Some(DIR.as_ref())).await.unwrap();
