@@ -129,6 +129,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
+/// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
 /// | `leader = prefer` | | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
@@ -147,6 +148,11 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// A `#[command]` takes `&mut self`, an optional `&Ctx`, and then owned arguments. Every replica
 /// applies the command, so it must depend on nothing else: no clock, no randomness, no file. The
 /// context is recognized by name, so its type must be written as `Ctx`.
+///
+/// The attribute notices `SystemTime::now`, `rand::random`, `Uuid::new_v4` and the like in a command,
+/// and in the functions of this block that the command calls. The first join logs a warning with the
+/// place, and the state's option `strict` makes it a compile error. `#[nondeterministic_ok]` on the
+/// statement or on the function silences both.
 ///
 /// A `#[query]` takes `&self`, and then arguments that are owned or a plain `&T`.
 ///

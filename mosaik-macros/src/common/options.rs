@@ -13,7 +13,7 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 19] = [
+const VALID: [&str; 20] = [
     "name",
     "founders",
     "voters",
@@ -31,6 +31,7 @@ const VALID: [&str; 19] = [
     "event",
     "previous",
     "upgrade_after",
+    "strict",
     "derive",
     "crate",
 ];
@@ -50,6 +51,8 @@ pub(crate) struct Options {
     pub(crate) event: Option<syn::Type>,
     /// The older type of the state.
     pub(crate) previous: Option<syn::Type>,
+    /// Whether a clock or the like in a command is an error.
+    pub(crate) is_strict: bool,
     pub(crate) runtime: Runtime,
     /// The derives that the user opted out of.
     pub(crate) skip: Derives,
@@ -92,6 +95,10 @@ impl Options {
             "schema" => self.schema = Some(literal::name(value(meta)?.parse()?)?),
             "event" => self.event = Some(value(meta)?.parse()?),
             "previous" => self.previous = Some(value(meta)?.parse()?),
+            "strict" if meta.input.is_empty() || meta.input.peek(Token![,]) => {
+                self.is_strict = true
+            }
+            "strict" => return Err(meta.error("`strict` takes no value")),
             "crate" => self.runtime = Runtime::at(Path::parse_mod_style(value(meta)?)?),
             "derive" => self.skip = derives::option(meta)?,
             "ticket" => self.tickets.push(value(meta)?.parse()?),

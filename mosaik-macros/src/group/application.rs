@@ -24,8 +24,11 @@ impl Expansion<'_> {
         let operation_type = self.operation_type();
         let (interface, decode) = (self.interface(), self.decode());
         let (run, ask) = (self.run(), self.ask());
+        let checks = self.hazards.iter().filter(|_| !self.is_generic);
+        let checks = checks.map(|hazard| hazard.constant(&quote!(#state), private));
         quote! {
             #operation
+            #(#checks)*
 
             #[automatically_derived]
             #[allow(deprecated, unreachable_patterns, unused_variables, clippy::all, clippy::pedantic)]
@@ -110,10 +113,13 @@ impl Expansion<'_> {
             let add = variable(&method.kind.to_string());
             quote!(#(#conditions)* interface.#add::<#arguments, #output>(#name);)
         });
+        let hazards = self.hazards.iter();
+        let hazards = hazards.map(|hazard| hazard.statement(self.is_generic, private));
         quote! {
             let declared = <Self as #private::DeclaredGroup>::declaration();
             let mut interface = #private::Interface::of::<Self>(declared.schema);
             #(#entries)*
+            #(#hazards)*
             <Self as #private::DeclaredGroup>::declare_event(&mut interface);
             interface
         }

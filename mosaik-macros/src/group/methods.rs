@@ -9,6 +9,7 @@ use syn::{
 
 use super::{
     derived_ident,
+    hazards::{self, Hazard},
     method::{self, Kind, Method},
     replace_self, strip_parens,
 };
@@ -38,6 +39,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
         }
     }
     errors.extend(method::clashes(&mut methods));
+    let hazards = hazards::take(&mut block, &methods);
     let state = state(&block).map_err(|error| errors.push(error)).ok();
     // If the state has a lifetime, the attribute on the state reports the error.
     let state = state.filter(|state| !borrows(&block.generics, state));
@@ -49,7 +51,7 @@ pub(super) fn group(args: TokenStream, mut block: ItemImpl) -> TokenStream {
         replace_self::in_method(method, &block.self_ty);
     }
     let mut expansion = Expansion::new(&block, state, &methods, &runtime);
-    expansion.taken = taken;
+    (expansion.taken, expansion.hazards) = (taken, hazards);
     let (application, handles) = (expansion.application(), expansion.handles());
     quote! {
         #error
@@ -115,6 +117,7 @@ pub(super) struct Expansion<'a> {
     pub(super) is_generic: bool,
     /// User functions that clash with generated functions. An error replaces each generated one.
     pub(super) taken: Vec<String>,
+    pub(super) hazards: Vec<Hazard>,
     pub(super) root: TokenStream,
     pub(super) private: TokenStream,
 }
@@ -162,6 +165,7 @@ impl<'a> Expansion<'a> {
             generics,
             is_generic,
             taken: Vec::new(),
+            hazards: Vec::new(),
             root: runtime.root(),
             private,
         }

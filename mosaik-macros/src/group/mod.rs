@@ -6,6 +6,7 @@
 
 mod application;
 mod handles;
+mod hazards;
 mod method;
 mod methods;
 mod replace_self;

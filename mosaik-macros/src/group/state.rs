@@ -98,7 +98,7 @@ impl<'a> Expansion<'a> {
         let (ident, options) = (&self.declared.ident, self.options);
         let name = declaration::name(self.declared, options.name.as_ref(), &options.runtime);
         let schema = declaration::schema(options.schema.as_ref(), &options.runtime);
-        let settings = options.statements();
+        let (settings, is_strict) = (options.statements(), options.is_strict);
         let (previous, replaced) = self.previous().unzip();
         let is_generic = self.declared.is_generic();
         let submission = (!is_generic).then(|| {
@@ -122,6 +122,8 @@ impl<'a> Expansion<'a> {
         quote! {
             #[automatically_derived]
             impl #parameters #private::DeclaredGroup for #ident #arguments #conditions {
+                const IS_STRICT: bool = #is_strict;
+
                 fn declaration() -> #private::GroupDecl {
                     #private::group_declaration::<Self>(
                         #name,

@@ -27,7 +27,7 @@ pub(crate) fn replicated(args: TokenStream, item: TokenStream) -> TokenStream {
         Ok(declared) => declared,
         Err(error) => return error::unsupported(&error, &item),
     };
-    let (options, mut errors) = options::parse(args, &["derive", "previous", "event"]);
+    let (options, mut errors) = options::parse(args, &["derive", "previous", "event", "strict"]);
     let lifetimes = declared.lifetimes(BORROWS);
     let has_lifetimes = !lifetimes.is_empty();
     errors.extend(lifetimes);

@@ -10,4 +10,5 @@ mod names;
 mod options;
 mod own_derives;
 mod refused;
+mod strict;
 mod unordered;

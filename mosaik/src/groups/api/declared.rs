@@ -21,6 +21,10 @@ use crate::{
     note = "put `#[mosaik::group]` on the struct too"
 )]
 pub trait DeclaredGroup: Sized + 'static {
+    /// Whether the attribute has the option `strict`.
+    #[doc(hidden)]
+    const IS_STRICT: bool = false;
+
     /// The declaration that the macro generated for this type.
     fn declaration() -> GroupDecl;
 

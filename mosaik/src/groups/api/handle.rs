@@ -299,6 +299,9 @@ impl Groups {
 
     /// Creates the state that the handles of a newly joined group share.
     fn host(&self, name: &str, program: Program, resolved: &ResolvedOptions) -> Arc<GroupInner> {
+        for hazard in program.hazards() {
+            warn!(group = name, "{hazard}");
+        }
         let awaited = if resolved.founders == 1 {
             warn!(
                 group = name,

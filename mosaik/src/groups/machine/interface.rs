@@ -44,6 +44,8 @@ pub struct Interface {
     /// The full schemas, for conversions to other versions of the program.
     program: ProgramSchema,
     pub(super) event: Option<Arc<EventType>>,
+    /// The warnings about commands that read a clock or the like, each with its place.
+    pub(super) hazards: Vec<String>,
 }
 
 /// A command or query.
@@ -168,6 +170,7 @@ impl Interface {
             rules: Arc::default(),
             program: ProgramSchema::default(),
             event: None,
+            hazards: Vec::new(),
         }
     }
 
@@ -213,6 +216,11 @@ impl Interface {
             resolve: Schema::resolve::<E>,
             is_readable: EventType::is_readable::<E>,
         }));
+    }
+
+    /// Adds a warning about a command that the macro takes for not deterministic.
+    pub fn hazard(&mut self, file: &str, line: u32, text: &str) {
+        self.hazards.push(format!("{file}:{line}: {text}"));
     }
 
     /// Adds a command.

@@ -37,6 +37,8 @@ pub(crate) struct Program {
     rules: Arc<Rules>,
     previous_rules: Arc<Rules>,
     schemas: Arc<Selector>,
+    /// The warnings about commands that read a clock or the like.
+    hazards: Vec<String>,
     /// The emitters of the current type and of the `previous` type, which share a journal.
     pub(super) emitters: [Option<Arc<Emitter>>; 2],
 }
@@ -81,11 +83,13 @@ impl Program {
                 journal: Arc::clone(&journal),
             }))
         };
+        let types = previous.into_iter().chain([current]);
         let program = Self {
             emitters: [Some(current), previous].map(emitter),
             named: schema.schema.is_named,
             announced: Arc::new(interface.announced()?),
             names: interface.names(),
+            hazards: types.flat_map(|one| one.0.hazards.clone()).collect(),
             rules: interface.rules().clone(),
             previous_rules: previous.unwrap_or(current).0.rules().clone(),
             schemas: Arc::new(Selector::new(schema, old)),
@@ -95,6 +99,10 @@ impl Program {
 
     pub(crate) fn rules(&self) -> &Arc<Rules> {
         &self.rules
+    }
+
+    pub(crate) fn hazards(&self) -> &[String] {
+        &self.hazards
     }
 
     /// The encoding rules of the `previous` type.

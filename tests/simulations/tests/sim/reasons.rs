@@ -22,11 +22,11 @@ const LONG: Duration = Duration::from_secs(30);
 
 /// The log output of this thread.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
     /// The warning lines that contain `words`.
-    fn warnings(&self, words: &str) -> Vec<String> {
+    pub(crate) fn warnings(&self, words: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned();
         let lines = text.lines().filter(|line| line.contains("WARN"));
         let lines = lines.filter(|line| line.contains(words));
@@ -55,12 +55,18 @@ impl<'a> MakeWriter<'a> for Log {
 
 /// Runs a scenario in a new world and captures its log output.
 fn logged<F: Future<Output = ()>>(scenario: impl FnOnce(Arc<World>, Log) -> F) {
-    let (world, log) = (Arc::new(World::new(1)), Log::default());
+    let world = Arc::new(World::new(1));
+    capture(|log| world.run(scenario(world.clone(), log)));
+}
+
+/// Captures the log output of this thread while `run` runs.
+pub(crate) fn capture(run: impl FnOnce(Log)) {
+    let log = Log::default();
     // With only one subscriber, `tracing` lets a thread without a subscriber disable a call site for all.
     let _second = tracing_subscriber::registry().set_default();
     let subscriber = tracing_subscriber::fmt().with_writer(log.clone());
     let _logging = subscriber.with_ansi(false).finish().set_default();
-    world.run(scenario(world.clone(), log));
+    run(log);
 }
 
 async fn build(host: &Host, builder: Builder) -> Network {
@@ -392,5 +398,49 @@ fn dropped_datums_are_logged_with_their_number() {
             matches!(&warnings[..], [line] if line.contains("dropped=12")),
             "{warnings:?}"
         );
+    });
+}
+
+#[mosaik::group(name = "hazards")]
+#[derive(Debug, Default)]
+struct Hazards(u128);
+
+#[mosaik::group]
+impl Hazards {
+    const FIRST_LINE: u32 = line!();
+
+    #[command]
+    fn stamp(&mut self) -> String {
+        self.touch();
+        format!("{:?}", std::time::SystemTime::now())
+    }
+
+    fn touch(&mut self) {
+        self.0 = std::process::id().into();
+        #[nondeterministic_ok]
+        let _began = std::time::Instant::now();
+    }
+}
+
+#[test]
+fn clock_in_command_is_named_at_first_join() {
+    logged(|world, log| async move {
+        let hosts = world.make_hosts(1);
+        let network = simulated(&world, &hosts[0]).await;
+        let _handles = [Hazards::join(&network), Hazards::join(&network)];
+        let warnings = log.warnings("differs between replicas");
+        let expected = [
+            (5, "`SystemTime::now`", "use `Ctx::now`"),
+            (9, "`process::id`", "as an argument"),
+        ];
+        assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+        for (warning, (line, what, advice)) in warnings.iter().zip(expected) {
+            let line = Hazards::FIRST_LINE + line;
+            let place = format!("reasons.rs:{line}: {what} in the command `stamp`");
+            assert!(
+                warning.contains(&place) && warning.contains(advice),
+                "{warning}"
+            );
+        }
     });
 }
