@@ -226,6 +226,9 @@ fn schema_as_json(schema: &SchemaReport) -> Value {
         "id": schema.id,
         "held": schema.is_held,
         "next": schema.next,
+        "early": schema.early.iter().map(|values| {
+            json!({ "peer": values.peer.to_string(), "path": values.path, "count": values.count })
+        }).collect::<Vec<_>>(),
         "waits_for": schema.waits_for.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }

@@ -85,10 +85,13 @@ pub(super) async fn upgrade(args: args::Upgrade, interrupt: &Interrupt) -> anyho
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
         settled(&network).await;
-        let number = network
+        let (number, early) = network
             .groups()
-            .upgrade(&args.group, order, args.key.key.as_deref())
+            .upgrade_and_list(&args.group, order, args.key.key.as_deref())
             .await?;
+        for values in early {
+            note(format_args!("{}", values.after_switch()));
+        }
         note(format_args!(
             "`{}` writes schema {number}{effect}",
             args.group

@@ -60,6 +60,7 @@ pub use api::status::GroupExplanation;
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
 pub use machine::{AskError, Here, Interface, Previous, Reply, Unencodable, Unknown, number};
+pub use schema::EarlyValues;
 
 // The released names.
 #[doc(hidden)]

@@ -25,7 +25,7 @@ use difference::Purpose;
 use model::Table;
 use model::Type;
 pub use resolve::Resolver;
-pub(crate) use resolve::{Dropped, FullSchema, Plan, Transcoder};
+pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
 use trace::{TraceError, Traced};
 
 /// Largest encoded schema, in bytes: 64 KiB.

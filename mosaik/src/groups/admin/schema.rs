@@ -4,6 +4,7 @@ use std::fmt;
 
 use data_encoding::HEXLOWER;
 use futures::future::join_all;
+use tracing::{debug, warn};
 
 use super::{
     ask::{self, Unanswered},
@@ -15,8 +16,9 @@ use crate::{
     groups::{
         Groups,
         api::{error::Refusal, options},
-        member::{peers::Header, schema_status::SchemaStatus},
+        member::{early_values, peers::Header, schema_status::SchemaStatus},
         proto::upgrade::Wait,
+        schema::{Count, EarlyValues},
     },
     id::{GroupId, PeerId},
     rt,
@@ -38,6 +40,8 @@ pub struct SchemaReport {
     pub next: Option<String>,
     /// The members and readers that keep the group from switching.
     pub waits_for: Vec<PeerId>,
+    /// The values that hold the automatic switch back, as of each member's last count.
+    pub early: Vec<EarlyValues>,
 }
 
 impl fmt::Display for SchemaReport {
@@ -46,7 +50,12 @@ impl fmt::Display for SchemaReport {
         if self.is_held {
             f.write_str(", held")?;
         }
-        self.next.iter().try_for_each(|next| write!(f, "; {next}"))
+        self.next
+            .iter()
+            .try_for_each(|next| write!(f, "; {next}"))?;
+        self.early
+            .iter()
+            .try_for_each(|values| write!(f, "; {values}"))
     }
 }
 
@@ -108,7 +117,12 @@ impl Groups {
             .state
             .over(&schemas.base)
             .with_queries(&Default::default());
+        let early = match status.wait {
+            Some(_) => self.early_values(report, false).await,
+            None => Vec::new(),
+        };
         Ok(SchemaReport {
+            early,
             number: status.number,
             id: HEXLOWER.encode(&written.id()[..5]),
             types: written.to_string(),
@@ -119,6 +133,42 @@ impl Groups {
                 _ => Vec::new(),
             },
         })
+    }
+
+    /// Lists the early values of the members that answer. If a new count takes too long, uses the last count.
+    async fn early_values(&self, report: &GroupReport, recounts: bool) -> Vec<EarlyValues> {
+        let charter = report.best().map(|best| &best.charter);
+        let members = report.answers().filter(|one| Some(&one.charter) == charter);
+        let peers: Vec<_> = members.map(|one| one.peer).collect();
+        let asked = peers.into_iter().map(|peer| async move {
+            let mut count = self.count_on(report.id, peer, recounts.then_some(0)).await;
+            if recounts && count == Err(Unanswered::TimedOut) {
+                count = self.count_on(report.id, peer, None).await;
+            }
+            let count = count.unwrap_or_else(|error| Err(error.to_string()));
+            let count = count.inspect_err(|why| debug!(%peer, why, "no count of early values"));
+            EarlyValues::of(peer, count.unwrap_or_default())
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    async fn count_on(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+        after: Option<u64>,
+    ) -> Result<Count, Unanswered> {
+        let local = self.peer_table().local_member(&group);
+        let asked = rt::timeout(ask::TIMEOUT, async {
+            if let Some(local) = local.filter(|local| local.me().peer == peer) {
+                return Ok(local.early_values(after).await);
+            }
+            let header = Header::EarlyValues { group, after };
+            let (_connection, halves) = self.peer_table().open_to(peer, &header).await?;
+            let count = early_values::receive(halves).await;
+            count.map_err(|error| Unanswered::link(&error))
+        });
+        asked.await.unwrap_or(Err(Unanswered::TimedOut))
     }
 
     async fn schema_status(
@@ -147,7 +197,8 @@ impl Groups {
     /// the number of the schema that the group writes afterwards.
     ///
     /// **After the switch, the older program cannot return.** If no member has newer types,
-    /// [`Upgrade::Now`] changes nothing.
+    /// [`Upgrade::Now`] changes nothing. A warning names the [`EarlyValues`] that the switch has reset, and
+    /// [`Groups::schema`] lists them beforehand.
     ///
     /// # Errors
     /// See [`UpgradeError`].
@@ -157,12 +208,31 @@ impl Groups {
         order: Upgrade,
         key: Option<&str>,
     ) -> Result<u32, UpgradeError> {
+        let group = name.into();
+        let (number, early) = self.upgrade_and_list(&group, order, key).await?;
+        for values in early {
+            warn!(group, "{}", values.after_switch());
+        }
+        Ok(number)
+    }
+
+    /// Like `upgrade`, and also returns the early values that the members had before the switch.
+    pub(crate) async fn upgrade_and_list(
+        &self,
+        name: &str,
+        order: Upgrade,
+        key: Option<&str>,
+    ) -> Result<(u32, Vec<EarlyValues>), UpgradeError> {
         let report = self.report(name).await?;
         let leader = report
             .best()
             .filter(|best| best.leads())
             .ok_or(UpgradeError::NoLeader)?
             .peer;
+        let early = match order {
+            Upgrade::Now => self.early_values(&report, true).await,
+            Upgrade::Hold | Upgrade::Release => Vec::new(),
+        };
         let key = options::derived(key);
         let local = self.peer_table().local_member(&report.id);
         let response = match local.filter(|local| local.me().peer == leader) {
@@ -183,7 +253,7 @@ impl Groups {
             }
         };
         match response {
-            AdminResponse::Upgraded(result) => result.map_err(UpgradeError::Failed),
+            AdminResponse::Upgraded(result) => Ok((result.map_err(UpgradeError::Failed)?, early)),
             AdminResponse::Refused(why) => Err(UpgradeError::Refused(why)),
             AdminResponse::Busy => Err(UpgradeError::Failed("it is busy; try again".into())),
             _ => Err(Unanswered::Malformed("it answers something else".into()).into()),

@@ -23,6 +23,9 @@ pub(super) const ORDER_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Upgrade {
     /// Switch now, despite a hold. All connected members and readers must run the same program. A
     /// member that is away can return only with the new types.
+    ///
+    /// The switch resets [early values](crate::groups::EarlyValues) of fields. The calling node and the
+    /// members log a warning with each field and its count.
     Now,
     /// Do not switch until the next `Now` or `Release`. The hold is in the log, so it survives
     /// restarts.

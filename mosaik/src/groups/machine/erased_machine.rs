@@ -15,7 +15,7 @@ use super::{
     interface::number,
 };
 use crate::{
-    declare::Transcoder,
+    declare::{Losses, Transcoder},
     groups::{
         proto::group_time::Source,
         schema::{SchemaState, SchemaTag, Switch},
@@ -143,6 +143,11 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn restore_in(&mut self) -> RestoreIn {
         let restore = self.restore();
         Box::new(move |_, bytes| restore(bytes))
+    }
+
+    /// Counts the values in the state that the group's schema lacks. Encodes the whole state.
+    fn early_values(&self) -> Result<Losses, String> {
+        Ok(Losses::new())
     }
 
     /// Checks that a switch would succeed, and changes nothing.

@@ -13,13 +13,15 @@ use super::{
     previous::PreviousState,
 };
 use crate::{
-    declare::{Dropped, Transcoder},
+    declare::{Dropped, Losses, Transcoder},
     groups::{
         proto::{group_time::Source, journal::Journal},
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
 };
+
+const UNFIT_STATE: &str = "the state does not fit the group's schema";
 
 /// Creates the state of a replica. Returns read access, and a function that makes machines which
 /// share the state.
@@ -122,8 +124,12 @@ impl Translating {
     }
 
     /// Returns the selection after a switch, and the state in the new schema if the state must be
-    /// replaced.
-    fn prepare(&self, switch: &Switch) -> Result<(Arc<Selection>, Option<Vec<u8>>), SwitchError> {
+    /// replaced. `reset` receives the early values that the new state lacks.
+    fn prepare(
+        &self,
+        switch: &Switch,
+        reset: &mut Losses,
+    ) -> Result<(Arc<Selection>, Option<Vec<u8>>), SwitchError> {
         let now = self.schemas.get();
         let next = self.schemas.preview(&now.base, &now.state.after(switch));
         let runs = next
@@ -163,13 +169,27 @@ impl Translating {
         if runs == Runs::Current && is_target && is_uniform {
             return Ok((next, None));
         }
-        let mut state = encoded(&self.snapshot())?;
+        let mut state = self.written_state(&now, reset)?;
         if let Some(forward) = forward {
             state = forward
                 .convert(&state, Dropped::MustBeDefault)
                 .map_err(SwitchError::Failed)?;
         }
         Ok((next, Some(state)))
+    }
+
+    /// Encodes the state in the group's schema. `reset` receives the early values that the result lacks.
+    fn written_state(&self, now: &Selection, reset: &mut Losses) -> Result<Vec<u8>, SwitchError> {
+        let Some(writer) = now.early_value_finder() else {
+            return encoded(&self.snapshot());
+        };
+        let own = encoded(&self.current.snapshot())?;
+        // Commands wait meanwhile, so a state without early values is walked only once.
+        let written = writer.convert(&own, Dropped::MustBeDefault).or_else(|_| {
+            *reset = writer.losses(&own)?;
+            writer.convert(&own, Dropped::Ignored)
+        });
+        written.map_err(|why| SwitchError::Failed(format!("{UNFIT_STATE}: {why}")))
     }
 }
 
@@ -256,7 +276,7 @@ impl Machine for Translating {
         let encode = self.machine(&selection).snapshot();
         Box::new(move |write| {
             let failed = |why| {
-                let text = format!("the state does not fit the group's schema: {why}");
+                let text = format!("{UNFIT_STATE}: {why}");
                 io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
             };
             let translation = translation(&selection).map_err(failed)?;
@@ -360,8 +380,16 @@ impl Machine for Translating {
         }
     }
 
+    fn early_values(&self) -> Result<Losses, String> {
+        let selection = self.schemas.get();
+        let Some(writer) = selection.early_value_finder() else {
+            return Ok(Losses::new());
+        };
+        writer.losses(&encoded(&self.current.snapshot()).map_err(|error| error.to_string())?)
+    }
+
     fn check_switch(&self, switch: &Switch) -> Result<(), SwitchError> {
-        let (_, Some(state)) = self.prepare(switch)? else {
+        let (_, Some(state)) = self.prepare(switch, &mut Losses::new())? else {
             return Ok(());
         };
         self.current
@@ -370,10 +398,15 @@ impl Machine for Translating {
     }
 
     fn switch(&mut self, switch: &Switch) -> Result<(), SwitchError> {
-        let (next, Some(state)) = self.prepare(switch)? else {
+        let mut reset = Losses::new();
+        let (next, Some(state)) = self.prepare(switch, &mut reset)? else {
             return Ok(());
         };
-        self.restorer()(&next, &state).map_err(|error| SwitchError::Failed(error.to_string()))
+        self.restorer()(&next, &state).map_err(|error| SwitchError::Failed(error.to_string()))?;
+        for (path, count) in reset {
+            tracing::warn!(count, "the switch has reset the early values of `{path}`");
+        }
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 pub(crate) mod charter_requests;
 pub(crate) mod client_server;
 pub(crate) mod driver;
+pub(crate) mod early_values;
 pub(crate) mod follow;
 pub(crate) mod local_member;
 pub(crate) mod peers;

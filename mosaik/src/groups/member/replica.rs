@@ -21,7 +21,7 @@ use crate::{
         },
         proto::{founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
-        schema::Switch,
+        schema::{Count, Switch},
         snapshot::store::SnapshotStore,
         storage::GroupLog,
     },
@@ -223,6 +223,12 @@ impl Replica {
         rt::blocking(move || checker.check_switch(&switch))
             .await
             .map_err(|error| error.to_string())
+    }
+
+    /// Counts the early values in a copy of the state.
+    pub(crate) async fn count_early_values(&self) -> Count {
+        let checker = self.checker.clone();
+        rt::blocking(move || checker.early_values()).await
     }
 
     /// Answers a query from the current local state.

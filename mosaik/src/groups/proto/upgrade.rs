@@ -36,7 +36,7 @@ pub(crate) enum Policy {
     After(Duration),
     /// All connected participants run the same program.
     Now,
-    /// An operator holds the switch back.
+    /// An operator holds the switch back, or a member has early values.
     Held,
 }
 

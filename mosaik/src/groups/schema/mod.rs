@@ -12,6 +12,7 @@
 //! Queries are not in the log. A client converts them to the types of the member that it asks.
 
 mod deployment;
+mod early;
 mod fit;
 mod model;
 mod program;
@@ -20,6 +21,8 @@ mod switch;
 mod translation;
 
 pub(crate) use deployment::GroupTypes;
+pub use early::EarlyValues;
+pub(crate) use early::{ADVICE, Count, EarlyCounts};
 pub(crate) use fit::{Runs, runs};
 pub(crate) use model::{GroupSchema, Role, STATE, SchemaId};
 pub(crate) use program::{Compound, Cursor, Members, ProgramSchema};

@@ -1,8 +1,12 @@
 //! Publishes the schema that the local replica has reached, with the conversions for it.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
 use super::{
+    early::EarlyCounts,
     fit::{Runs, runs},
     model::{GroupSchema, SchemaId},
     program::{Members, ProgramSchema},
@@ -10,7 +14,9 @@ use super::{
     translation::Translation,
 };
 use crate::{
+    declare::Transcoder,
     groups::proto::{
+        founding::charter::CharterId,
         upgrade::Wait,
         versions::{Announced, Methods},
     },
@@ -23,6 +29,16 @@ pub(crate) struct Selector {
     versions: Versions,
     selection: watch::Sender<Arc<Selection>>,
     upgrade: Mutex<UpgradeState>,
+    counted: tokio::sync::Mutex<Counted>,
+}
+
+/// Describes the counts of early values in the local state so far.
+#[derive(Debug, Default)]
+pub(crate) struct Counted {
+    /// The charter and the applied index at the last count.
+    pub(crate) at: Option<(CharterId, u64)>,
+    /// The fields and variants that a warning has named.
+    pub(crate) warned: BTreeSet<String>,
 }
 
 /// The versions of a group's types that the local program has.
@@ -61,6 +77,8 @@ pub(crate) struct UpgradeState {
     pub(crate) is_rolling: bool,
     /// Whether the local log is known to hold values of the group's types.
     pub(crate) has_values: bool,
+    /// Unless these counts are empty, only an order switches.
+    pub(crate) early: EarlyCounts,
 }
 
 impl Selector {
@@ -72,6 +90,7 @@ impl Selector {
             versions,
             selection: watch::Sender::new(selection),
             upgrade: Mutex::default(),
+            counted: tokio::sync::Mutex::default(),
         }
     }
 
@@ -145,6 +164,11 @@ impl Selector {
     pub(crate) fn upgrade(&self) -> MutexGuard<'_, UpgradeState> {
         lock(&self.upgrade)
     }
+
+    /// The guard is held during a count, so that one copy of the state exists at a time.
+    pub(crate) async fn counted(&self) -> tokio::sync::MutexGuard<'_, Counted> {
+        self.counted.lock().await
+    }
 }
 
 impl Default for Selector {
@@ -197,6 +221,17 @@ impl Selection {
     /// Whether the program has newer types, and waits for a switch.
     pub(crate) fn is_pending(&self) -> bool {
         self.runs.is_ok() && !self.translation.is_identity()
+    }
+
+    /// The conversion of the state for the group, if commands can store values that the conversion loses.
+    ///
+    /// A store computes no values, and refuses each write that has an early value.
+    pub(crate) fn early_value_finder(&self) -> Option<&Arc<Transcoder>> {
+        let computes = self.runs == Ok(Runs::Current) && !self.written.is_store();
+        let writer = self.translation.state_writer().ok()??;
+        let changes = writer.changes();
+        let loses = !changes.lost_fields.is_empty() || !changes.lost_variants.is_empty();
+        (computes && loses).then_some(writer)
     }
 
     /// Whether a command came with the newer types. Such a command must wait for the switch, which

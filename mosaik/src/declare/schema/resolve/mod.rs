@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::{
     full::FullSchema,
     plan::Plan,
-    transcode::{Dropped, Transcoder},
+    transcode::{Dropped, Losses, Transcoder},
 };
 use super::{Kind, Schema, SchemaError, trace};
 

@@ -174,8 +174,9 @@ impl Driver {
             .misfits
             .iter()
             .map(|(peer, why)| format!("cannot read the types of {}: {why}", peer.short()));
-        let wait = self.parts.shared.program().schemas().upgrade().wait.clone();
-        misfits.chain(wait.map(|wait| wait.to_string())).collect()
+        let upgrade = self.parts.shared.program().schemas().upgrade().clone();
+        let wait = upgrade.wait.map(|wait| wait.to_string());
+        misfits.chain(wait).chain(upgrade.early.notes()).collect()
     }
 }
 

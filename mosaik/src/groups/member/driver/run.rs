@@ -346,7 +346,7 @@ impl Driver {
             () = membership_changes.completed() => rt::sleep(PACE).await,
             () = conflicts.completed() => rt::sleep(PACE).await,
             () = strangers.answered() => {}
-            () = upgrading.survey.answered() => {}
+            () = upgrading.news() => {}
             () = catch_up.changed() => {}
             () = local_member.news() => {}
             () = parts.shared.charter_requests().news() => {}

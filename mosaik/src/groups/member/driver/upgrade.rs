@@ -13,7 +13,7 @@ use crate::{
         machine::{Item, ItemReply},
         member::{local_member::LocalMember, replica::Replica},
         proto::upgrade::{Participant, PeerProgram, Policy, Wait},
-        schema::{Runs, Switch},
+        schema::{EarlyCounts, Runs, Switch},
     },
     id::PeerId,
     rt,
@@ -39,17 +39,19 @@ impl Driver {
             self.upgrading.finish();
             let mut published = schemas.upgrade();
             (published.wait, published.is_imminent) = (None, false);
+            published.early = EarlyCounts::default();
             return;
         }
         self.upgrading.collect_failure();
         let participants = self.participants();
+        let has_early_values = self.has_early_values(&participants);
         // The first release allows appended variants at once, after a restart of all members.
         let is_restart = !schemas.upgrade().is_rolling
             && now.runs == Ok(Runs::Current)
             && now.translation.keeps_bytes();
         let delay = self.parts.resolved.options.upgrade_after;
         let is_ordered = !self.upgrading.orders.is_empty();
-        let policy = match now.state.is_held {
+        let policy = match now.state.is_held || has_early_values {
             _ if is_ordered => Policy::Now,
             true => Policy::Held,
             false if is_restart && delay != Duration::MAX => Policy::After(Duration::ZERO),
@@ -82,6 +84,22 @@ impl Driver {
         let has_no_delay = matches!(policy, Policy::Now | Policy::After(Duration::ZERO));
         published.is_imminent = is_early && has_no_delay && !published.is_rolling;
         published.wait = Some(wait);
+    }
+
+    /// Whether the last counts have found early values on a member. Starts the counting if it is needed.
+    fn has_early_values(&mut self, participants: &[Participant]) -> bool {
+        let schemas = self.parts.shared.program().schemas();
+        if schemas.get().early_value_finder().is_none() {
+            self.upgrading.counting = None;
+            schemas.upgrade().early = EarlyCounts::default();
+            return false;
+        }
+        let watch = || self.local_member.clone().watch_early_values().into();
+        self.upgrading.counting.get_or_insert_with(watch);
+        let me = self.local_member.me().peer;
+        let early = &mut schemas.upgrade().early;
+        early.retain(|peer| *peer == me || participants.iter().any(|one| one.peer == *peer));
+        !early.is_empty()
     }
 
     /// Lists the other members and the connected readers, and asks new peers for their programs.
@@ -171,7 +189,14 @@ async fn try_switch(
     if item.size() > MAX_ITEM {
         return Err("the schemas are too large for a log entry".into());
     }
-    replica.check_switch(switch.clone()).await?;
+    // An early variant fails the conversion, and must hold the switch back instead. The count is the
+    // last step, so that few commands come between the count and the switch.
+    let checked = replica.check_switch(switch.clone()).await;
+    if !switch.is_ordered && !local_member.recount_early_values().await.is_empty() {
+        debug!("early values hold the switch back");
+        return Ok(());
+    }
+    checked?;
     let sessions = local_member.peer_sessions().into_iter();
     if !sessions
         .map(|one| (one.member.peer, one.serial))

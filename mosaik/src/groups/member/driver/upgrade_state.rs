@@ -1,5 +1,8 @@
 //! The driver's state while its program has newer types than the group.
 
+use std::sync::{Mutex, PoisonError};
+
+use futures::{StreamExt as _, stream::BoxStream};
 use tokio::sync::oneshot;
 
 use super::schema_survey::Survey;
@@ -24,9 +27,24 @@ pub(super) struct Upgrading {
     pub(super) attempt: Option<oneshot::Receiver<String>>,
     /// Why the last attempt failed. Only an order starts another attempt.
     pub(super) failure: Option<String>,
+    /// Counts the early values, if the state can have any. The mutex exists only because the stream is not `Sync`.
+    pub(super) counting: Option<Mutex<BoxStream<'static, ()>>>,
 }
 
 impl Upgrading {
+    /// Waits until a peer has answered, or a count has changed. This method is cancel safe.
+    pub(super) async fn news(&mut self) {
+        let Some(counting) = &mut self.counting else {
+            return self.survey.answered().await;
+        };
+        let counting = counting.get_mut().unwrap_or_else(PoisonError::into_inner);
+        tokio::select! {
+            biased;
+            () = self.survey.answered() => {}
+            _ = counting.next() => {}
+        }
+    }
+
     /// Resets the state, because the group writes the program's types.
     pub(super) fn finish(&mut self) {
         self.answer(&Ok(()));

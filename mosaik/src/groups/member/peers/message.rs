@@ -41,6 +41,9 @@ pub(crate) enum Header {
     TranslatingClient { group: GroupId },
     /// A request for the status of a group's schema, and for the schema itself if `is_full`.
     Schema { group: GroupId, is_full: bool },
+    /// A request for the last count of early values. With `after`, the member first applies the entry
+    /// at that index, and counts again.
+    EarlyValues { group: GroupId, after: Option<u64> },
 }
 
 /// The header of a group stream. The receiver refuses the stream unless it is exactly `to` and

@@ -94,6 +94,7 @@ async fn stream(
         | Header::Report { group }
         | Header::Order { group }
         | Header::TranslatingClient { group }
+        | Header::EarlyValues { group, .. }
         | Header::Schema { group, .. } => *group,
         Header::Control => {
             refuse(&mut halves, CloseCode::Malformed);
@@ -118,6 +119,9 @@ async fn stream(
             }
             Header::Schema { is_full, .. } => {
                 return local_member.serve_schema(is_full, halves).await;
+            }
+            Header::EarlyValues { after, .. } => {
+                return local_member.serve_early_values(after, halves).await;
             }
             Header::Order { .. } if let Some(conn) = conn.clone() => {
                 return admin::serve_request(&local_member, &conn, halves).await;

@@ -1,5 +1,6 @@
 //! Groups and stores whose types change member by member, under load and with faults.
 
+mod early;
 mod programs;
 
 use std::{
@@ -315,13 +316,13 @@ fn switch_waits_for_readers_hold_and_ten_minutes() {
                 member(&network).counts().await.unwrap()
             })
         };
-        assert_eq!(counts(0).await, (7, 0));
+        assert_eq!(counts(0).await, 0);
         cluster
             .until("switched", 0, async || cluster.schema(0).await.number == 1)
             .await;
         cluster.place(0).await;
         for at in 0..3 {
-            assert_eq!(counts(at).await, (1, 1));
+            assert_eq!(counts(at).await, 1);
         }
     });
 }

@@ -163,9 +163,9 @@ pub(super) mod v2 {
     #[mosaik::group(name = "desk 2", founders = 3, voters = 3)]
     #[derive(Debug, Default)]
     pub(crate) struct State {
-        /// Counts all orders, and the orders since the switch. The switch resets both counts.
+        /// Counts the orders since the switch.
         #[serde(default)]
-        counts: (u64, u64),
+        counts: u64,
         pub(super) orders: Vec<Order>,
     }
 
@@ -173,19 +173,18 @@ pub(super) mod v2 {
     impl State {
         #[command]
         pub(crate) fn place(&mut self, ctx: &mosaik::Ctx, order: Order) -> Order {
-            self.counts.0 += 1;
-            self.counts.1 += u64::from(ctx.schema_has("State.counts"));
+            self.counts += u64::from(ctx.schema_has("State.counts"));
             self.orders.push(order.clone());
             order
         }
 
         #[command]
-        pub(crate) fn take_counts(&mut self) -> (u64, u64) {
+        pub(crate) fn take_counts(&mut self) -> u64 {
             std::mem::take(&mut self.counts)
         }
 
         #[query]
-        pub(crate) fn counts(&self) -> (u64, u64) {
+        pub(crate) fn counts(&self) -> u64 {
             self.counts
         }
 

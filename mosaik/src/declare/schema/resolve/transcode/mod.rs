@@ -1,5 +1,6 @@
 //! Converts encoded values from one version of a type to another, with only the two schemas.
 
+mod losses;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -11,6 +12,7 @@ use serde::{
     de::{Error as _, value::Error},
 };
 
+pub(crate) use self::losses::Losses;
 use self::plan::{Changes, Step};
 use super::{full::FullSchema, input::Input, plan::StepId};
 use crate::{
@@ -78,6 +80,12 @@ impl Transcoder {
         Ok(input.rest())
     }
 
+    /// Counts the fields and variants in one value that the target lacks.
+    pub(crate) fn losses(&self, bytes: &[u8]) -> Result<Losses, String> {
+        let source = self.from.table().ok_or(STATED)?;
+        losses::count(&self.steps, source, bytes).map_err(|error| error.to_string())
+    }
+
     /// Converts exactly one value.
     pub(crate) fn convert(&self, bytes: &[u8], dropped: Dropped) -> Result<Vec<u8>, String> {
         let mut out = Vec::with_capacity(bytes.len());
@@ -106,7 +114,7 @@ impl Run<'_> {
                 self.repeat(count, steps, input)
             }
             Step::Reorder { steps, order } => self.reorder(steps, order, input),
-            Step::Enum(variants) => {
+            Step::Enum { variants, .. } => {
                 let (index, body) = input.variant(variants)?.as_ref().map_err(Error::custom)?;
                 self.put(index)?;
                 self.value(*body, input)
@@ -152,17 +160,19 @@ impl Run<'_> {
         match step {
             Step::Copy(ty) => self.out.extend(input.split_off(self.source, *ty)?),
             Step::Fill(default) => self.out.extend(default),
-            Step::Drop { ty, default, error } => {
+            Step::Drop { ty, default, path } => {
                 let value = input.split_off(self.source, *ty)?;
                 if self.dropped == Dropped::MustBeDefault && default.as_deref() != Some(value) {
-                    return Err(Error::custom(error));
+                    return Err(Error::custom(format_args!(
+                        "`{path}` has a value, and the other schema lacks that field"
+                    )));
                 }
             }
             Step::Integer { from, to, error } => {
                 self.integer(from, to, input)
                     .map_err(|_| Error::custom(error))?;
             }
-            Step::Each(_) | Step::Counted(_) | Step::Reorder { .. } | Step::Enum(_) => {}
+            Step::Each(_) | Step::Counted(_) | Step::Reorder { .. } | Step::Enum { .. } => {}
         }
         Ok(())
     }

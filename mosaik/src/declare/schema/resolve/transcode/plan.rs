@@ -28,7 +28,8 @@ pub(super) enum Step {
     Drop {
         ty: Ref,
         default: Option<Vec<u8>>,
-        error: String,
+        /// The field, as `Type.field`.
+        path: String,
     },
     Each(Vec<StepId>),
     /// Copies a count, and repeats the steps. Options, sequences and maps have this form.
@@ -38,8 +39,12 @@ pub(super) enum Step {
         steps: Vec<StepId>,
         order: Vec<usize>,
     },
-    /// For each variant of the source: the target's index and the step, or an error.
-    Enum(Vec<Result<(usize, StepId), String>>),
+    Enum {
+        /// The type of the source.
+        ty: Ref,
+        /// For each variant of the source: the target's index and the step, or an error.
+        variants: Vec<Result<(usize, StepId), String>>,
+    },
 }
 
 /// The differences between the source and the target.
@@ -247,7 +252,7 @@ impl Planner<'_> {
             steps.push(self.push(Step::Drop {
                 ty: field.ty,
                 default: self.from.0.defaults.get(&(source, index)).cloned(),
-                error: format!("{label} has a value, and the other schema lacks that field"),
+                path: paths(names, ".", &field.name).swap_remove(0),
             }));
         }
         let mut order = Vec::new();
@@ -301,7 +306,10 @@ impl Planner<'_> {
             )?;
             steps.push(Ok((at, self.push(body))));
         }
-        Ok(Step::Enum(steps))
+        Ok(Step::Enum {
+            ty: source,
+            variants: steps,
+        })
     }
 
     /// Returns the target's index of each member of the source.

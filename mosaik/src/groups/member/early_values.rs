@@ -1,0 +1,168 @@
+//! Counts a member's [early values](crate::groups::schema::EarlyValues), and asks other members for theirs.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{
+    StreamExt as _,
+    future::join_all,
+    stream::{self, BoxStream},
+};
+use tracing::warn;
+
+use super::{local_member::LocalMember, peers::Header};
+use crate::{
+    declare::Losses,
+    groups::{
+        proto::upgrade::Wait,
+        schema::{ADVICE, Count, EarlyCounts},
+    },
+    id::GroupId,
+    rt,
+    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    wire,
+};
+
+/// The shortest pause between two counts of the local state.
+const MIN_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a count, as a multiple of the count's duration. Counting takes 3 % of a core at most.
+const PAUSE_FACTOR: u32 = 33;
+/// The interval at which a member asks the other members for their last counts.
+const ASK_EVERY: Duration = Duration::from_secs(5);
+/// Time limit for a request for the last count.
+const LAST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a request for a new count, which encodes the whole state.
+const NEW_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl LocalMember {
+    /// Keeps the published counts up to date while the stream is polled. Yields after each change.
+    pub(super) fn watch_early_values(self: Arc<Self>) -> BoxStream<'static, ()> {
+        let start = (self, Duration::ZERO, rt::now());
+        let changes = stream::unfold(start, async |(member, mut pause, mut asked)| {
+            let before = member.early_counts();
+            while member.early_counts() == before {
+                rt::sleep(pause).await;
+                let began = rt::now();
+                member.count_early_values().await;
+                pause = MIN_PAUSE.max(began.elapsed() * PAUSE_FACTOR);
+                // While a peer runs another program, that peer holds the switch back.
+                let wait = member.shared().program().schemas().upgrade().wait.clone();
+                if asked.elapsed() >= ASK_EVERY && !matches!(wait, Some(Wait::Peers(_))) {
+                    member.ask_for_early_values(None).await;
+                    asked = rt::now();
+                }
+            }
+            Some(((), (member, pause, asked)))
+        });
+        changes.boxed()
+    }
+
+    /// Counts on all members, in states that have all entries which this member has applied.
+    pub(super) async fn recount_early_values(&self) -> EarlyCounts {
+        if self.may_have_early_values() {
+            let applied = self.shared().progress().get().unwrap_or(0);
+            let asked = self.ask_for_early_values(Some(applied));
+            futures::join!(self.count_early_values(), asked);
+        }
+        self.early_counts()
+    }
+
+    /// Returns the last count, or with `after` a new count in a state that has the entry at that index.
+    pub(crate) async fn early_values(&self, after: Option<u64>) -> Count {
+        if !self.may_have_early_values() {
+            return Ok(Losses::new());
+        }
+        if let Some(index) = after {
+            self.shared().progress().wait_for(index).await;
+            self.count_early_values().await;
+        }
+        self.early_counts().get(&self.me().peer)
+    }
+
+    /// Answers any node that was admitted to the network.
+    pub(crate) async fn serve_early_values(
+        &self,
+        after: Option<u64>,
+        halves: Halves,
+    ) -> Result<(), LinkError> {
+        let mut link = Link::<Count, ()>::resume(halves, wire::MAX_FRAME);
+        let count = rt::timeout(NEW_TIMEOUT, self.early_values(after)).await;
+        let count = count.unwrap_or_else(|_| Err("it is too far behind, or too slow".into()));
+        let sent = rt::timeout(LAST_TIMEOUT, async {
+            link.tx.send(&count).await?;
+            link.tx.finish().await
+        });
+        sent.await
+            .map_err(|_| LinkError::Stream(CloseCode::TimedOut))?
+    }
+
+    fn may_have_early_values(&self) -> bool {
+        let schemas = self.shared().program().schemas();
+        schemas.get().early_value_finder().is_some()
+    }
+
+    fn early_counts(&self) -> EarlyCounts {
+        self.shared().program().schemas().upgrade().early.clone()
+    }
+
+    /// Counts and publishes the early values of the local state, unless it is unchanged since the last count.
+    async fn count_early_values(&self) {
+        let schemas = self.shared().program().schemas();
+        let mut counted = schemas.counted().await;
+        let replica = self.serving().borrow().clone();
+        let (Some(replica), Some(applied)) = (replica, self.shared().progress().get()) else {
+            return;
+        };
+        if counted.at == Some((replica.charter_id(), applied)) {
+            return;
+        }
+        let count = replica.count_early_values().await;
+        counted.at = Some((replica.charter_id(), applied));
+        for (path, count) in count.iter().flatten() {
+            if counted.warned.insert(path.clone()) {
+                warn!(
+                    group = self.shared().name(),
+                    count,
+                    "the state has values of `{path}`, which the group's schema lacks, so the automatic switch is \
+                     held back: {ADVICE}"
+                );
+            }
+        }
+        schemas.upgrade().early.set(self.me().peer, count);
+    }
+
+    /// Publishes the counts of the other writers. `after` is as in [`Self::early_values`].
+    async fn ask_for_early_values(&self, after: Option<u64>) {
+        let writers = self.peer_sessions().into_iter().filter(|one| one.writer);
+        let asked = writers.map(async |session| {
+            let count = fetch(session.conn.connection, self.group(), after).await;
+            let schemas = self.shared().program().schemas();
+            schemas.upgrade().early.set(session.member.peer, count);
+        });
+        join_all(asked.collect::<Vec<_>>()).await;
+    }
+}
+
+async fn fetch(connection: Connection, group: GroupId, after: Option<u64>) -> Count {
+    let limit = after.map_or(LAST_TIMEOUT, |_| NEW_TIMEOUT);
+    let fetched = rt::timeout(limit, async {
+        let mut link = Link::<Header, ()>::open(&connection, wire::MAX_FRAME).await?;
+        link.tx.send(&Header::EarlyValues { group, after }).await?;
+        receive(link.into_halves()).await
+    });
+    match fetched.await {
+        Ok(Ok(count)) => count,
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err("it does not answer".into()),
+    }
+}
+
+/// Reads the response to a `Header::EarlyValues`.
+pub(crate) async fn receive(halves: Halves) -> Result<Count, LinkError> {
+    let mut link = Link::<(), Count>::resume(halves, wire::MAX_FRAME);
+    match link.rx.recv().await {
+        Ok(Some(count)) => Ok(count),
+        // Version 0.1.1 does not know the header, and drops the stream. Such a member cannot count.
+        Ok(None) | Err(LinkError::Truncated) => Ok(Ok(Losses::new())),
+        Err(error) => Err(error),
+    }
+}
