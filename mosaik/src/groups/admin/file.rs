@@ -53,7 +53,6 @@ impl ExportHeader {
     }
 
     /// Encodes the part of a file that precedes the state. The length does not depend on `digest`.
-    #[cfg(any(test, feature = "cli"))]
     pub(crate) fn encode(&self, digest: [u8; 32]) -> io::Result<Vec<u8>> {
         let header = FileHeader {
             format: EXPORT_FORMAT,

@@ -18,6 +18,7 @@ mod recover;
 mod replica_events;
 mod run;
 mod running;
+mod save_state;
 mod schema_survey;
 mod split_brain;
 mod timing;

@@ -1,0 +1,104 @@
+//! Saves a member's state as an export file, before the member replaces that state.
+//!
+//! The state may be the last copy of some commands. The files are in `exports`, beside the log, and
+//! only an operator removes them.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use super::run::DriverParts;
+use crate::{
+    groups::{
+        admin::ExportHeader,
+        proto::founding::charter::CharterId,
+        snapshot::image::{Image, ImageReader},
+    },
+    rt::{
+        self,
+        fs::{self, File},
+    },
+};
+
+/// The directory of the files, below the directory of the log.
+const EXPORTS: &str = "exports";
+/// Maximum number of characters of the group's name in a file name.
+const MAX_NAME: usize = 64;
+
+impl DriverParts {
+    /// Writes `image` to a new export file, and returns the path once the file is durable. Returns
+    /// `None` if the group keeps nothing on disk.
+    ///
+    /// The image must be in the schema that the group writes at the time of this call.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be encoded, or on a disk error. No partial file remains.
+    pub(super) fn save_state(
+        &self,
+        charter_id: CharterId,
+        image: Image,
+    ) -> impl Future<Output = io::Result<Option<PathBuf>>> + Send + use<> {
+        // The directory of the snapshots is beside the log.
+        let dir = self.dir.as_ref().map(|dir| dir.with_file_name(EXPORTS));
+        let mut header = ExportHeader {
+            group: self.shared.name().into(),
+            charter: *charter_id.as_bytes(),
+            version: image.last().index,
+            layout: self.shared.program().schemas().get().written.fingerprint(),
+            length: 0,
+        };
+        async move {
+            let Some(dir) = dir else {
+                return Ok(None);
+            };
+            let parts = image.read().await?;
+            header.length = parts.len();
+            let path = dir.join(file_name(&header));
+            let partial = path.with_added_extension("new");
+            let written = write(&dir, &partial, &header, parts).await;
+            rt::blocking(move || {
+                if let Err(error) = written.and_then(|()| fs::rename(&partial, &path)) {
+                    // The file may not exist, and the first error is the cause.
+                    drop(fs::remove(&partial));
+                    return Err(error);
+                }
+                fs::sync_dir(&dir).map(|()| Some(path))
+            })
+            .await
+        }
+    }
+}
+
+/// The random part keeps a file from replacing an earlier file of the same version.
+fn file_name(header: &ExportHeader) -> String {
+    let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    let name: String = header.group.chars().take(MAX_NAME).map(safe).collect();
+    format!("{name}.{}.{:016x}.export", header.version, rt::random_u64())
+}
+
+/// Writes and syncs the file.
+async fn write(
+    dir: &Path,
+    path: &Path,
+    header: &ExportHeader,
+    mut parts: ImageReader,
+) -> io::Result<()> {
+    let (dir, path) = (dir.to_path_buf(), path.to_path_buf());
+    let create = move || fs::create_dir_all(&dir).and_then(|()| File::create_private(&path));
+    let file = Arc::new(rt::blocking(create).await?);
+    let mut hasher = Box::new(header.hasher()?);
+    let mut at = header.encode([0; 32])?.len() as u64;
+    while let Some(part) = parts.next().await? {
+        let (file, len) = (file.clone(), part.len() as u64);
+        let append = move || {
+            hasher.update(&part);
+            file.write_at(at, &part).map(|()| hasher)
+        };
+        hasher = rt::blocking(append).await?;
+        at += len;
+    }
+    let start = header.encode(*hasher.finalize().as_bytes())?;
+    rt::blocking(move || file.write_at(0, &start).and_then(|()| file.sync_data())).await
+}
