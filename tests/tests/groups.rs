@@ -1,5 +1,7 @@
 //! Groups whose members are processes and nodes on loopback.
 
+#[path = "groups/damaged_snapshot.rs"]
+mod damaged_snapshot;
 #[path = "groups/stored.rs"]
 mod stored;
 

@@ -15,7 +15,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicI64, AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
 };
@@ -56,6 +56,7 @@ struct MachineInner {
     runtime: Handle,
     /// By how much the wall clock is ahead, in milliseconds.
     skew: AtomicI64,
+    reboots: AtomicU64,
     random: Mutex<StdRng>,
     disk: Disk,
     panics: mpsc::Sender<Panic>,
@@ -86,6 +87,7 @@ impl Machine {
             began: now,
             runtime: Handle::current(),
             skew: AtomicI64::new(0),
+            reboots: AtomicU64::new(0),
             random: Mutex::new(random),
             disk,
             panics,
@@ -120,6 +122,15 @@ impl Machine {
 
     pub(crate) fn disk(&self) -> &Disk {
         &self.shared.disk
+    }
+
+    /// Gives the machine's kernel another boot id.
+    pub(crate) fn reboot(&self) {
+        self.shared.reboots.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn reboots(&self) -> u64 {
+        self.shared.reboots.load(Ordering::Relaxed)
     }
 
     /// Sets how far the wall clock is ahead of the world's clock, in milliseconds.

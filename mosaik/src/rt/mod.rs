@@ -12,6 +12,7 @@ mod awake;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
 pub(crate) mod fs;
+mod kernel;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod machine;
 mod panics;
@@ -31,6 +32,7 @@ use std::{
 use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 
 pub(crate) use awake::timeout_awake;
+pub(crate) use kernel::kernel_boot_id;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;
 pub(crate) use panics::caught;

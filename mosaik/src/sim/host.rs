@@ -152,6 +152,7 @@ impl Host {
         if let Some(process) = process {
             self.inner.fabric.crash(self.ip());
             self.inner.machine.disk().crash();
+            self.inner.machine.reboot();
             process.kill().await;
             self.resume();
         }

@@ -238,10 +238,10 @@ async fn appended_variant_works_at_once_after_full_restart() {
     assert_eq!(within(last.query(())).await.unwrap(), After::Sell);
 }
 
-/// The released version stored only a fingerprint of the state, in the charter.
+/// The log holds a copy of each file.
 #[tokio::test(flavor = "multi_thread")]
-async fn fingerprint_only_data_opens_with_same_types() {
-    let (name, dir) = (unique("fingerprint"), tempfile::tempdir().unwrap());
+async fn lost_types_files_change_no_value() {
+    let (name, dir) = (unique("lost types"), tempfile::tempdir().unwrap());
     let dir = dir.path();
     write(&name, dir).await;
     let mut folders = vec![dir.to_path_buf()];
@@ -264,14 +264,18 @@ async fn fingerprint_only_data_opens_with_same_types() {
 
     let network = open(&name, dir).await;
     let orders = Map::<String, second::Order>::writer(&network, "orders");
-    let words = [
-        "only a fingerprint",
-        "used the data last",
-        "ignore_stored_types(true)",
-    ];
-    check_refused(within(orders.refresh()).await, &words);
+    let order = second::Order {
+        size: ORDER.size,
+        price: ORDER.price,
+    };
+    within(orders.refresh()).await.unwrap();
+    assert_eq!(orders.get(&"ETH".into()), Some(order.clone()));
     let last = network.groups().join::<Last<second::Order>>("last");
-    check_refused(within(last.query(())).await, &words);
+    assert_eq!(within(last.query(())).await.unwrap(), order);
+    // Only the arguments of this group have changed, so its fingerprint fits both programs.
+    let empty = second::Order { size: 0, price: 2 };
+    let sum = within(second::Volume::join(&network).add(empty)).await;
+    assert_eq!(sum.unwrap(), 5);
     within(network.shutdown()).await;
     check_same(&name, dir).await;
 }

@@ -17,7 +17,9 @@ use crate::{
         Groups,
         api::{error::Refusal, options},
         client::remote::End,
-        member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
+        member::{
+            local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
+        },
         snapshot::{format::CHUNK, image::ImageReader},
     },
     id::{GroupId, PeerId},
@@ -90,6 +92,9 @@ impl Groups {
     /// The export contains everything that the member has applied so far, even if its charter was
     /// superseded. If the group has a key, both sides prove that they know it.
     ///
+    /// A member that a fatal error has stopped can be named too, as long as its node runs. It restores
+    /// its state from its files, up to the entry that it could not apply.
+    ///
     /// Without `at`, the export comes from the most up-to-date member that two majorities confirm.
     /// A node confirms a member if it has the same charter and lists that member. The two
     /// majorities are:
@@ -130,6 +135,17 @@ impl Groups {
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(ExportRefused::NoState)?;
             let (header, chunks) = Chunks::take(&local_member, &replica).await?;
+            return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
+        }
+        if let Some(stopped) = peer_table
+            .stopped(&group)
+            .filter(|stopped| stopped.shared.peer() == at)
+        {
+            if stopped.key != key {
+                return Err(ExportError::Refused(Refusal::Key));
+            }
+            let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
+            let (header, chunks) = Chunks::of_stopped(&stopped).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Export, &key, group);
@@ -294,7 +310,7 @@ impl fmt::Debug for Exporting {
 pub(super) async fn send(
     local_member: &LocalMember,
     peer_connection: &PeerConnection,
-    mut operator: Operator<()>,
+    operator: Operator<()>,
 ) -> Result<(), LinkError> {
     let replica = local_member.serving().borrow().clone();
     let taken = match replica {
@@ -304,31 +320,52 @@ pub(super) async fn send(
         }
         None => Err(ExportRefused::NoState),
     };
-    let (replica, (header, mut chunks)) = match taken {
+    let (replica, taken) = match taken {
         Ok(taken) => taken,
-        Err(why) => {
-            operator.respond(&AdminResponse::NoExport(why)).await?;
-            return operator.finish().await;
-        }
+        Err(why) => return decline(operator, why).await,
     };
     let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
-    let sending = async {
-        operator
-            .respond(&AdminResponse::Exporting { header, proof })
-            .await?;
-        loop {
-            match chunks.next().await {
-                Ok(Some(chunk)) => operator.respond(&AdminResponse::Chunk(chunk)).await?,
-                Ok(None) => return operator.finish().await,
-                // The stream is not finished, so the operator notices the failure.
-                Err(error) => {
-                    tracing::warn!(%error, "failed to read the state for an export");
-                    return Ok(());
-                }
+    let sending = send_chunks(operator, proof, taken);
+    local_member.while_served(&replica, sending).await
+}
+
+/// Sends the state in a stopped member's files to an authorized operator.
+pub(super) async fn send_stopped(
+    stopped: &Stopped,
+    peer_connection: &PeerConnection,
+    operator: Operator<()>,
+) -> Result<(), LinkError> {
+    let proof = peer_connection.proof_as(&stopped.key, End::Exporter, stopped.shared.id());
+    match Chunks::of_stopped(stopped).await {
+        Ok(taken) => send_chunks(operator, proof, taken).await,
+        Err(why) => decline(operator, why).await,
+    }
+}
+
+async fn decline(mut operator: Operator<()>, why: ExportRefused) -> Result<(), LinkError> {
+    operator.respond(&AdminResponse::NoExport(why)).await?;
+    operator.finish().await
+}
+
+async fn send_chunks(
+    mut operator: Operator<()>,
+    proof: [u8; 32],
+    (header, mut chunks): (ExportHeader, Chunks),
+) -> Result<(), LinkError> {
+    operator
+        .respond(&AdminResponse::Exporting { header, proof })
+        .await?;
+    loop {
+        match chunks.next().await {
+            Ok(Some(chunk)) => operator.respond(&AdminResponse::Chunk(chunk)).await?,
+            Ok(None) => return operator.finish().await,
+            // The stream is not finished, so the operator notices the failure.
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the state for an export");
+                return Ok(());
             }
         }
-    };
-    local_member.while_served(&replica, sending).await
+    }
 }
 
 /// The state of a member, chunk by chunk.
@@ -366,6 +403,24 @@ impl Chunks {
             charter: *replica.charter_id().as_bytes(),
             version,
             layout,
+            length: parts.len(),
+        };
+        let rest = Bytes::new();
+        Ok((header, Self { parts, rest }))
+    }
+
+    /// Restores the state from the files of a stopped member.
+    async fn of_stopped(stopped: &Stopped) -> Result<(ExportHeader, Self), ExportRefused> {
+        let image = stopped.image().await.map_err(ExportRefused::Image)?;
+        let image = image.ok_or(ExportRefused::NoState)?;
+        let (shared, version) = (&stopped.shared, image.last().index);
+        let parts = image.read().await;
+        let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
+        let header = ExportHeader {
+            group: shared.name().into(),
+            charter: *stopped.charter_id.as_bytes(),
+            version,
+            layout: shared.program().schemas().get().written.fingerprint(),
             length: parts.len(),
         };
         let rest = Bytes::new();

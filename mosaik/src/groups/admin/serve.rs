@@ -21,13 +21,13 @@ use crate::{
         },
         member::{
             charter_requests::CharterRequest, local_member::LocalMember, peers::PeerConnection,
-            replica::Replica,
+            replica::Replica, stopped::Stopped,
         },
         proto::founding::charter::CharterId,
     },
-    id::MemberId,
+    id::{GroupId, MemberId},
     rt,
-    tickets::NotAdmitted,
+    tickets::{NotAdmitted, RequiredTickets},
     transport::{CloseCode, Halves, Link, LinkError},
 };
 
@@ -89,24 +89,10 @@ pub(in crate::groups) async fn serve_request(
     conn: &PeerConnection,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
-    let order = rt::timeout(REQUEST_TIMEOUT, link.rx.recv()).await;
-    let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-    let order = order.ok_or(LinkError::Truncated)?;
-    let halves = link.into_halves();
-    let proof = conn.proof_as(local_member.key(), order.what.end(), local_member.group());
-    let answer = if order.proof != proof {
-        warn!(peer = %conn.connection.peer().short(), "admin request has an invalid key proof");
-        AdminResponse::Refused(Refusal::Key)
-    } else if let Err(why) = conn
-        .admissions
-        .admit_soon(local_member.group(), local_member.tickets())
-        .await
-    {
-        match why {
-            NotAdmitted::Unknown => AdminResponse::Busy,
-            NotAdmitted::Denied(denial) => AdminResponse::Refused(denial.into()),
-        }
+    let (order, halves) = receive(halves).await?;
+    let rules = (local_member.key(), local_member.tickets());
+    let answer = if let Some(refusal) = refusal(&order, conn, local_member.group(), rules).await {
+        refusal
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
         match order.what {
             AdminAction::Recover => {
@@ -135,6 +121,55 @@ pub(in crate::groups) async fn serve_request(
     let mut operator = Operator::<()>::resume(halves);
     operator.respond(&answer).await?;
     operator.finish().await
+}
+
+/// Serves an admin request for a stopped member, which can only be exported.
+pub(in crate::groups) async fn serve_stopped(
+    stopped: &Stopped,
+    conn: &PeerConnection,
+    halves: Halves,
+) -> Result<(), LinkError> {
+    let (order, mut halves) = receive(halves).await?;
+    if !matches!(order.what, AdminAction::Export) {
+        halves.0.reset(CloseCode::NotFound);
+        return Ok(());
+    }
+    let rules = (&stopped.key, &stopped.tickets);
+    let answer = if let Some(refusal) = refusal(&order, conn, stopped.shared.id(), rules).await {
+        refusal
+    } else if let Some(_exporting) = stopped.try_begin_export() {
+        return export::send_stopped(stopped, conn, Operator::resume(halves)).await;
+    } else {
+        AdminResponse::Busy
+    };
+    let mut operator = Operator::<()>::resume(halves);
+    operator.respond(&answer).await?;
+    operator.finish().await
+}
+
+async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {
+    let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
+    let order = rt::timeout(REQUEST_TIMEOUT, link.rx.recv()).await;
+    let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
+    Ok((order.ok_or(LinkError::Truncated)?, link.into_halves()))
+}
+
+/// Returns the answer for an operator that lacks the group's key or its tickets.
+async fn refusal(
+    order: &AdminRequest,
+    conn: &PeerConnection,
+    group: GroupId,
+    (key, tickets): (&[u8; 32], &RequiredTickets),
+) -> Option<AdminResponse> {
+    if order.proof != conn.proof_as(key, order.what.end(), group) {
+        warn!(peer = %conn.connection.peer().short(), "admin request has an invalid key proof");
+        return Some(AdminResponse::Refused(Refusal::Key));
+    }
+    match conn.admissions.admit_soon(group, tickets).await {
+        Ok(()) => None,
+        Err(NotAdmitted::Unknown) => Some(AdminResponse::Busy),
+        Err(NotAdmitted::Denied(denial)) => Some(AdminResponse::Refused(denial.into())),
+    }
 }
 
 /// Executes a request to end or resume a charter.

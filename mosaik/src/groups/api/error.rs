@@ -209,6 +209,9 @@ pub enum Unavailable {
     /// This node knows no other node, and a peer refuses its connections: the shared secrets or the networks differ, for
     /// example. The text names the peer and the cause. The error is transient, because that peer may be the wrong one.
     NotAdmitted(String),
+    /// The group continues without acknowledged commands that this member had applied. The member saves
+    /// its state as an export, which the text names. The leader then admits it as a new, empty member.
+    CommandsLost(String),
 }
 
 impl Unavailable {
@@ -226,6 +229,7 @@ impl fmt::Display for Unavailable {
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
             Self::NotAdmitted(why) => write!(f, "{why}"),
             Self::Restoring => write!(f, "the state is being restored"),
+            Self::CommandsLost(why) => write!(f, "{why}; the node then rejoins without them"),
             Self::RolledBack(why) => write!(
                 f,
                 "{why}; the leader takes this member in anew, or put the newer disk back"
@@ -301,7 +305,7 @@ pub enum Refusal {
     StoredTypes {
         /// The directory of the data.
         dir: PathBuf,
-        /// How the types differ.
+        /// How the types differ, and what to do.
         why: String,
     },
 }
@@ -343,8 +347,7 @@ impl fmt::Display for Refusal {
             ),
             Self::StoredTypes { dir, why } => write!(
                 f,
-                "the group's data in {} was written with other types (11): {why}; start the program that wrote it, give \
-                 the group another name, or set `ignore_stored_types(true)` if the bytes mean the same",
+                "the group's data in {} was written with other types (11): {why}",
                 dir.display()
             ),
         }

@@ -59,6 +59,10 @@ pub enum Event {
     Rebuilt,
     /// This node no longer takes part, for the given reason.
     Ended(String),
+    /// The group continues without acknowledged commands that this node had applied, because the disks
+    /// of other members lost them. The text names the export in which this node has saved its state.
+    /// The node then rejoins as a new, empty member.
+    CommandsLost(String),
 }
 
 /// A stream of a group's events, which ends when the network shuts down.
@@ -115,6 +119,9 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     }
     if before.rollbacks.0 < now.rollbacks.0 {
         events.push(Event::RolledBack(now.rollbacks.1.clone()));
+    }
+    if before.lost_commands.0 < now.lost_commands.0 {
+        events.push(Event::CommandsLost(now.lost_commands.1.clone()));
     }
     let was_reported = |other: &OtherCharter| {
         let mut known = before.conflicts.iter();

@@ -285,12 +285,14 @@ impl Groups {
         };
         state.joined.insert(id, joined.clone());
         drop(state);
+        let hosting = shared.clone();
         let driving = DriverHandle {
             groups: self.clone(),
             shared,
             resolved,
             writer,
             hosted: Arc::new(hosted),
+            separate: Arc::new(move || host::<M>(hosting.program()).1()),
             stop,
         };
         driving.start(&name);
@@ -529,6 +531,7 @@ struct DriverHandle {
     resolved: ResolvedOptions,
     writer: bool,
     hosted: crate::groups::member::driver::MakeMachine,
+    separate: crate::groups::member::driver::MakeMachine,
     stop: watch::Sender<Stop>,
 }
 
@@ -615,6 +618,7 @@ impl DriverHandle {
             resolved: self.resolved.clone(),
             writer: self.writer,
             machine: self.hosted.clone(),
+            separate_machine: self.separate.clone(),
             peer_table: inner.peer_table.clone(),
             storage,
             volatile: inner.volatile.clone(),

@@ -103,8 +103,8 @@ pub struct Options {
     /// is refused with `Refusal::StoredTypes`.
     ///
     /// If this is set, such bytes are decoded as this program's types without a check. Set this option
-    /// for one start if you know that the bytes mean the same. Also set it if the first release wrote
-    /// the data and this program was the last to use it. After a switch, the option has no effect.
+    /// for one start if you know that the bytes mean the same. Also set it if mosaik 0.1.0 was the last
+    /// to write the data, with this program's types. After a switch, the option has no effect.
     pub ignore_stored_types: bool,
 }
 

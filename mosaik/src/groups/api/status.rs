@@ -55,6 +55,8 @@ pub(crate) struct GroupStatus {
     pub(crate) rebuilds: u32,
     /// The number of detected disk rollbacks, and a description of the latest.
     pub(crate) rollbacks: (u32, String),
+    /// The number of detected losses of acknowledged commands, and a description of the latest.
+    pub(crate) lost_commands: (u32, String),
 }
 
 /// Another established charter of the group that is connected.

@@ -33,10 +33,13 @@ pub(crate) async fn next_page(
         let visible = applied.get();
         if let Some(visible) = visible {
             let page = lock(journal).page(from, visible);
-            if page.is_reset || !page.entries.is_empty() {
+            // After a reset, the follower reads the state, which must have reached the new place.
+            if (page.is_reset && page.next.after <= visible) || !page.entries.is_empty() {
                 return page;
             }
-            from = page.next;
+            if !page.is_reset {
+                from = page.next;
+            }
         }
         let advanced = applied.wait_for(visible.map_or(0, |index| index + 1));
         if rt::timeout_at(deadline, advanced).await.is_err() {

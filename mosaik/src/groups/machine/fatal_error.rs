@@ -39,6 +39,9 @@ pub(crate) enum FatalError {
     /// The snapshot is from a newer version or is unreadable. Update this member or check the disk.
     #[error("the state cannot be restored: {reason}")]
     Restore { reason: String },
+    /// The snapshot file is damaged, and no sound state is in memory. A peer must send the state.
+    #[error("the state cannot be restored: {reason}")]
+    Damaged { reason: String },
     /// The disk has failed, or the state's type cannot be encoded.
     #[error("a snapshot cannot be made: {reason}")]
     Snapshot { reason: String },

@@ -80,7 +80,9 @@ pub(crate) async fn restore(applier: &mut Applier, snapshot: &Snapshot) -> Resul
 
 async fn take(applier: &mut Applier, snapshot: &Snapshot) -> Result<(), FatalError> {
     let content = snapshot.content().await;
-    let content = content.map_err(|error| FatalError::restore(&error))?;
+    let content = content.map_err(|error| FatalError::Damaged {
+        reason: error.to_string(),
+    })?;
     let restore = applier.restoring();
     let state = rt::blocking(move || restore(&content)).await?;
     if !state.matches_header(snapshot.header()) {

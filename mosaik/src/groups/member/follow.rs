@@ -27,7 +27,7 @@ use crate::{
             founding::charter::CharterId,
             log_id::LogId,
         },
-        raft::RaftMachine,
+        raft::{Contradiction, RaftMachine, can_share_log},
         snapshot::{format::Header as SnapshotHeader, store::SnapshotStore},
         storage::{GroupLog, Op, Record, WriteError},
     },
@@ -62,6 +62,9 @@ enum Frame {
         /// Set if the sender lacks a quorum.
         lacks: Option<MissingQuorum>,
     },
+    /// The sender has committed this entry, which contradicts the follower's last entry. Ends the
+    /// stream. A released version cannot decode this frame, and then tries another source.
+    Contradicts(LogId),
 }
 
 /// Describes a missing quorum from one member's point of view.
@@ -117,6 +120,8 @@ pub(crate) struct FollowStatus {
     pub(crate) applied: Option<u64>,
     /// Set if the source lacks a quorum.
     pub(crate) lacks: Option<MissingQuorum>,
+    /// Set if the group has lost entries that this follower has applied. The follower has then stopped.
+    pub(crate) contradiction: Option<Contradiction>,
 }
 
 /// Sends the committed entries after `applied` to a follower, until the stream breaks.
@@ -134,7 +139,20 @@ pub(crate) async fn serve(
     let mut status = node.status();
     let mut group = shared.status().subscribe();
     let mut next = applied.map_or(0, |applied| applied.index + 1);
+    // The follower's last entry, until this member has applied as far.
+    let mut unverified = applied;
     loop {
+        let seen = replica.progress().get();
+        if let Some((theirs, seen)) = unverified.zip(seen) {
+            match entry_near(replica, theirs.index.min(seen)).await? {
+                Some(ours) if !can_share_log(ours, theirs) => {
+                    let committed = status.borrow().committed;
+                    return refuse(link, ours, committed.max(Some(ours)) > Some(theirs)).await;
+                }
+                Some(ours) if ours.index >= theirs.index => unverified = None,
+                _ => {}
+            }
+        }
         let lacks = MissingQuorum::of(&group.borrow_and_update());
         let state = {
             let status = status.borrow_and_update();
@@ -150,12 +168,14 @@ pub(crate) async fn serve(
         link.tx.send(&state).await?;
         // Stream applied entries until the next `State` frame is due.
         loop {
-            while replica.progress().get().is_some_and(|done| done >= next) {
+            while unverified.is_none() && replica.progress().get().is_some_and(|done| done >= next)
+            {
                 next = send_some(replica, &mut link, next).await?;
             }
+            let wanted = unverified.map_or(next, |_| seen.map_or(0, |seen| seen + 1));
             let more = tokio::select! {
                 biased;
-                () = replica.progress().wait_for(next) => true,
+                () = replica.progress().wait_for(wanted) => unverified.is_none(),
                 changed = leader_changed(&mut status, &state) => changed,
                 Ok(_) = group.wait_for(|group| MissingQuorum::of(group) != lacks) => false,
                 () = rt::sleep(TICK) => false,
@@ -165,6 +185,28 @@ pub(crate) async fn serve(
             }
         }
     }
+}
+
+/// Returns the id of the entry at `index`. If that entry was purged, returns the last purged entry.
+async fn entry_near(replica: &Replica, index: u64) -> Result<Option<LogId>, LinkError> {
+    let records = replica.log().read(index..index + 1, 1).await;
+    let records = records.map_err(|error| broken(&error))?;
+    let found = records.first().map(|record| record.id);
+    Ok(found.or(replica.log().ends().0))
+}
+
+/// Ends the stream to a follower of another history. The history with the later term continues, so
+/// the follower is notified only if that is the local history.
+async fn refuse(mut link: Link<Frame, ()>, ours: LogId, is_later: bool) -> Result<(), LinkError> {
+    if is_later {
+        link.tx.send(&Frame::Contradicts(ours)).await?;
+    }
+    link.tx.finish().await
+}
+
+fn broken(error: &dyn std::fmt::Display) -> LinkError {
+    debug!(%error, "a follower cannot be served");
+    LinkError::Stream(CloseCode::NotFound)
 }
 
 /// Waits until Raft stops or the leader differs from the leader in the frame. Always returns
@@ -190,10 +232,6 @@ async fn send_some(
     link: &mut Link<Frame, ()>,
     next: u64,
 ) -> Result<u64, LinkError> {
-    let broken = |error: &dyn std::fmt::Display| {
-        debug!(%error, "a follower cannot be served");
-        LinkError::Stream(CloseCode::NotFound)
-    };
     let end = replica.progress().get().map_or(0, |done| done + 1);
     let records = replica.log().read(next..end, READ_BYTES).await;
     let records = records.map_err(|error| broken(&error))?;
@@ -207,6 +245,13 @@ async fn send_some(
     let snapshot = replica.store().current();
     let snapshot = snapshot.filter(|snapshot| snapshot.header().last.index >= next);
     let snapshot = snapshot.ok_or_else(|| broken(&"entries are gone and no snapshot has them"))?;
+    let damaged = |error: &dyn std::fmt::Display| {
+        replica.store().report_damage();
+        broken(error)
+    };
+    if snapshot.is_damaged() {
+        return Err(damaged(&"the snapshot is being replaced"));
+    }
     let header = snapshot.header().clone();
     let after = header.last.index + 1;
     link.tx.send(&Frame::Snapshot(header)).await?;
@@ -214,7 +259,7 @@ async fn send_some(
     while let Some(chunk) = snapshot
         .chunk(number)
         .await
-        .map_err(|error| broken(&error))?
+        .map_err(|error| damaged(&error))?
     {
         link.tx.send(&Frame::Chunk(chunk)).await?;
         number += 1;
@@ -256,6 +301,14 @@ pub(crate) async fn run(
                 }
                 // The machine status holds the reason.
                 Err(FollowError::Halted) => return,
+                Err(FollowError::Contradicted(found)) => {
+                    reported.send_replace(FollowStatus {
+                        contradiction: Some(found),
+                        ..FollowStatus::default()
+                    });
+                    // The driver would miss the status if the sender were dropped.
+                    return std::future::pending().await;
+                }
                 Err(FollowError::Io(error)) => debug!(%error, "cannot store the followed log"),
             }
             reported.send_replace(FollowStatus::default());
@@ -268,6 +321,7 @@ pub(crate) async fn run(
 enum FollowError {
     Link(LinkError),
     Halted,
+    Contradicted(Contradiction),
     Io(io::Error),
 }
 
@@ -328,6 +382,7 @@ async fn follow(
                     leader,
                     applied,
                     lacks,
+                    contradiction: None,
                 };
                 reported.send_if_modified(|before| {
                     std::mem::replace(before, followed.clone()) != followed
@@ -335,7 +390,20 @@ async fn follow(
             }
             Frame::Entries(records) => follower.apply_records(records).await?,
             Frame::Snapshot(header) => follower.snapshot(&mut link, header).await?,
-            Frame::Chunk(_) => return Err(LinkError::Stream(CloseCode::Malformed).into()),
+            Frame::Contradicts(theirs)
+                if let Some(ours) = follower.machine.last()
+                    && !can_share_log(ours, theirs) =>
+            {
+                let by = source;
+                return Err(FollowError::Contradicted(Contradiction {
+                    by,
+                    ours,
+                    theirs,
+                }));
+            }
+            Frame::Chunk(_) | Frame::Contradicts(_) => {
+                return Err(LinkError::Stream(CloseCode::Malformed).into());
+            }
         }
     }
 }

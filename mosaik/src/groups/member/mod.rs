@@ -11,3 +11,4 @@ pub(crate) mod local_member;
 pub(crate) mod peers;
 pub(crate) mod replica;
 pub(crate) mod schema_status;
+pub(crate) mod stopped;

@@ -498,7 +498,7 @@ impl Builder {
             let text = "there is nothing to make a snapshot of";
             SnapshotBuildError::Failed(io::Error::new(io::ErrorKind::NotFound, text))
         })?;
-        let as_new = |snapshot: &Snapshot| snapshot.header().last.index >= frozen.last.index;
+        let as_new = |snapshot: &Snapshot| snapshot.outranks(frozen.last.index);
         if let Some(current) = self.store.current().filter(as_new) {
             return Ok(current);
         }

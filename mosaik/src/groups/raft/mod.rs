@@ -10,9 +10,11 @@
 //! - [`wire`] defines and validates the messages.
 //! - [`favourite`] avoids split votes.
 //! - [`early_commit`] halves the messages that small groups need for a commit.
-//! - [`compact`] triggers snapshots.
+//! - [`compact`] triggers snapshots, and [`rewrite`] replaces a damaged snapshot.
+//! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
 
 mod compact;
+mod contradiction;
 mod dyn_raft;
 mod early_commit;
 mod favourite;
@@ -24,6 +26,8 @@ mod machine;
 mod network;
 mod node;
 mod pipeline;
+mod power_cut;
+mod rewrite;
 mod runtime;
 mod serve;
 mod snapshot;
@@ -33,6 +37,7 @@ mod tests;
 mod types;
 mod wire;
 
+pub(crate) use contradiction::{Contradiction, can_share_log};
 pub(crate) use log::RaftLog;
 pub(crate) use machine::{Applied, Progress as MachineStatus, RaftMachine};
 pub(crate) use network::{MemberConnections, OpenStreamError, Purpose, Slots};

@@ -33,12 +33,17 @@ use super::{
     favourite::Candidate,
     heartbeat::Heartbeat,
     pipeline::{self, AppendStream},
+    power_cut::Caution,
     snapshot::{self, MAX_SNAPSHOTS},
     types::{self, RaftLogId, RaftVote, Types},
     wire::{self, CALL_FRAME, Call, CallAnswer, ProtocolViolation},
 };
 use crate::{
-    groups::{proto::timing::Timing, snapshot::format::Snapshot, storage::LogId},
+    groups::{
+        proto::timing::Timing,
+        snapshot::{format::Snapshot, store::SnapshotStore},
+        storage::{LogId, Vote},
+    },
     id::MemberId,
     rt::{self, Instant},
     transport::{CloseCode, Link, LinkError, RecvHalf, SendHalf},
@@ -119,6 +124,8 @@ pub(super) struct NetworkContext {
     pub(super) connections: Arc<dyn MemberConnections>,
     pub(super) slots: Slots,
     pub(super) heartbeat: Arc<Heartbeat>,
+    pub(super) store: SnapshotStore,
+    pub(super) caution: Arc<Caution>,
 }
 
 impl NetworkContext {
@@ -142,6 +149,20 @@ impl Network {
         Self {
             shared: Arc::new(shared),
         }
+    }
+
+    /// Asks a member for the end of its log, by a pre-vote of term 0. Returns `None` if the member does
+    /// not answer.
+    pub(super) async fn last_of(self, member: MemberId) -> Option<Option<LogId>> {
+        let vote = Vote {
+            term: 0,
+            candidate: self.shared.me,
+            committed: false,
+        };
+        let client = self.client(member, Purpose::Call);
+        let option = RPCOption::new(self.shared.idle_timeout(member));
+        let answer = client.ask_vote(Call::PreVote { vote, last: None }, option);
+        Some(ours(answer.await.ok()?.last_log_id.as_ref()))
     }
 
     fn client(&self, target: MemberId, purpose: Purpose) -> Client {
@@ -230,6 +251,12 @@ impl Client {
         let called = rt::timeout(limit, called).await;
         let answer = called.unwrap_or(Err(CallError::Late(limit)));
         answer.map_err(|error| error.of(&self.shared, self.target, action))
+    }
+
+    /// Fails if a power cut keeps this member from campaigning with a log that ends at `last`.
+    fn check_caution(&self, last: Option<LogId>) -> Result<(), CallError> {
+        let is_allowed = self.shared.caution.allows(last);
+        is_allowed.then_some(()).ok_or(CallError::Cautious)
     }
 
     async fn ask_vote(
@@ -352,9 +379,12 @@ impl RaftNetworkV2<Types> for Client {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let last = ours(rpc.last_log_id.as_ref());
+        let checked = self.check_caution(last);
+        checked.map_err(|error| error.of(&self.shared, self.target, RPCTypes::Vote))?;
         let call = Call::Vote {
             vote: types::vote(&rpc.vote),
-            last: ours(rpc.last_log_id.as_ref()),
+            last,
             transfer: rpc.leadership_transfer,
         };
         self.ask_vote(call, option).await
@@ -366,6 +396,8 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let (vote, last) = (types::vote(&rpc.vote), ours(rpc.last_log_id.as_ref()));
+        let checked = self.check_caution(last);
+        checked.map_err(|error| error.of(&self.shared, self.target, RPCTypes::Vote))?;
         let me = Candidate {
             term: vote.term,
             last,
@@ -448,6 +480,10 @@ pub(super) enum CallError {
     Link(#[from] LinkError),
     #[error("this member has just granted a pre-vote to another candidate")]
     Outrun,
+    #[error("after a power cut, this member does not campaign yet")]
+    Cautious,
+    #[error("the snapshot is damaged, and is being replaced")]
+    Damaged,
     #[error("too many groups of this node elect at once")]
     Busy,
     #[error("no majority answers this leader, which keeps silent for a while")]

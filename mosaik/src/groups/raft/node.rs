@@ -30,6 +30,8 @@ use super::{
     latest_stream::LatestWins,
     log::RaftLog,
     network::{MemberConnections, Network, NetworkContext, Slots},
+    power_cut::{self, Caution},
+    rewrite,
     serve::Server,
     status::{self, Role, Status},
     types::{self, Proposal, Reply, Types},
@@ -67,6 +69,8 @@ pub(crate) struct Config {
     pub(crate) timing: Timing,
     /// When to take snapshots, and how much log to keep before a snapshot.
     pub(crate) limits: Limits,
+    /// Whether the log may have lost acknowledged entries in a power cut.
+    pub(crate) is_after_power_cut: bool,
 }
 
 impl Config {
@@ -78,6 +82,7 @@ impl Config {
             charter_id,
             timing: Timing::default(),
             limits: Limits::default(),
+            is_after_power_cut: false,
         }
     }
 
@@ -148,13 +153,11 @@ impl Node {
         SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
     {
         let raft_config = Arc::new(config.raft()?);
-        let Config {
-            me,
-            group,
-            charter_id,
-            timing,
-            limits,
-        } = config;
+        let (me, timing) = (config.me, config.timing);
+        let caution = Arc::new(match config.is_after_power_cut && log.last().is_some() {
+            true => Caution::after_power_cut(),
+            false => Caution::default(),
+        });
         let heartbeat = Arc::new(Heartbeat::default());
         let network = Network::new(NetworkContext {
             me,
@@ -162,17 +165,19 @@ impl Node {
             connections: connections.clone(),
             slots,
             heartbeat: heartbeat.clone(),
+            store: store.clone(),
+            caution: caution.clone(),
         });
         let switched_at = machine.switched_at();
-        let raft = Raft::new(me, raft_config, network, log.clone(), machine).await;
+        let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
             heartbeat.early_commit.begin(raft.server_metrics());
         }
         let server = Arc::new(Server {
             me,
-            group,
-            charter_id,
+            group: config.group,
+            charter_id: config.charter_id,
             core: Box::new(raft),
             log,
             store,
@@ -180,6 +185,8 @@ impl Node {
             heartbeat: heartbeat.clone(),
             connections,
             lease: timing.election_max,
+            caution: caution.clone(),
+            contradiction: watch::Sender::new(None),
         });
         let (published, status) = watch::channel(Status::default());
         let tasks = tasks.child();
@@ -189,9 +196,14 @@ impl Node {
         let backoff =
             run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
         tasks.spawn(backoff);
-        let compaction = Compaction::new(limits);
+        let compaction = Compaction::new(config.limits);
         let compacting = compact::compact(server.clone(), compaction, status.clone(), switched_at);
         tasks.spawn(compacting);
+        if !server.log.is_volatile() {
+            tasks.spawn(rewrite::run(server.clone()));
+        }
+        let ask = move |voter| network.clone().last_of(voter);
+        tasks.spawn(power_cut::survey(caution, me, status.clone(), ask));
         let inner = Inner {
             server,
             status,
@@ -398,6 +410,17 @@ impl Node {
     pub(crate) async fn image(&self) -> Result<Option<Image>, ReadError> {
         let image = self.core().image().await;
         image.map_err(|_| ReadError::Stopped)
+    }
+
+    /// Verifies the snapshot. If it is damaged, waits until a new snapshot has replaced it.
+    pub(crate) async fn secure_snapshot(&self) {
+        self.server().store.verify().await;
+        rewrite::if_damaged(self.server()).await;
+    }
+
+    /// Describes how a power cut restricts this member's votes, until the restriction ends.
+    pub(crate) fn caution(&self) -> Option<String> {
+        self.server().caution.describe()
     }
 
     /// Starts a leadership transfer to a voter. The status shows whether the transfer succeeded.

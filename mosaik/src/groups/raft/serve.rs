@@ -22,6 +22,7 @@ use openraft::{
 use tokio::sync::mpsc;
 
 use super::{
+    contradiction::Contradiction,
     dyn_raft::DynRaft,
     favourite::Candidate,
     heartbeat::Heartbeat,
@@ -30,6 +31,7 @@ use super::{
     network::{MemberConnections, Purpose},
     node::Node,
     pipeline::{MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES},
+    power_cut::Caution,
     snapshot,
     types::{self, EntryError, Types},
     wire::{
@@ -44,7 +46,7 @@ use crate::{
         storage::Vote,
     },
     id::{GroupId, MemberId},
-    rt,
+    rt::{self, watch},
     transport::{CloseCode, Link, LinkError, LinkReceiver, RecvHalf, SendHalf},
     wire::{END, MAX_FRAME, encode_frame, encode_frame_onto},
 };
@@ -95,6 +97,9 @@ pub(super) struct Server {
     pub(super) connections: Arc<dyn MemberConnections>,
     /// The duration of a leader's lease.
     pub(super) lease: Duration,
+    pub(super) caution: Arc<Caution>,
+    /// Set once a leader has contradicted a committed entry.
+    pub(super) contradiction: watch::Sender<Option<Contradiction>>,
 }
 
 impl Server {
@@ -137,13 +142,39 @@ impl Server {
         })
     }
 
+    /// Rejects a vote or pre-vote if a power cut keeps this member from supporting the candidate.
+    fn answer_cautious(&self, last: Option<LogId>) -> Option<CallAnswer> {
+        (!self.caution.allows(last)).then(|| CallAnswer::Vote {
+            vote: self.vote(),
+            granted: false,
+            last: self.log.last(),
+        })
+    }
+
+    /// Publishes a violation if it shows that `leader` lacks an entry which this member has committed.
+    fn notice_loss(&self, leader: Vote, held: TermAndCommit, violation: &ProtocolViolation) {
+        if let ProtocolViolation::Contradicts { id, committed } = *violation
+            && held.committed_before(leader) == Some(committed)
+        {
+            let found = Contradiction {
+                by: leader.candidate,
+                ours: committed,
+                theirs: id,
+            };
+            self.contradiction
+                .send_if_modified(|known| known.is_none() && known.replace(found).is_none());
+        }
+    }
+
     /// Returns the offer if a correct leader of this group could have sent it.
     pub(super) fn checked(&self, from: MemberId, offer: Offer) -> Result<Offer, ProtocolViolation> {
         let header = &offer.header;
         if (header.group, header.charter_id) != (self.group, self.charter_id) {
             return Err(ProtocolViolation::Foreign);
         }
-        offer.check(from, self.held())?;
+        let held = self.held();
+        let checked = offer.check(from, held);
+        checked.inspect_err(|violation| self.notice_loss(offer.vote, held, violation))?;
         Ok(offer)
     }
 
@@ -315,7 +346,8 @@ impl<'s> Entries<'s> {
     fn hand_over(&mut self, frame: &Bytes) -> Result<(), ServeError> {
         let append = Append::decode(frame)?;
         let held = self.server.held();
-        append.check(self.from, held)?;
+        let checked = append.check(self.from, held);
+        checked.inspect_err(|violation| self.server.notice_loss(append.vote, held, violation))?;
         self.follows = append.vote.term >= held.term;
         self.server.heartbeat.led();
         let waiting = PendingAppend {
@@ -487,6 +519,15 @@ async fn answer_call(
 ) -> Result<CallAnswer, ServeError> {
     let call = rx.recv().await?.ok_or(LinkError::Truncated)?;
     call.check(from)?;
+    if let Call::Vote { vote, last, .. } | Call::PreVote { vote, last } = call {
+        // Term 0 only asks for the end of the log.
+        if vote.term > 0 {
+            server.caution.saw_candidate();
+        }
+        if let Some(answer) = server.answer_cautious(last) {
+            return Ok(answer);
+        }
+    }
     match call {
         Call::Vote {
             vote,

@@ -9,10 +9,10 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use openraft::{
-    RPCTypes, StorageError, StoredMembership,
-    errors::{ErrorSource as _, ReplicationClosed, StreamingError},
+    RPCTypes, StoredMembership,
+    errors::{ReplicationClosed, StreamingError},
     raft::SnapshotResponse,
-    type_config::alias::{ErrorSourceOf, SnapshotMetaOf, SnapshotOf},
+    type_config::alias::{SnapshotMetaOf, SnapshotOf},
 };
 
 use super::{
@@ -49,7 +49,6 @@ pub(super) async fn send(
     snapshot: SnapshotOf<Types, Snapshot>,
     cancel: impl Future<Output = ReplicationClosed>,
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-    let signature = snapshot.meta.signature();
     let sent = transfer(shared, to, types::vote(&vote), &snapshot.snapshot);
     let sent = tokio::select! {
         biased;
@@ -58,13 +57,7 @@ pub(super) async fn send(
     };
     match sent {
         Ok(vote) => Ok(SnapshotResponse::new(types::raft_vote(vote))),
-        Err(SendError::Read(error)) => {
-            // Report a storage error, so that the receiver is not silently left without the data.
-            let error = ErrorSourceOf::<Types>::from_error(&error);
-            let error = StorageError::read_snapshot(Some(signature), error);
-            Err(StreamingError::StorageError(error))
-        }
-        Err(SendError::Call(error)) => Err(error.of(shared, to, RPCTypes::InstallSnapshot).into()),
+        Err(error) => Err(error.of(shared, to, RPCTypes::InstallSnapshot).into()),
     }
 }
 
@@ -73,7 +66,11 @@ async fn transfer(
     to: MemberId,
     vote: Vote,
     snapshot: &Snapshot,
-) -> Result<Vote, SendError> {
+) -> Result<Vote, CallError> {
+    if snapshot.is_damaged() {
+        shared.store.report_damage();
+        return Err(CallError::Damaged);
+    }
     // The semaphore is never closed.
     let _permit = shared.slots.snapshots.acquire().await.ok();
     let halves = open(shared, to, Purpose::Snapshot).await?;
@@ -91,8 +88,11 @@ async fn transfer(
     };
     let mut half = tx.into_half();
     for n in first..header.chunks {
-        let chunk = snapshot.chunk(n).await.map_err(SendError::Read)?;
-        let chunk = chunk.ok_or_else(|| SendError::Read(missing(n)))?;
+        let Ok(Some(chunk)) = snapshot.chunk(n).await else {
+            // The snapshot has logged the cause. openraft retries with the current snapshot.
+            shared.store.report_damage();
+            return Err(CallError::Damaged);
+        };
         if send_chunk(&mut half, chunk).await.is_err() {
             // If the receiver stopped reading, its answer gives the reason.
             break;
@@ -125,25 +125,6 @@ async fn recv_answer(rx: &mut LinkReceiver<OfferAnswer>) -> Result<OfferAnswer, 
         wire::check_vote(vote)?;
     }
     Ok(answer)
-}
-
-fn missing(n: u64) -> std::io::Error {
-    std::io::Error::other(format!("a snapshot has no chunk {n}"))
-}
-
-/// Why a snapshot was not sent.
-#[derive(Debug)]
-enum SendError {
-    /// Reading the local snapshot failed.
-    Read(std::io::Error),
-    /// The transfer to the receiver failed.
-    Call(CallError),
-}
-
-impl<E: Into<CallError>> From<E> for SendError {
-    fn from(error: E) -> Self {
-        Self::Call(error.into())
-    }
 }
 
 /// Serves a leader's snapshot stream.

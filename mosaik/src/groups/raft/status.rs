@@ -10,6 +10,7 @@ use openraft::{
 };
 
 use super::{
+    contradiction::Contradiction,
     serve::Server,
     types::{self, RaftMembership, Types},
 };
@@ -46,6 +47,8 @@ pub(crate) struct Status {
     /// On a leader with other voters: the send time of the last request that a majority
     /// acknowledged.
     pub(crate) confirmed: Option<Instant>,
+    /// Set once a leader has contradicted an entry that this member has committed.
+    pub(crate) contradiction: Option<Contradiction>,
     /// Why the member has stopped.
     pub(crate) stopped: Option<String>,
 }
@@ -71,11 +74,13 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
     let mut role_metrics = server.core.role_metrics();
     let mut positions = server.core.positions();
     let mut has_leader_contact = server.heartbeat.has_leader_contact();
+    let mut contradiction = server.contradiction.subscribe();
     let clock = Clock::new();
     let mut fresh_until = rt::now();
     loop {
         let changed = tokio::select! {
             biased;
+            Ok(()) = contradiction.changed() => true,
             changed = role_metrics.changed() => changed.is_ok(),
             changed = async {
                 rt::sleep_until(fresh_until).await;
@@ -87,7 +92,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
         if !changed {
             break;
         }
-        let now = {
+        let mut now = {
             // Read in this order: the membership may be newer than the log positions, but must not
             // be older.
             let positions = positions.borrow_and_update();
@@ -99,6 +104,7 @@ pub(super) async fn publish(server: Arc<Server>, status: watch::Sender<Status>) 
                 *has_leader_contact.borrow_and_update(),
             )
         };
+        now.contradiction = *contradiction.borrow_and_update();
         fresh_until = rt::now() + STALE;
         status.send_if_modified(|held| {
             let changed = *held != now;
@@ -187,6 +193,7 @@ fn build_status(
             .last_quorum_acked
             .filter(|_| !votes_alone(role_metrics))
             .map(|at| clock.moment(*at)),
+        contradiction: None,
         stopped: None,
     }
 }

@@ -6,6 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::contradiction::can_share_log;
 use crate::{
     groups::{
         snapshot::format::Header,
@@ -334,6 +335,8 @@ impl Append {
         if upto.term > self.vote.term {
             return Err(ProtocolViolation::Term(upto));
         }
+        // A heartbeat may name no other entry.
+        contradicts(committed, upto)?;
         for id in ids {
             contradicts(Some(upto), id)?;
         }
@@ -393,7 +396,7 @@ pub(super) struct TermAndCommit {
 impl TermAndCommit {
     /// Returns the committed entry that the leader's log must agree with. A leader of an earlier
     /// term is exempt, because its vote is rejected anyway.
-    fn committed_before(&self, leader: Vote) -> Option<LogId> {
+    pub(super) fn committed_before(&self, leader: Vote) -> Option<LogId> {
         self.committed.filter(|_| leader.term >= self.term)
     }
 }
@@ -426,18 +429,9 @@ pub(super) fn check_id(id: Option<LogId>) -> Result<(), ProtocolViolation> {
 
 /// Checks that `id` and `committed` can be in the same log, where terms never decrease.
 fn contradicts(committed: Option<LogId>, id: LogId) -> Result<(), ProtocolViolation> {
-    let Some(committed) = committed else {
-        return Ok(());
-    };
-    let fine = match id.index.cmp(&committed.index) {
-        std::cmp::Ordering::Less => id.term <= committed.term,
-        std::cmp::Ordering::Equal => id.term == committed.term,
-        std::cmp::Ordering::Greater => id.term >= committed.term,
-    };
-    if fine {
-        Ok(())
-    } else {
-        Err(ProtocolViolation::Contradicts { id, committed })
+    match committed.filter(|committed| !can_share_log(*committed, id)) {
+        Some(committed) => Err(ProtocolViolation::Contradicts { id, committed }),
+        None => Ok(()),
     }
 }
 
@@ -600,7 +594,7 @@ mod tests {
             (append(3, None, &[], None), append(3, None, &[], None));
         uncommitted.vote.committed = false;
         foreign.vote.candidate.boot = 2;
-        let wrong: [(Append, TermAndCommit); 13] = [
+        let wrong: [(Append, TermAndCommit); 14] = [
             (uncommitted, nothing),
             (foreign, nothing),
             (append(MAX_NUMBER, None, &[], None), nothing),
@@ -617,6 +611,8 @@ mod tests {
             (append(3, id(1, 4), &[2], None), held(3, id(1, 5))),
             (append(3, id(2, 4), &[2], None), held(3, id(1, 4))),
             (append(3, id(1, 4), &[1], None), held(3, id(2, 3))),
+            // The leader's committed entry contradicts the receiver's.
+            (append(3, None, &[], id(3, 4)), held(2, id(2, 9))),
         ];
         for (append, held) in wrong {
             assert!(append.check(LEADER, held).is_err(), "{append:?} {held:?}");

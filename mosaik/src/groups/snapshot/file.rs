@@ -170,15 +170,7 @@ impl SnapshotFile {
         stale_files: &Arc<StaleFiles>,
     ) -> io::Result<(Header, Self)> {
         let file = File::open(&path)?;
-        let header = read_header(&file, pointer)?;
-        let mut checks = blake3::Hasher::new();
-        for n in 0..header.chunks {
-            let (_, check) = header.verify_chunk(n, read_chunk(&file, &header, n)?)?;
-            checks.update(&check);
-        }
-        if *checks.finalize().as_bytes() != header.digest {
-            return Err(damaged("its chunks are not those of its header"));
-        }
+        let header = verify(&file, pointer)?;
         let opened = Self {
             path,
             name: pointer.name,
@@ -186,6 +178,12 @@ impl SnapshotFile {
             stale_files: Arc::downgrade(stale_files),
         };
         Ok((header, opened))
+    }
+
+    /// Opens the file by its name again, and verifies all of it.
+    pub(crate) fn verify(&self, header: &Header) -> io::Result<()> {
+        let pointer = Pointer::new(header, self.name)?;
+        verify(&File::open(&self.path)?, &pointer).map(drop)
     }
 
     /// Reads a chunk and its checksum, and verifies it.
@@ -294,6 +292,20 @@ fn chunk_offset(n: u64) -> u64 {
 /// The file offset at which the chunks end.
 fn end(header: &Header) -> u64 {
     header.bytes + header.chunks * CHECK_LEN as u64
+}
+
+/// Verifies a whole file, and returns its header.
+fn verify(file: &File, pointer: &Pointer) -> io::Result<Header> {
+    let header = read_header(file, pointer)?;
+    let mut checks = blake3::Hasher::new();
+    for n in 0..header.chunks {
+        let (_, check) = header.verify_chunk(n, read_chunk(file, &header, n)?)?;
+        checks.update(&check);
+    }
+    if *checks.finalize().as_bytes() != header.digest {
+        return Err(damaged("its chunks are not those of its header"));
+    }
+    Ok(header)
 }
 
 fn read_chunk(file: &File, header: &Header, n: u64) -> io::Result<Bytes> {

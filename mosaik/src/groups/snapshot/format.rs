@@ -1,6 +1,13 @@
 //! Snapshots: the state of a replica up to an entry, in chunks.
 
-use std::{fmt, io, path::Path, sync::Arc};
+use std::{
+    fmt, io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -134,6 +141,8 @@ pub(crate) struct Snapshot {
 struct Inner {
     header: Header,
     location: SnapshotLocation,
+    /// Whether a read has failed.
+    is_damaged: AtomicBool,
 }
 
 pub(crate) enum SnapshotLocation {
@@ -144,12 +153,41 @@ pub(crate) enum SnapshotLocation {
 
 impl Snapshot {
     pub(crate) fn new(header: Header, location: SnapshotLocation) -> Self {
-        let inner = Arc::new(Inner { header, location });
+        let inner = Arc::new(Inner {
+            header,
+            location,
+            is_damaged: AtomicBool::new(false),
+        });
         Self { inner }
     }
 
     pub(crate) fn header(&self) -> &Header {
         &self.inner.header
+    }
+
+    /// Whether a read or a verification of the file has failed.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.inner.is_damaged.load(Ordering::Relaxed)
+    }
+
+    /// Whether a snapshot up to the entry at `index` would be no better than this snapshot.
+    pub(crate) fn outranks(&self, index: u64) -> bool {
+        let last = self.header().last.index;
+        last > index || (last == index && !self.is_damaged())
+    }
+
+    /// Checks the file as a restart would. A failure marks the snapshot as damaged.
+    pub(crate) async fn verify(&self) {
+        let SnapshotLocation::File(file) = &self.inner.location else {
+            return;
+        };
+        let (inner, file) = (self.inner.clone(), file.clone());
+        rt::blocking(move || {
+            if let Err(error) = file.verify(&inner.header) {
+                inner.mark_damaged(&file, &error);
+            }
+        })
+        .await;
     }
 
     /// Returns verified chunk `n` with its checksum, ready to send, or `None` past the last chunk.
@@ -215,7 +253,16 @@ impl Inner {
                 let chunk = usize::try_from(n).ok().and_then(|n| chunks.get(n));
                 chunk.cloned().ok_or(io::ErrorKind::UnexpectedEof.into())
             }
-            SnapshotLocation::File(file) => file.read(&self.header, n),
+            SnapshotLocation::File(file) => file
+                .read(&self.header, n)
+                .inspect_err(|error| self.mark_damaged(file, error)),
+        }
+    }
+
+    fn mark_damaged(&self, file: &SnapshotFile, error: &io::Error) {
+        if !self.is_damaged.swap(true, Ordering::Relaxed) {
+            let path = file.path().display();
+            tracing::warn!(%error, %path, "a snapshot is damaged and will be replaced");
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::{
     file::{Draft, Pointer, SnapshotFile, StaleFiles, remove_others},
@@ -31,7 +31,7 @@ pub(crate) const MAX_RECEIVING: usize = 2;
 ///
 /// On disk, a pointer in the log metadata identifies the current snapshot. An install purges the
 /// log and updates the pointer in one write. The current snapshot is only ever replaced by a newer
-/// snapshot.
+/// snapshot, or by a snapshot of the same entry if it is damaged.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     pub(crate) shared: Arc<SnapshotStoreInner>,
@@ -47,6 +47,8 @@ pub(crate) struct SnapshotStoreInner {
     /// Locked while the current snapshot is being replaced.
     replacing: tokio::sync::Mutex<()>,
     pub(crate) receiving: Arc<Semaphore>,
+    /// Notified when a reader has found a snapshot damaged.
+    damage: Notify,
     /// Dropped last.
     pub(crate) stale_files: Arc<StaleFiles>,
 }
@@ -148,6 +150,7 @@ impl SnapshotStore {
             state: Mutex::new(state),
             replacing: tokio::sync::Mutex::new(()),
             receiving: Arc::new(Semaphore::new(MAX_RECEIVING)),
+            damage: Notify::new(),
             stale_files,
         };
         Self {
@@ -166,6 +169,29 @@ impl SnapshotStore {
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let current = self.shared.state().current.clone();
         current.map(|current| current.snapshot)
+    }
+
+    /// Asks for a new snapshot after a read of the current snapshot has failed.
+    pub(crate) fn report_damage(&self) {
+        self.shared.damage.notify_one();
+    }
+
+    /// Waits for a call of [`report_damage`](Self::report_damage).
+    pub(crate) async fn damage_reported(&self) {
+        self.shared.damage.notified().await;
+    }
+
+    /// Reads the whole current snapshot, so that [`is_damaged`](Self::is_damaged) is up to date.
+    pub(crate) async fn verify(&self) {
+        if let Some(current) = self.current() {
+            current.verify().await;
+        }
+    }
+
+    /// Whether the current snapshot is known to be damaged. Waits for a replacement in flight.
+    pub(crate) async fn is_damaged(&self) -> bool {
+        let _settled = self.shared.replacing.lock().await;
+        self.current().is_some_and(|current| current.is_damaged())
     }
 
     /// Writes a snapshot. The snapshot only becomes current once it is [published](Self::publish).
@@ -309,7 +335,7 @@ impl SnapshotStoreInner {
     fn offer(&self, snapshot: Snapshot) -> io::Result<Current> {
         let mut state = self.state();
         let last = snapshot.header().last;
-        let as_new = |held: &&Current| held.snapshot.header().last.index >= last.index;
+        let as_new = |held: &&Current| held.snapshot.outranks(last.index);
         if let Some(current) = state.current.as_ref().filter(as_new) {
             return Ok(current.clone());
         }

@@ -79,6 +79,11 @@ impl GroupLog {
         self.view().state.clone()
     }
 
+    /// The log metadata under `key`.
+    pub(crate) fn metadata(&self, key: u8) -> Option<bytes::Bytes> {
+        self.view().state.metadata.get(&key).cloned()
+    }
+
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.view().state.vote
     }

@@ -22,6 +22,10 @@ pub(crate) const VERSIONS_KEY: u8 = 4;
 /// Set when a member without a quorum yields to another charter. Holds the member's own charter id,
 /// then the other charter id.
 pub(crate) const YIELD_KEY: u8 = 5;
+/// The boot id of the kernel under which the member runs. A clean stop removes it.
+pub(crate) const KERNEL_KEY: u8 = 16;
+/// A copy of the group's `.types` file, once the log holds values.
+pub(crate) const TYPES_KEY: u8 = 17;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
@@ -56,6 +60,8 @@ mod tests {
             CHARTER_KEY,
             VERSIONS_KEY,
             YIELD_KEY,
+            KERNEL_KEY,
+            TYPES_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

@@ -19,6 +19,7 @@ mod history;
 mod import;
 mod lag;
 mod locks;
+mod lost_entries;
 mod missed_datums;
 mod named_options;
 mod one_way_partition;

@@ -11,7 +11,7 @@ use mosaik::{
 use mosaik_tests::{machines::Counter, within};
 
 /// Joins a durable group of three. The network lives as long as the host's process.
-async fn join(world: &World, host: &Host) -> Group<Counter> {
+pub(crate) async fn join(world: &World, host: &Host) -> Group<Counter> {
     let builder = host.builder("rollback", &world.hosts()).data_dir("data");
     let (sender, received) = tokio::sync::oneshot::channel();
     host.spawn(async move {
@@ -43,7 +43,7 @@ pub(crate) fn leader(hosts: &[Host], groups: &[Group<Counter>]) -> usize {
     hosts.iter().position(|host| host.peer() == led).unwrap()
 }
 
-async fn count(host: &Host, group: &Group<Counter>, times: u64) {
+pub(crate) async fn count(host: &Host, group: &Group<Counter>, times: u64) {
     let group = group.clone();
     let counted = host.run(async move {
         for _ in 0..times {
@@ -53,14 +53,14 @@ async fn count(host: &Host, group: &Group<Counter>, times: u64) {
     within(counted).await.unwrap();
 }
 
-async fn value(host: &Host, group: &Group<Counter>) -> u64 {
+pub(crate) async fn value(host: &Host, group: &Group<Counter>) -> u64 {
     let group = group.clone();
     let asked = host.run(async move { group.query(()).await });
     within(asked).await.unwrap().unwrap()
 }
 
 /// Waits until `explain()` contains `words`.
-async fn explained(world: &World, group: &Group<Counter>, words: &str) {
+pub(crate) async fn explained(world: &World, group: &Group<Counter>, words: &str) {
     let explained = async {
         while !group.explain().to_string().contains(words) {
             world.sleep(Duration::from_millis(10)).await;

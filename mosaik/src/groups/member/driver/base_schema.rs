@@ -24,6 +24,7 @@ impl Driver {
     /// Stores new commands and switches, and examines the peers that have another base.
     pub(super) async fn agree_on_base(&mut self) -> Result<(), DriverExit> {
         self.store_schemas().await?;
+        self.copy_types().await?;
         let strangers = self.local_member.strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         for peer in strangers.keys() {
@@ -74,6 +75,9 @@ impl Driver {
         };
         types::store(&self.parts, &self.stored).await?;
         schemas.set_base(base);
+        if let Some(running) = &mut self.running {
+            running.has_copied_types = false;
+        }
         Ok(())
     }
 

@@ -69,6 +69,7 @@ impl Driver {
             unfenced: peers(self.recovery.unfenced()),
             rebuilds: self.all_rebuilds,
             rollbacks: self.rollbacks.clone(),
+            lost_commands: self.lost_commands.clone(),
             resting: self.is_quiesced(),
             clock: self.clock_trouble(),
             full: self
@@ -92,6 +93,8 @@ impl Driver {
             .map(ToString::to_string)
             .chain(self.version_trouble())
             .chain(self.schema_notes())
+            .chain(self.power_cut_note())
+            .chain(self.loss_note())
             .collect()
     }
 
@@ -178,7 +181,8 @@ impl Driver {
         leader: Option<MemberId>,
     ) -> Option<Unavailable> {
         if let Some(why) = &self.rolled_back {
-            return Some(Unavailable::RolledBack(why.clone()));
+            let rolled_back = || Unavailable::RolledBack(why.clone());
+            return Some(self.waits_after_loss().unwrap_or_else(rolled_back));
         }
         let running = self.running.as_ref();
         if running.is_none() && !self.recovery.is_bound() {

@@ -508,6 +508,7 @@ impl Driver {
         founder: MemberId,
         unfenced: BTreeSet<MemberId>,
     ) -> Result<(), DriverExit> {
+        self.secure_snapshot().await;
         self.stop_running().await;
         let (purged, last) = self.log.ends();
         if last.or(purged) != Some(lost.replica.last) {
@@ -669,6 +670,7 @@ impl Driver {
             ?unfenced,
             "quorum lost, founding a descendant charter"
         );
+        self.secure_snapshot().await;
         self.stop_running().await;
         // Write the founding record atomically with the log. Otherwise a crash could leave an
         // orphaned log.

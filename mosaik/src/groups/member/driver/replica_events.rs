@@ -118,6 +118,7 @@ async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) -> bool {
 fn raft_changed(before: &Status, now: &Status) -> bool {
     (before.term, before.role, before.leader) != (now.term, now.role, now.leader)
         || before.membership != now.membership
+        || before.contradiction != now.contradiction
         || before.stopped != now.stopped
 }
 

@@ -61,6 +61,8 @@ pub(crate) struct DriverParts {
     pub(crate) resolved: ResolvedOptions,
     pub(crate) writer: bool,
     pub(crate) machine: MakeMachine,
+    /// Makes a machine whose state the handles do not see.
+    pub(crate) separate_machine: MakeMachine,
     pub(crate) peer_table: PeerTable,
     pub(crate) storage: Storage,
     /// In-memory storage, for a log that must not be written to disk.
@@ -180,6 +182,9 @@ pub(crate) struct Driver {
     pub(super) rolled_back: Option<String>,
     /// The number of detected rollbacks, and the last description.
     pub(super) rollbacks: (u32, String),
+    /// The number of times that the group has lost entries which this member had applied, and the last
+    /// description.
+    pub(super) lost_commands: (u32, String),
     /// When this member began to shut down or leave.
     pub(super) leaving: Option<Instant>,
 }
@@ -197,6 +202,7 @@ impl Driver {
     ///
     /// A reader does not touch the log that a member has left on the disk: the log may be the last copy of its charter.
     pub(crate) async fn start(mut parts: DriverParts) -> Result<Self, DriverExit> {
+        parts.peer_table.set_stopped(parts.shared.id(), None);
         let (mut log, mut record) = parts.open().await?;
         if !parts.writer && record.as_ref().is_some_and(Record::is_bound) {
             info!("the disk holds the log of a member, so this reader keeps its own in memory");
@@ -246,6 +252,7 @@ impl Driver {
             announced: None,
             rolled_back: None,
             rollbacks: (0, String::new()),
+            lost_commands: (0, String::new()),
             leaving: None,
             snapshots: InMemory::default(),
             parts,
@@ -261,9 +268,17 @@ impl Driver {
         };
         self.withdraw();
         let known = self.known_members();
-        self.stop_running().await;
         if ending == DriverExit::Asked {
-            self.announce_departure(known).await;
+            self.secure_snapshot().await;
+        }
+        self.stop_running().await;
+        match ending {
+            DriverExit::Asked => {
+                self.announce_departure(known).await;
+                self.note_clean_stop().await;
+            }
+            DriverExit::Halted(_) => self.offer_export().await,
+            DriverExit::Storage(_) | DriverExit::Refused(_) => {}
         }
         ending
     }
@@ -279,6 +294,8 @@ impl Driver {
     }
 
     async fn turn(&mut self) -> Result<(), DriverExit> {
+        // This must run before a notice can erase the log.
+        Box::pin(self.check_history()).await?;
         while let Some(output) = self.local_member.next_output() {
             self.execute(output).await?;
         }
@@ -291,6 +308,7 @@ impl Driver {
         // This must run before the handles learn of the leader.
         self.compare_versions().await?;
         self.refresh().await?;
+        self.note_compared_log().await?;
         self.update_rivals().await?;
         self.handle_charter_requests().await?;
         self.recover().await?;

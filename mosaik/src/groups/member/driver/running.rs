@@ -14,7 +14,7 @@ use crate::{
     groups::{
         client::route::LeaderRoute,
         leader::clock::Clock,
-        machine::Superseded,
+        machine::{FatalError, Superseded},
         member::{
             follow::{self, FollowStatus},
             local_member::LocalMember,
@@ -63,6 +63,8 @@ pub(in crate::groups) struct Running {
     quiescence: QuiesceState,
     /// The last result of comparing the local clock with the voters' clocks.
     clock_verdict: Verdict,
+    /// Whether the log holds a copy of the stored schemas.
+    pub(super) has_copied_types: bool,
 }
 
 impl Running {
@@ -173,6 +175,7 @@ impl Driver {
         charter: Charter,
         recovers: Option<CharterId>,
     ) -> Result<(), DriverExit> {
+        self.secure_snapshot().await;
         self.stop_running().await;
         if recovers.is_some() {
             self.descend(&charter, Vec::new()).await?;
@@ -279,8 +282,9 @@ impl Driver {
 
     async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
         let name = charter_id.as_bytes().to_vec().into();
-        self.write(vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))])
-            .await
+        let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
+        ops.extend(self.kernel_note());
+        self.write(ops).await
     }
 
     pub(super) async fn open_store(
@@ -328,6 +332,7 @@ impl Driver {
     ) -> Result<Node, DriverExit> {
         let mut config = Config::new(parts.me, self.local_member.group(), parts.charter_id);
         config.timing = timing;
+        config.is_after_power_cut = self.is_after_power_cut();
         let (local_member, charter_id) = (self.local_member.clone(), parts.charter_id);
         // The founding protocol is notified before the entry is acknowledged.
         let led = move || local_member.appended(charter_id);
@@ -367,6 +372,7 @@ impl Driver {
             announced: rt::now(),
             quiescence: QuiesceState::new(self.parts.resolved.options.quiesce_after, timing),
             clock_verdict: Verdict::default(),
+            has_copied_types: false,
         });
         let joined = (replica.charter_id(), replica.me());
         self.catch_up
@@ -392,8 +398,10 @@ impl Driver {
             return Ok(());
         };
         let (machine, raft) = (running.machine(), running.raft());
-        if let Some(halt) = &machine.halted {
-            return Err(DriverExit::Halted(halt.to_string()));
+        match &machine.halted {
+            Some(FatalError::Damaged { reason }) => return self.replace_lost_state(reason).await,
+            Some(halt) => return Err(DriverExit::Halted(halt.to_string())),
+            None => {}
         }
         if let Some(reason) = raft.as_ref().and_then(|raft| raft.stopped.clone()) {
             return self.rebuild(&reason).await;

@@ -1,10 +1,17 @@
 //! Keeps the schemas of a replica's values on disk, and checks them before any value is read.
+//!
+//! The schemas are in a file, where released versions read and change them. The log holds a copy, which
+//! replaces a file that is missing or damaged.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use tracing::warn;
 
-use super::run::{DriverExit, DriverParts};
+use super::run::{Driver, DriverExit, DriverParts};
 use crate::{
     groups::{
         api::error::Refusal,
@@ -12,7 +19,7 @@ use crate::{
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,
         schema::{GroupSchema, SchemaState},
-        storage::{GroupLog, Kind, log_metadata},
+        storage::{GroupLog, Kind, Op, log_metadata},
     },
     rt::{self, fs},
     wire,
@@ -23,6 +30,63 @@ const FORMAT: u8 = 2;
 
 /// Approximate size of one log read when scanning for values: 1 MiB.
 const READ_BYTES: usize = 1024 * 1024;
+
+/// The advice for a program that does not fit the stored schemas.
+const ADVICE: &str = "start the program that wrote it, give the group another name, or set \
+                      `ignore_stored_types(true)` if the bytes mean the same";
+
+/// Why the file gives no schemas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lost {
+    Missing,
+    Damaged,
+}
+
+impl Lost {
+    /// The advice if neither the log nor the fingerprint gives the schemas.
+    ///
+    /// Since 0.1.1, a program writes the group's older schema until the switch. The program that used
+    /// such data last may therefore misread it. Only 0.1.0 leaves no file.
+    fn advice(self, path: &Path) -> String {
+        let (what, first_release) = match self {
+            Self::Missing => (
+                "is missing",
+                ". Only if mosaik 0.1.0 was the last to write this data, and did so with this program's types, set \
+                 `ignore_stored_types(true)`; with data of a later version, that can exchange fields",
+            ),
+            Self::Damaged => ("is damaged", ""),
+        };
+        format!(
+            "{} {what}, so only a fingerprint is known, of the program that founded the group, and this program has \
+             another; restore the file, start once with the founding types, or name them as `previous`{first_release}",
+            path.display()
+        )
+    }
+}
+
+impl Driver {
+    /// Copies the stored schemas into the log, once it holds values. Until then, the base may change.
+    pub(super) async fn copy_types(&mut self) -> Result<(), DriverExit> {
+        let has_values = self.parts.shared.program().schemas().upgrade().has_values;
+        let is_due = has_values && self.parts.dir.is_some();
+        let running = self.running.as_mut();
+        let Some(running) = running.filter(|running| is_due && !running.has_copied_types) else {
+            return Ok(());
+        };
+        // A replica that has just joined another charter may have no values yet.
+        let machine = running.machine();
+        if !machine.commands && machine.switched_at.is_none() {
+            return Ok(());
+        }
+        running.has_copied_types = true;
+        let copy = Some(encode(&self.stored)?.into());
+        if self.log.metadata(log_metadata::TYPES_KEY) == copy {
+            return Ok(());
+        }
+        self.write(vec![Op::SetMetadata(log_metadata::TYPES_KEY, copy)])
+            .await
+    }
+}
 
 /// Selects the schemas that the log was written with. A log without values gets the program's types.
 ///
@@ -41,18 +105,24 @@ pub(super) async fn open(
     let mut stored = unswitched(schemas.current().schema.clone());
     let has_values = holds_values(log).await?;
     if let Some(path) = path(parts) {
-        let file = read(path.clone()).await?;
+        let copy = log.metadata(log_metadata::TYPES_KEY);
+        let copy = copy.and_then(|copy| decode(&copy).ok());
+        let file = read(path.clone(), copy.is_some()).await?;
         if has_values {
-            let found = file
-                .clone()
-                .map_or_else(|| by_fingerprint(parts, log, record).map(unswitched), Ok);
-            let has_switched = file.as_ref().is_some_and(|file| file.state.tag.number > 0);
+            let known = file.clone().or_else(|lost| {
+                let path = path.display();
+                let warn = |_: &_| warn!(%path, ?lost, "restoring the types file from the log");
+                copy.inspect(warn).ok_or(lost)
+            });
+            let has_switched = known.as_ref().is_ok_and(|known| known.state.tag.number > 0);
+            let found = known.or_else(|lost| {
+                let base = by_fingerprint(parts, log, record);
+                base.map(unswitched).ok_or_else(|| lost.advice(&path))
+            });
             let fitting = found.and_then(|found| {
-                schemas
-                    .preview(&found.base, &found.state)
-                    .runs
-                    .clone()
-                    .map(|_| found)
+                let runs = schemas.preview(&found.base, &found.state).runs.clone();
+                runs.map(|_| found)
+                    .map_err(|why| format!("{why}; {ADVICE}"))
             });
             match fitting {
                 Ok(found) => stored = found,
@@ -67,7 +137,7 @@ pub(super) async fn open(
         stored.base = schemas
             .preview(&stored.base, &stored.state)
             .extended_base(|_| false);
-        if file.as_ref() != Some(&stored) {
+        if file.as_ref() != Ok(&stored) {
             store(parts, &stored).await?;
         }
     }
@@ -91,11 +161,16 @@ pub(super) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result
     let Some((dir, path)) = parts.dir.clone().zip(path(parts)) else {
         return Ok(());
     };
+    let bytes = encode(stored)?;
+    let stored = rt::blocking(move || fs::store(&dir, &path, &bytes)).await;
+    stored.map_err(|error| DriverExit::Storage(format!("the types of the state: {error}")))
+}
+
+fn encode(stored: &StoredSchemas) -> Result<Vec<u8>, DriverExit> {
     let mut bytes =
         wire::encode(&(FORMAT, stored)).map_err(|error| DriverExit::Halted(error.to_string()))?;
     bytes.extend(*blake3::hash(&bytes).as_bytes());
-    let stored = rt::blocking(move || fs::store(&dir, &path, &bytes)).await;
-    stored.map_err(|error| DriverExit::Storage(format!("the types of the state: {error}")))
+    Ok(bytes)
 }
 
 fn decode(bytes: &[u8]) -> Result<StoredSchemas, String> {
@@ -107,21 +182,20 @@ fn decode(bytes: &[u8]) -> Result<StoredSchemas, String> {
     }
 }
 
-/// Returns `None` if the file is missing or cannot be decoded.
-async fn read(path: PathBuf) -> Result<Option<StoredSchemas>, DriverExit> {
+/// Reads the file. A read error may pass, so it counts as damage only if the log has a copy.
+async fn read(path: PathBuf, has_copy: bool) -> Result<Result<StoredSchemas, Lost>, DriverExit> {
     let reading = path.clone();
-    let bytes = match rt::blocking(move || fs::read(&reading)).await {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => {
-            let path = path.display();
-            return Err(DriverExit::Storage(format!("{path}: {error}")));
-        }
+    let path = path.display();
+    let types = match rt::blocking(move || fs::read(&reading)).await {
+        Ok(bytes) => decode(&bytes),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Err(Lost::Missing)),
+        Err(error) if has_copy => Err(error.to_string()),
+        Err(error) => return Err(DriverExit::Storage(format!("{path}: {error}"))),
     };
-    let types = decode(&bytes);
-    Ok(types
-        .inspect_err(|why| warn!(why, path = %path.display(), "cannot decode the types file, comparing only fingerprints"))
-        .ok())
+    Ok(types.map_err(|why| {
+        warn!(why, %path, "cannot read the types file");
+        Lost::Damaged
+    }))
 }
 
 /// Finds the base by the fingerprint in the log's charter. The first release stored nothing else.
@@ -129,7 +203,7 @@ fn by_fingerprint(
     parts: &DriverParts,
     log: &GroupLog,
     record: Option<&Record>,
-) -> Result<Arc<GroupSchema>, String> {
+) -> Option<Arc<GroupSchema>> {
     let charter_id = log_metadata::charter_id(&log.state().metadata);
     let charter = record.and_then(|record| {
         let bound = record.bound.as_ref().map(|binding| &binding.charter);
@@ -145,12 +219,7 @@ fn by_fingerprint(
     let found = candidates.find(|schema| {
         charter.is_none_or(|charter| schema.fingerprints.contains(&charter.terms.fingerprint.0))
     });
-    found.cloned().ok_or_else(|| {
-        "only a fingerprint is stored, of the program that founded the group, and this program has another; start \
-         once with unchanged types, or name them as `previous`; if this program used the data last, \
-         `ignore_stored_types(true)` is right"
-            .into()
-    })
+    found.cloned()
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
@@ -180,4 +249,20 @@ pub(super) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
 
 fn is_value(item: &Item<&[u8]>) -> bool {
     item.batch().is_some() || matches!(item, Item::Import(_) | Item::Switch(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ignoring_stored_types_is_advised_only_for_the_first_release() {
+        let path = Path::new("g.types");
+        let missing = Lost::Missing.advice(path);
+        assert!(missing.starts_with("g.types is missing"), "{missing}");
+        let (_, advice) = missing.split_once("Only if mosaik 0.1.0").unwrap();
+        assert!(advice.contains("ignore_stored_types"), "{missing}");
+        let damaged = Lost::Damaged.advice(path);
+        assert!(!damaged.contains("ignore_stored_types"), "{damaged}");
+    }
 }

@@ -129,6 +129,10 @@ async fn stream(
             Header::Report { .. } => return admin::report(&local_member, halves).await,
             _ => {}
         }
+    } else if let (Header::Order { .. }, Some(conn)) = (header, &conn)
+        && let Some(stopped) = peer_table.stopped(&group)
+    {
+        return admin::serve_stopped(&stopped, conn, halves).await;
     }
     refuse(&mut halves, CloseCode::NotFound);
     Ok(())

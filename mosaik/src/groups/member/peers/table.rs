@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     discovery::{Catalog, Discovery, GroupInfo},
-    groups::member::local_member::LocalMember,
+    groups::member::{local_member::LocalMember, stopped::Stopped},
     id::{GroupId, PeerId},
     rt::{self, Tasks, lock, watch},
     transport::{CloseCode, Connection, LinkError, Pool},
@@ -60,6 +60,8 @@ struct Inner {
 #[derive(Debug, Default)]
 struct State {
     local_members: BTreeMap<GroupId, Arc<LocalMember>>,
+    /// The members that a fatal error has stopped. They only serve exports.
+    stopped: BTreeMap<GroupId, Arc<Stopped>>,
     links: BTreeMap<PeerId, Link>,
 }
 
@@ -233,6 +235,18 @@ impl PeerTable {
 
     pub(crate) fn local_member(&self, group: &GroupId) -> Option<Arc<LocalMember>> {
         self.state().local_members.get(group).cloned()
+    }
+
+    pub(crate) fn stopped(&self, group: &GroupId) -> Option<Arc<Stopped>> {
+        self.state().stopped.get(group).cloned()
+    }
+
+    /// Registers a stopped member, or removes it before the group's log is opened again.
+    pub(crate) fn set_stopped(&self, group: GroupId, stopped: Option<Stopped>) {
+        match stopped {
+            Some(stopped) => self.state().stopped.insert(group, Arc::new(stopped)),
+            None => self.state().stopped.remove(&group),
+        };
     }
 
     /// Registers a local member, announces it to all connected peers, and passes it their known

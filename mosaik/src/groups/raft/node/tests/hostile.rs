@@ -20,6 +20,8 @@ async fn pre_vote(host: &Host, to: MemberId) -> Result<bool, RPCError<Types>> {
         connections: host.connections.clone(),
         slots: Slots::default(),
         heartbeat: Arc::default(),
+        store: SnapshotStore::memory(GroupId::from_name("asks"), CharterId::from_bytes([0; 16])),
+        caution: Arc::default(),
     });
     let mut client = network.new_client(to, &EmptyNode::new()).await;
     let vote = types::raft_vote(Vote {

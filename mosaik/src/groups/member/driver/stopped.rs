@@ -1,0 +1,32 @@
+//! Leaves the files of a member available for exports after a fatal error.
+
+use super::run::Driver;
+use crate::groups::{
+    member::stopped::Stopped, snapshot::store::SnapshotStore, storage::log_metadata,
+};
+
+impl Driver {
+    /// Registers this member as stopped. The replica must have stopped.
+    pub(super) async fn offer_export(&mut self) {
+        let Some(charter_id) = log_metadata::charter_id(&self.log.state().metadata) else {
+            return;
+        };
+        let group = self.local_member.group();
+        // Opening removes stale files, so it must not happen once the group may run again.
+        let store = match &self.parts.dir {
+            Some(dir) => SnapshotStore::open(dir, charter_id, &self.log).await,
+            None => Ok(self.snapshots.in_memory(group, charter_id)),
+        };
+        let stopped = Stopped {
+            shared: self.parts.shared.clone(),
+            key: *self.local_member.key(),
+            tickets: self.local_member.tickets().clone(),
+            charter_id,
+            log: self.log.clone(),
+            store: store.map_err(|error| error.to_string()),
+            machine: self.parts.separate_machine.clone(),
+            exporting: tokio::sync::Mutex::default(),
+        };
+        self.parts.peer_table.set_stopped(group, Some(stopped));
+    }
+}
