@@ -24,7 +24,7 @@ pub use topic::{
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
 pub(crate) use rules::{KeyOf, Predicates};
-pub(crate) use schema::{Dropped, FullSchema, Losses, Plan, Transcoder};
+pub(crate) use schema::{Dropped, Effort, FullSchema, Lengths, Losses, Plan, Transcoder};
 
 #[doc(hidden)]
 pub use registry::Submission;

@@ -151,7 +151,7 @@ fn compare(first: &Declaration, second: &Declaration) -> Result<(), ConflictErro
         resolved.map_err(|source| ConflictError::Untraceable { location, source })
     };
     let (a, b) = (schema(first)?, schema(second)?);
-    if a.fingerprint() == b.fingerprint() {
+    if a.fingerprint() == b.fingerprint() && a.length_difference(&b).is_none() {
         return Ok(());
     }
     Err(ConflictError::Schemas {

@@ -78,36 +78,17 @@ impl ProgramSchemas {
             new.replacing(old)
         });
         diff.add("topic", &self.topics, &next.topics, |old, new| {
-            if old.schema == new.schema {
+            if !old.differs_from(new) {
                 return Ok("unchanged".into());
             }
-            reads(old, new)
+            Transcoder::check_reader(old, new)
                 .map_err(|why| format!("new consumers cannot read old producers: {why}"))?;
-            reads(new, old).map_err(|why| format!("deploy the consumers first: {why}"))?;
+            Transcoder::check_reader(new, old)
+                .map_err(|why| format!("deploy the consumers first: {why}"))?;
             Ok("read by name in both directions".into())
         });
         diff
     }
-}
-
-/// Checks that a consumer reads every datum of a producer.
-fn reads(producer: &Arc<FullSchema>, consumer: &Arc<FullSchema>) -> Result<(), String> {
-    let transcoder = Transcoder::new(producer, consumer)?;
-    let changes = transcoder.changes();
-    let denied = changes
-        .denied
-        .as_ref()
-        .map(|field| format!("the consumer denies {field}"));
-    let unknown = changes
-        .lost_variants
-        .first()
-        .map(|name| format!("the consumer lacks `{name}`"));
-    changes
-        .narrowed
-        .clone()
-        .or(denied)
-        .or(unknown)
-        .map_or(Ok(()), Err)
 }
 
 /// The result of [`ProgramSchemas::diff`]. Displays one line for each group, store and topic.

@@ -93,9 +93,12 @@ async fn request(
             let code = CloseCode::from_code(code);
             Err(ConnectError::Refused { code, reason }.into())
         }
-        Some(ProducerMessage::Accept(_) | ProducerMessage::EpochEnded { .. }) | None => {
-            Err(DescribeError::OutOfPlace)
-        }
+        Some(
+            ProducerMessage::Accept(_)
+            | ProducerMessage::AcceptUnchecked(_)
+            | ProducerMessage::EpochEnded { .. },
+        )
+        | None => Err(DescribeError::OutOfPlace),
     }
 }
 

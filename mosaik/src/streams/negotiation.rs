@@ -3,7 +3,7 @@
 //! If the producer announces another fingerprint, the consumer fetches the producer's schema and
 //! plans how to read it by name. The consumer then subscribes with that schema. A producer with a
 //! schema accepts only that schema, so the plan matches its bytes. A producer without a schema
-//! checks nothing. Producers of the first release need no change for this.
+//! says so when it accepts, and the consumer drops the plan.
 
 use std::sync::Arc;
 
@@ -55,7 +55,8 @@ impl Negotiation {
             *self = Self::default();
             return;
         };
-        let written = written.with_aliases();
+        // Lengths are compared at each subscription, because the fingerprint does not cover them.
+        let written = written.with_aliases().without_lengths();
         let fingerprint = Some(written.fingerprint());
         if std::mem::replace(&mut self.fingerprint, fingerprint) == fingerprint {
             return;

@@ -30,7 +30,7 @@ use super::{
     topic_producer::TopicProducer,
 };
 use crate::{
-    declare::Schema,
+    declare::{Lengths, Schema},
     id::TopicId,
     metrics, rt,
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp},
@@ -50,6 +50,27 @@ const WRITE_SIZE: u64 = 256 * 1024;
 const SMALL_WRITE: usize = 32 * 1024;
 
 type ConsumerLink = Link<ProducerMessage, ConsumerMessage>;
+
+/// The additions of `SubscribeChecked` to a request.
+#[derive(Default)]
+struct Checks {
+    lengths: Option<Vec<u8>>,
+    reports_unchecked: bool,
+}
+
+impl Checks {
+    fn acceptance(&self, topic_producer: &TopicProducer, first: u64) -> ProducerMessage {
+        let accept = Accept {
+            epoch: topic_producer.epoch(),
+            first,
+            ack_every: topic_producer.ack_every(),
+        };
+        match self.reports_unchecked && topic_producer.topic().schema.is_none() {
+            true => ProducerMessage::AcceptUnchecked(accept),
+            false => ProducerMessage::Accept(accept),
+        }
+    }
+}
 
 /// Serves the streams that a peer opens on `connection`.
 pub(super) async fn connection(streams: Inner, connection: Connection) {
@@ -86,7 +107,14 @@ async fn stream(
     };
     match request {
         Ok(Some(ConsumerMessage::Subscribe(request))) => {
-            subscribed(streams, connection, link, request).await
+            subscribed(streams, connection, link, request, Checks::default()).await
+        }
+        Ok(Some(ConsumerMessage::SubscribeChecked { request, lengths })) => {
+            let checks = Checks {
+                lengths,
+                reports_unchecked: true,
+            };
+            subscribed(streams, connection, link, request, checks).await
         }
         Ok(Some(ConsumerMessage::Describe { topic })) => {
             describe(streams, link, topic, Schema::encode).await
@@ -160,6 +188,7 @@ async fn admit(
     connection: &Connection,
     topic_producer: &TopicProducer,
     request: &Subscribe,
+    checks: &Checks,
 ) -> Result<Option<Admission>, Denied> {
     if topic_producer.topic().fence.is_some() && request.filter == Filter::All {
         return Err((CloseCode::NotAllowed, Filter::FENCED.into()));
@@ -169,7 +198,10 @@ async fn admit(
     let schema = schema.map(Schema::decode).transpose();
     let schema = schema.map_err(|error| (CloseCode::Malformed, error.to_string()))?;
     let topic = topic_producer.topic();
-    let admitted = match topic.compare(schema.as_ref()) {
+    let lengths = checks.lengths.as_deref().map(Lengths::decode).transpose();
+    let lengths = lengths.map_err(|error| (CloseCode::SchemaMismatch, error.to_string()))?;
+    let compared = topic.compare(schema.as_ref());
+    let admitted = match compared.and_then(|()| topic.compare_lengths(lengths.as_ref())) {
         Ok(()) => {
             streams
                 .admit(connection, topic, &topic.options.producer_requires)
@@ -189,6 +221,7 @@ async fn subscribed(
     connection: &Connection,
     mut link: ConsumerLink,
     request: Subscribe,
+    checks: Checks,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
     let topic_producer = match streams.find(&request.topic, request.resume, &request.filter) {
@@ -198,7 +231,7 @@ async fn subscribed(
         }
         ProducerLookup::Nothing => return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await,
     };
-    let admission = match admit(streams, connection, &topic_producer, &request).await {
+    let admission = match admit(streams, connection, &topic_producer, &request, &checks).await {
         Ok(admission) => admission,
         Err((code, reason)) => return refuse(link, code, &reason).await,
     };
@@ -210,12 +243,8 @@ async fn subscribed(
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
-    let accept = Accept {
-        epoch: topic_producer.epoch(),
-        first: slot.first,
-        ack_every: topic_producer.ack_every(),
-    };
-    link.tx.send(&ProducerMessage::Accept(accept)).await?;
+    let acceptance = checks.acceptance(&topic_producer, slot.first);
+    link.tx.send(&acceptance).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");
     let sending = Mutex::new(Sending::new(request.limit));
     let half = streams.tcp().sender(connection, link.tx.into_half());

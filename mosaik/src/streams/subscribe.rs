@@ -28,6 +28,7 @@ use super::{
     subscriber_slot::{Next, SubscriberSlot},
 };
 use crate::{
+    declare::Lengths,
     id::PeerId,
     metrics,
     rt::{self, Tasks},
@@ -234,6 +235,13 @@ impl Session {
         // Finish the handshake even if the consumer is dropped. The request allocates a slot at the
         // producer, which must be released explicitly.
         let mut asked = self.ask(&connection, negotiation).await;
+        // An older producer without a schema accepts in silence. If one is there now, resume without the plan.
+        if matches!(&asked, Ok(records) if records.has_unconfirmed_plan)
+            && let Ok(None) = describe::announced_schema(&connection, topic.id, None).await
+        {
+            *negotiation = Negotiation::default();
+            return AttemptEnd::Broken(LinkError::Truncated);
+        }
         // A resume reaches the producer of the earlier epoch, whose type may differ from the current.
         if matches!(
             asked,
@@ -285,7 +293,8 @@ impl Session {
         };
         let (own, produced) = (self.receive_queue.topic(), topic_producer.topic());
         negotiation.learn(own, produced.schema.as_ref());
-        if let Err(difference) = produced.compare(negotiation.written().or(own.schema.as_ref())) {
+        let compared = produced.compare(negotiation.written().or(own.schema.as_ref()));
+        if let Err(difference) = compared.and_then(|()| produced.compare_lengths(own.lengths())) {
             return AttemptEnd::Refused(CloseCode::SchemaMismatch, difference);
         }
         let consumer = Identity {
@@ -406,20 +415,17 @@ impl Session {
             resume: start.position,
             limit: Receiving::first_limit(start.held, window),
         };
-        let ask = async {
-            let mut link =
-                Link::<ConsumerMessage, ProducerMessage>::open(connection, MAX_MESSAGE).await?;
-            link.tx.send(&ConsumerMessage::Subscribe(request)).await?;
-            let answer = link.rx.recv().await?;
-            Ok((link, answer))
-        };
-        let (link, answer) = match rt::timeout(ANSWER_TIMEOUT, ask).await {
-            Ok(Ok(asked)) => asked,
-            Ok(Err(error)) => return Err(AttemptEnd::Broken(error)),
-            Err(_) => return Err(AttemptEnd::Unreachable(ConnectError::TimedOut)),
-        };
-        let accept = match answer {
-            Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => accept,
+        let has_plan = negotiation.written().is_some();
+        let (link, answer, is_checked) =
+            send_request(connection, request, has_plan, topic.lengths()).await?;
+        let (accept, negotiation) = match answer {
+            Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
+                (accept, negotiation.clone())
+            }
+            // The plan belongs to another producer.
+            Some(ProducerMessage::AcceptUnchecked(accept)) if accept.first <= MAX_SEQUENCE => {
+                (accept, Negotiation::default())
+            }
             Some(ProducerMessage::EpochEnded { next }) if next <= MAX_SEQUENCE => {
                 return Err(self.epoch_ended(next, &start));
             }
@@ -445,7 +451,49 @@ impl Session {
             half: self.streams.tcp().receiver(connection, link.rx.into_half()),
             buffer: BytesMut::new(),
             tx: link.tx,
+            has_unconfirmed_plan: has_plan && !is_checked,
         })
+    }
+}
+
+type ProducerLink = Link<ConsumerMessage, ProducerMessage>;
+
+/// Sends a request, with checks if the consumer has a plan or fixed lengths. Returns the stream, the
+/// answer, and whether the producer has run those checks.
+async fn send_request(
+    connection: &Connection,
+    request: Subscribe,
+    has_plan: bool,
+    lengths: Option<&Lengths>,
+) -> Result<(ProducerLink, Option<ProducerMessage>, bool), AttemptEnd> {
+    if (has_plan || lengths.is_some()) && !connection.is_streams_v1() {
+        let checked = ConsumerMessage::SubscribeChecked {
+            request: request.clone(),
+            lengths: lengths.map(Lengths::encode),
+        };
+        match exchange(connection, checked).await? {
+            (_, Some(ProducerMessage::Refuse { code, .. }))
+                if CloseCode::from_code(code) == CloseCode::Malformed => {}
+            (link, answer) => return Ok((link, answer, true)),
+        }
+    }
+    let (link, answer) = exchange(connection, ConsumerMessage::Subscribe(request)).await?;
+    Ok((link, answer, false))
+}
+
+async fn exchange(
+    connection: &Connection,
+    message: ConsumerMessage,
+) -> Result<(ProducerLink, Option<ProducerMessage>), AttemptEnd> {
+    let ask = async {
+        let mut link = ProducerLink::open(connection, MAX_MESSAGE).await?;
+        link.tx.send(&message).await?;
+        let answer = link.rx.recv().await?;
+        Ok::<_, LinkError>((link, answer))
+    };
+    match rt::timeout(ANSWER_TIMEOUT, ask).await {
+        Ok(asked) => asked.map_err(AttemptEnd::Broken),
+        Err(_) => Err(AttemptEnd::Unreachable(ConnectError::TimedOut)),
     }
 }
 
@@ -459,6 +507,8 @@ struct ActiveSubscription<'a> {
     half: tcp::Receiver,
     buffer: BytesMut,
     tx: LinkSender<ConsumerMessage>,
+    /// Whether datums are read by a plan, and the producer is too old to confirm that it has a schema.
+    has_unconfirmed_plan: bool,
 }
 
 impl ActiveSubscription<'_> {

@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     declare::{
-        self, Fingerprint, Plan, Schema, SchemaError, SchemaSource, TopicDecl, TopicOptions,
-        TypeCache, once,
+        self, Fingerprint, Lengths, Plan, Schema, SchemaError, SchemaSource, TopicDecl,
+        TopicOptions, TypeCache, once,
     },
     discovery::MAX_LISTED,
     id::TopicId,
@@ -183,11 +183,26 @@ impl Topic {
         let (Some(mine), Some(other)) = (&self.schema, consumers) else {
             return Ok(());
         };
+        self.compare_lengths(other.lengths())?;
         // A consumer of the first release does not send the names of members that have aliases.
         if !other.has_aliases() && mine.fingerprint() == other.fingerprint() {
             return Ok(());
         }
-        match mine.with_aliases().difference(&other.with_aliases()) {
+        self.refusal(mine.with_aliases().difference(&other.with_aliases()))
+    }
+
+    /// Like `compare`, for the fixed lengths of a consumer's own type.
+    pub(crate) fn compare_lengths(&self, consumers: Option<&Lengths>) -> Result<(), String> {
+        let both = self.lengths().zip(consumers);
+        self.refusal(both.and_then(|(mine, other)| mine.difference(other)))
+    }
+
+    pub(crate) fn lengths(&self) -> Option<&Lengths> {
+        self.schema.as_ref()?.lengths()
+    }
+
+    fn refusal(&self, difference: Option<String>) -> Result<(), String> {
+        match difference {
             None => Ok(()),
             Some(difference) => Err(format!(
                 "producer (here) and consumer (there) declare topic `{}` differently: {difference}",

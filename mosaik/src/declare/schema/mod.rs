@@ -8,6 +8,7 @@
 mod difference;
 #[cfg(feature = "cli")]
 mod json;
+mod lengths;
 mod model;
 mod render;
 mod resolve;
@@ -15,17 +16,19 @@ mod resolve;
 mod tests;
 mod trace;
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::wire::{self, Rules};
 use difference::Purpose;
+pub(crate) use lengths::Lengths;
 use model::Table;
 use model::Type;
 pub use resolve::Resolver;
 pub(crate) use resolve::{Dropped, FullSchema, Losses, Plan, Transcoder};
+pub(crate) use trace::Effort;
 use trace::{TraceError, Traced};
 
 /// Largest encoded schema, in bytes: 64 KiB.
@@ -40,13 +43,25 @@ const SHORT_LEN: usize = 10;
 /// The wire layout of a datum.
 ///
 /// A schema is traced from the type. If tracing is impossible, the author states a version instead.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Schema {
     /// The schema that peers announce and fingerprint.
     kind: Kind,
     /// The schema with the names of aliased members, which `kind` identifies by index.
     named: Option<Table>,
+    /// The fixed lengths, which neither the encoding nor the fingerprint covers.
+    lengths: Option<Arc<Lengths>>,
+    /// Whether the trace needed a search.
+    is_searched: bool,
 }
+
+impl PartialEq for Schema {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.kind, &self.named) == (&other.kind, &other.named)
+    }
+}
+
+impl Eq for Schema {}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Kind {
@@ -65,7 +80,7 @@ impl Schema {
     /// `serde_json::Value`). Such a type cannot be sent. Also fails if `T` rejects all samples; in
     /// that case, put `schema = "v1"` on the declaration.
     pub fn trace<T: DeserializeOwned>() -> Result<Self, SchemaError> {
-        let traced = trace::trace::<T>(trace::MAX_TOTAL_VALUES);
+        let traced = trace::trace::<T>(Effort::Search);
         Self::traced(traced, std::any::type_name::<T>())
     }
 
@@ -75,7 +90,7 @@ impl Schema {
     /// # Errors
     /// Fails if postcard does not support the type.
     pub(crate) fn check_stated<T: DeserializeOwned>() -> Result<(), SchemaError> {
-        let traced = trace::trace::<T>(trace::MAX_STATED_VALUES);
+        let traced = trace::trace::<T>(Effort::Stated);
         match Self::traced(traced, std::any::type_name::<T>()) {
             Err(error) if error.forbids_carrying() => Err(error),
             _ => Ok(()),
@@ -87,10 +102,16 @@ impl Schema {
     pub(crate) fn trace_written<T: Serialize + DeserializeOwned>(
         is_stated: bool,
     ) -> (Result<Self, SchemaError>, Rules) {
-        let (traced, rules) = trace::trace_written::<T>(match is_stated {
-            true => trace::MAX_STATED_VALUES,
-            false => trace::MAX_TOTAL_VALUES,
-        });
+        Self::trace_written_with::<T>(match is_stated {
+            true => Effort::Stated,
+            false => Effort::Search,
+        })
+    }
+
+    pub(crate) fn trace_written_with<T: Serialize + DeserializeOwned>(
+        effort: Effort,
+    ) -> (Result<Self, SchemaError>, Rules) {
+        let (traced, rules) = trace::trace_written::<T>(effort);
         (Self::traced(traced, std::any::type_name::<T>()), rules)
     }
 
@@ -104,7 +125,12 @@ impl Schema {
             let named = Self::of_table(table.clone(), type_name);
             named.is_ok()
         });
-        Ok(Self { named, ..schema })
+        Ok(Self {
+            named,
+            lengths: traced.lengths.map(Arc::new),
+            is_searched: traced.is_searched,
+            ..schema
+        })
     }
 
     fn of_table(table: Table, type_name: &'static str) -> Result<Self, SchemaError> {
@@ -119,7 +145,12 @@ impl Schema {
     }
 
     fn of_kind(kind: Kind) -> Self {
-        Self { kind, named: None }
+        Self {
+            kind,
+            named: None,
+            lengths: None,
+            is_searched: false,
+        }
     }
 
     /// Creates a schema from a version string. The author guarantees that types with the same
@@ -135,7 +166,43 @@ impl Schema {
     /// fingerprint changes.
     pub(crate) fn with_aliases(&self) -> Self {
         let named = self.named.clone().map(Kind::Traced);
-        Self::of_kind(named.unwrap_or_else(|| self.kind.clone()))
+        Self {
+            kind: named.unwrap_or_else(|| self.kind.clone()),
+            named: None,
+            lengths: self.lengths.clone(),
+            is_searched: self.is_searched,
+        }
+    }
+
+    /// The fixed lengths, if there are any and they are known.
+    pub(crate) fn lengths(&self) -> Option<&Lengths> {
+        self.lengths.as_deref()
+    }
+
+    pub(crate) fn without_lengths(self) -> Self {
+        Self {
+            lengths: None,
+            ..self
+        }
+    }
+
+    /// Describes a value that has another fixed length in `other`.
+    pub(crate) fn length_difference(&self, other: &Self) -> Option<String> {
+        self.lengths()?.difference(other.lengths()?)
+    }
+
+    /// Checks that no value of this schema has another fixed length in `target`.
+    fn keeps_lengths(&self, target: &Self) -> Result<(), String> {
+        let both = self.lengths().zip(target.lengths());
+        match both.and_then(|(from, to)| from.change(to)) {
+            Some((label, from, to)) => Err(format!("{label} changes from {from} to {to}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether versions 0.1.0 and 0.1.1 cannot trace the type.
+    pub(crate) fn is_searched(&self) -> bool {
+        self.is_searched
     }
 
     /// Whether there are members with aliases, whose names are known.
@@ -194,6 +261,7 @@ impl Schema {
         match (&self.kind, &other.kind) {
             (Kind::Traced(here), Kind::Traced(there)) => {
                 difference::difference(here, there, purpose)
+                    .or_else(|| self.length_difference(other))
             }
             (here, there) if here == there => None,
             (here, there) => Some(format!("the schema is {here} here and {there} there")),
@@ -306,8 +374,8 @@ pub enum SchemaError {
         /// The type that was traced.
         type_name: &'static str,
     },
-    /// `Serialize` and `Deserialize` use different fields. Change the type's attributes as `reason`
-    /// explains.
+    /// `Serialize` and `Deserialize` use different fields, or a field is a `Decimal` without a format.
+    /// Change the type's attributes as `reason` explains.
     #[error("`{type_name}` cannot be carried: {reason}")]
     Mismatched {
         /// The type that was traced.

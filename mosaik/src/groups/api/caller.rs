@@ -24,7 +24,7 @@ use crate::{
             remote::{Answer, Connected, Unanswered},
             session::ClientSession,
         },
-        machine::{MAX_COMMANDS, StateMachine, number},
+        machine::{MAX_COMMANDS, StateMachine, lost_event, number},
         proto::blob::Blob,
     },
     metrics,
@@ -109,6 +109,12 @@ impl Caller {
         if let Some(error) = shared.fails_fast() {
             return Err(error);
         }
+        let finish = move |outputs: &[u8]| match lost_event::find(outputs) {
+            Some(why) => Err(GroupError::Encoding(format!(
+                "the command was applied, and {why}"
+            ))),
+            None => finish(outputs),
+        };
         let mut execution = match count {
             1 => PendingCommand::of_one(shared.clone(), commands)?,
             _ => PendingCommand::new(shared.clone(), count, commands)?,

@@ -76,6 +76,8 @@ pub enum GroupError {
         unit: &'static str,
     },
     /// The command, or its answer, cannot be encoded or decoded. Use types that postcard supports.
+    ///
+    /// A command also returns this error if it was applied, and its event does not fit the declared type.
     #[error("cannot be encoded or decoded: {0}")]
     Encoding(String),
     /// The replica stopped; the text says why.

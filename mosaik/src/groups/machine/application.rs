@@ -4,7 +4,7 @@ use std::{any::type_name, sync::Arc};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number};
+use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number, lost_event};
 use crate::{
     declare::{Dropped, Transcoder},
     wire::{self, DecodeError, Rules, Unwritable},
@@ -272,6 +272,18 @@ impl Reply {
         }
         self.bytes.extend(older);
         Ok(differs)
+    }
+
+    /// Appends the reason for a lost event to the current run of outputs. Replicas compare the outputs
+    /// without the reason, as older members do.
+    pub(super) fn report_lost_event(&mut self, why: Option<String>) {
+        if let Some(why) = why {
+            self.released.get_or_insert_with(|| Released {
+                bytes: self.bytes.clone(),
+                ends: Vec::new(),
+            });
+            lost_event::append(&why, &mut self.bytes);
+        }
     }
 
     pub(super) fn released_len(&self) -> usize {

@@ -385,11 +385,11 @@ impl Applier {
             generators: Cell::new(0),
             members: None,
             emitter: None,
+            lost_event: Default::default(),
         };
         let outputs = &mut self.scratch;
         let numbers = &mut |number| used.add(number);
-        let machine = &mut self.machine;
-        let ends = Vec::new();
+        let (machine, ends) = (&mut self.machine, Vec::new());
         let mut calls = independent.then_some(IndependentCalls { most, ends });
         match machine.apply(&ctx, count, commands, outputs, numbers, calls.as_mut()) {
             Ok(()) => {

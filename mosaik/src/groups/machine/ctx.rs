@@ -1,7 +1,7 @@
 //! The deterministic context of a command.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, OnceCell},
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -38,6 +38,8 @@ pub struct Ctx {
     pub(super) generators: Cell<u64>,
     pub(super) members: Option<Arc<Members>>,
     pub(super) emitter: Option<Arc<Emitter>>,
+    /// Why the first lost event of the command is lost.
+    pub(super) lost_event: OnceCell<String>,
 }
 
 impl Ctx {
@@ -95,11 +97,17 @@ impl Ctx {
     /// Passes an event to the group's [followers](crate::groups::Group::follow). If the command panics,
     /// its events are undone with it.
     ///
-    /// `E` must be the type that the group declares with `event = E`. An event of another type is logged
-    /// as an error, and followers see a reset.
+    /// If the group declares another type with `event = …`, the event is converted through serde: `1`
+    /// becomes a `u64`, and a `&str` becomes a `String`. If the event does not fit, the command is still
+    /// applied. Followers then see a reset, and the call returns
+    /// [`GroupError::Encoding`](crate::groups::GroupError::Encoding).
     pub fn emit<E: Serialize + 'static>(&self, event: E) {
         match &self.emitter {
-            Some(emitter) => emitter.emit(&event),
+            Some(emitter) => {
+                if let Err(why) = emitter.emit(&event) {
+                    self.lost_event.get_or_init(|| why);
+                }
+            }
             None => {
                 tracing::error!("a command emits an event, and its group declares no `event = …`")
             }
@@ -133,6 +141,7 @@ impl Ctx {
             generators: Cell::new(0),
             members: self.members.clone(),
             emitter: self.emitter.clone(),
+            lost_event: OnceCell::new(),
             ..*self
         }
     }
@@ -157,6 +166,7 @@ impl Ctx {
             generators: Cell::new(0),
             members: None,
             emitter: None,
+            lost_event: Default::default(),
         }
     }
 
@@ -189,6 +199,7 @@ mod tests {
             generators: Cell::new(0),
             members: None,
             emitter: None,
+            lost_event: Default::default(),
         };
         ctx.at(command)
     }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tracing::{error, warn};
 
+use super::event_value::Value;
 use crate::{
     declare::{Plan, Schema},
     groups::proto::journal::{Journal, SavedEvents, each_event},
@@ -22,13 +23,28 @@ pub(super) struct EventType {
     pub(super) id: TypeId,
     /// The encoded schema.
     pub(super) schema: Bytes,
+    /// Whether a value has a fixed length, which the encoded schema does not show.
+    pub(super) has_lengths: bool,
     pub(super) rules: Rules,
+    pub(super) convert: fn(Value, &Rules, &mut Vec<u8>) -> Result<(), String>,
     pub(super) read_back: Option<ReadBack>,
     pub(super) resolve: fn(&Schema, &Schema) -> Result<Plan, String>,
     pub(super) is_readable: fn(&Plan, &[u8]) -> bool,
 }
 
 impl EventType {
+    /// Writes a value of another type as an `E`.
+    pub(super) fn convert<E: Serialize + DeserializeOwned>(
+        value: Value,
+        rules: &Rules,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let event = E::deserialize(value).map_err(|error| {
+            format!("it cannot be converted to `{}`: {error}", type_name::<E>())
+        })?;
+        wire::write(&event, rules, bytes).map_err(|error| error.to_string())
+    }
+
     /// Whether a plan decodes an event as an `E`. A panic in the user's `Deserialize` must not stop
     /// the replica.
     pub(super) fn is_readable<E: DeserializeOwned>(plan: &Plan, event: &[u8]) -> bool {
@@ -39,7 +55,7 @@ impl EventType {
     /// reset, and not an error that every retry would repeat.
     pub(super) fn drop_unreadable(&self, saved: &mut SavedEvents) {
         let unreadable = saved.runs().rev().find_map(|(schema, entries)| {
-            if *schema == self.schema {
+            if *schema == self.schema && !self.has_lengths {
                 return None;
             }
             let plan = self.plan_for(schema);
@@ -77,25 +93,30 @@ pub(crate) struct Emitter {
 
 impl Emitter {
     /// A failure must not panic, because a member with an older program may not emit the event.
-    pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) {
-        let mut bytes = Vec::new();
-        let written = match TypeId::of::<E>() == self.of.id {
-            true => wire::write(event, &self.of.rules, &mut bytes),
-            false => Err(wire::Unwritable::new(
-                "the group declares another type as `event`".into(),
-            )),
+    pub(super) fn emit<E: Serialize + 'static>(&self, event: &E) -> Result<(), String> {
+        let (of, mut bytes) = (&self.of, Vec::new());
+        let written = match TypeId::of::<E>() == of.id {
+            true => wire::write(event, &of.rules, &mut bytes).map_err(|error| error.to_string()),
+            false => rt::caught(|| {
+                let value = Value::of(event).map_err(|error| error.to_string())?;
+                (of.convert)(value, &of.rules, &mut bytes)
+            })
+            .unwrap_or_else(|_| Err("its conversion panicked".into())),
         };
-        match written.and_then(|()| {
-            self.of
+        let checked = written.and_then(|()| {
+            let checked = of
                 .read_back
-                .map_or(Ok(()), |check| check(&bytes, &self.of.rules))
-        }) {
-            Ok(()) => lock(&self.journal).emit(&self.of.schema, &bytes),
-            Err(error) => {
-                error!(%error, event = type_name::<E>(), "an event is lost, so followers reset");
-                lock(&self.journal).lose();
-            }
+                .map_or(Ok(()), |check| check(&bytes, &of.rules));
+            checked.map_err(|error| error.to_string())
+        });
+        if let Err(error) = checked {
+            let event = type_name::<E>();
+            error!(%error, event, "an event is lost, so followers reset");
+            lock(&self.journal).lose();
+            return Err(format!("its event of type `{event}` is lost: {error}"));
         }
+        lock(&self.journal).emit(&of.schema, &bytes);
+        Ok(())
     }
 }
 
@@ -126,7 +147,9 @@ mod tests {
         let event_type = EventType {
             id: TypeId::of::<Lucky>(),
             schema: encoded(new.unwrap()),
+            has_lengths: false,
             rules,
+            convert: EventType::convert::<u32>,
             read_back: None,
             resolve: Schema::resolve::<u32>,
             is_readable: EventType::is_readable::<Lucky>,

@@ -411,6 +411,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         let mut command = 0;
         let mut reply = Reply::of_commands(self.rules.clone(), std::mem::take(out));
         let applied = guarded(|| {
+            let mut lost_event = None;
             for next in commands {
                 if let Some(independent) = &independent {
                     reply.begin();
@@ -419,12 +420,16 @@ impl<M: Application> Machine for ErasedMachine<M> {
                     }
                 }
                 reply.transcoder = transcoders.next().flatten();
-                slot.state.run(&ctx.at(command), next, &mut reply)?;
+                let mut ctx = ctx.at(command);
+                slot.state.run(&ctx, next, &mut reply)?;
+                lost_event = lost_event.take().or(ctx.lost_event.take());
                 command += 1;
                 if let Some(independent) = &mut independent {
+                    reply.report_lost_event(lost_event.take());
                     reply.end(&mut independent.ends);
                 }
             }
+            reply.report_lost_event(lost_event);
             Ok(())
         });
         *out = reply.bytes;

@@ -10,7 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{StateMachine, emitter::EventType};
 use crate::{
-    declare::{FullSchema, Schema, SchemaError, SchemaSource},
+    declare::{Effort, FullSchema, Schema, SchemaError, SchemaSource},
     groups::{
         proto::versions::{Announced, MAX_METHODS, Methods, Signature},
         schema::{self, Compound, ProgramSchema, Role},
@@ -37,6 +37,8 @@ pub struct Interface {
     /// A stated version that replaces the schema of the state, and any schema that cannot be
     /// traced.
     stated: Option<&'static str>,
+    /// Whether versions 0.1.0 and 0.1.1 cannot trace the state.
+    is_searched: bool,
     /// The first error found while building the interface.
     fault: Option<InterfaceError>,
     /// The encoding rules for all types of the interface.
@@ -113,7 +115,9 @@ impl Interface {
     /// stands for the type.
     fn derived(&self, trace: fn() -> Result<Schema, SchemaError>) -> Schema {
         let traced = self.stated.is_none().then(trace).and_then(Result::ok);
+        // If older versions can run this program, the stand-in that they have stored must stay.
         traced
+            .filter(|schema| self.is_searched || !schema.is_searched())
             .unwrap_or_else(|| Schema::stated(STATE, &blake3::Hash::from(self.layout[0]).to_hex()))
     }
 
@@ -144,6 +148,7 @@ impl Interface {
             SchemaSource::Stated(version) => Schema::stated(STATE, version),
             SchemaSource::Traced(_) => traced,
         };
+        interface.is_searched = state.is_searched();
         interface.layout.push(digest(&state));
         (interface, state)
     }
@@ -166,6 +171,7 @@ impl Interface {
             commands: BTreeMap::new(),
             queries: BTreeMap::new(),
             stated: None,
+            is_searched: false,
             fault: None,
             rules: Arc::default(),
             program: ProgramSchema::default(),
@@ -205,14 +211,17 @@ impl Interface {
 
     /// Declares the type of the events that commands emit.
     pub fn event<E: Serialize + DeserializeOwned + 'static>(&mut self) {
-        let (schema, rules) = Schema::trace_written::<E>(false);
+        let (schema, rules) = Schema::trace_written_with::<E>(self.effort(false));
         let schema = schema.unwrap_or_else(|error| self.stated("the events".into(), error));
         let read_back: Option<wire::ReadBack> = rules.is_partial().then_some(wire::read_back::<E>);
+        self.program.events = Some(Arc::new(FullSchema::of::<E>(&schema, &rules)));
         self.event = Some(Arc::new(EventType {
             id: TypeId::of::<E>(),
             schema: schema.with_aliases().encode().into(),
+            has_lengths: schema.lengths().is_some(),
             rules,
             read_back,
+            convert: EventType::convert::<E>,
             resolve: Schema::resolve::<E>,
             is_readable: EventType::is_readable::<E>,
         }));
@@ -281,12 +290,21 @@ impl Interface {
         is_stated: bool,
         what: impl FnOnce() -> String,
     ) -> Schema {
-        let (schema, mut rules) = Schema::trace_written::<T>(is_stated);
+        let (schema, mut rules) = Schema::trace_written_with::<T>(self.effort(is_stated));
         if rules.is_partial() {
             rules.add_read_back(number(name), wire::read_back::<T>);
         }
         Arc::make_mut(&mut self.rules).add(rules);
         schema.unwrap_or_else(|error| self.stated(what(), error))
+    }
+
+    /// With a stated version, a search would replace stated signatures by traced signatures.
+    fn effort(&self, is_stated: bool) -> Effort {
+        match self.stated {
+            _ if is_stated => Effort::Stated,
+            Some(_) => Effort::Plain,
+            None => Effort::Search,
+        }
     }
 
     /// Returns the stated schema for a type that cannot be traced.

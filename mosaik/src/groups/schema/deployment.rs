@@ -6,10 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     fit::{Runs, runs},
-    model::{GroupSchema, Role},
+    model::{GroupSchema, Role, STATE},
     selector::Selector,
 };
-use crate::declare::Transcoder;
+use crate::{
+    declare::{FullSchema, Transcoder},
+    wire,
+};
 
 /// The types that a program has for one group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -20,9 +23,45 @@ pub(crate) struct GroupTypes {
 
 impl GroupTypes {
     pub(crate) fn of(schemas: &Selector) -> Self {
+        let mut current = schemas.current().schema.clone();
+        if let Some(state) = Arc::make_mut(&mut current).parts.get_mut(&STATE) {
+            let events = wire::encode(&schemas.current().events);
+            Arc::make_mut(&mut state.full)
+                .attach(events.expect("postcard can encode every schema"));
+        }
         Self {
-            current: schemas.current().schema.clone(),
+            current,
             previous: schemas.previous().cloned(),
+        }
+    }
+
+    /// The declared type of the events, if any. The outer `None` means that version 0.1.1 has saved
+    /// these types, without their events.
+    fn events(&self) -> Result<Option<Option<Arc<FullSchema>>>, String> {
+        let attached = self.current.state().and_then(|state| state.attachment());
+        let events = attached.map(wire::decode).transpose();
+        events.map_err(|error| format!("the saved type of the events is damaged: {error}"))
+    }
+
+    /// Checks that followers of each program can read the events of the other. Returns a note.
+    fn check_events(&self, deployed: &Self) -> Result<&'static str, String> {
+        match (deployed.events()?, self.events()?) {
+            (None, Some(Some(_))) | (Some(Some(_)), None) => {
+                Ok("; the events are not checked, because one file is from mosaik 0.1.1")
+            }
+            (Some(Some(_)), Some(None)) => {
+                Err("`follow` fails on old clients, because the events are removed".into())
+            }
+            (Some(Some(old)), Some(Some(new))) if old.differs_from(&new) => {
+                Transcoder::check_reader(&new, &old).map_err(|why| {
+                    format!("`follow` fails on old clients, which cannot read new events: {why}")
+                })?;
+                Transcoder::check_reader(&old, &new).map_err(|why| {
+                    format!("`follow` fails on new clients, which cannot read old events: {why}")
+                })?;
+                Ok("")
+            }
+            _ => Ok(""),
         }
     }
 
@@ -54,6 +93,6 @@ impl GroupTypes {
                 removed.join(", ")
             ));
         }
-        Ok(text)
+        Ok(text + self.check_events(deployed)?)
     }
 }

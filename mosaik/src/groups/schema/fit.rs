@@ -27,7 +27,10 @@ pub(crate) fn runs(
             kind(written)
         ));
     }
-    if current.differs_from(written) && previous.is_some_and(|old| !old.differs_from(written)) {
+    // Members tell two programs apart by digests, so a changed length alone cannot start a conversion.
+    let mut changes = current.replicated_differences(written);
+    let has_other_types = changes.any(|(_, new, old)| new.full.schema != old.full.schema);
+    if has_other_types && previous.is_some_and(|old| !old.differs_from(written)) {
         return Ok(Runs::Previous);
     }
     for ((role, _), new, old) in current.replicated_differences(written) {

@@ -85,7 +85,7 @@ impl GroupSchema {
             .parts
             .iter()
             .filter_map(|(key, part)| Some((*key, part, other.parts.get(key)?)));
-        both.filter(|(_, a, b)| !Arc::ptr_eq(&a.full, &b.full) && a.full.schema != b.full.schema)
+        both.filter(|(_, a, b)| !Arc::ptr_eq(&a.full, &b.full) && a.full.differs_from(&b.full))
     }
 
     /// Like `differences`, without queries.
@@ -139,6 +139,36 @@ impl GroupSchema {
     /// Whether a type has an alias. Digests do not cover the order of the members of such a type.
     pub(crate) fn has_aliases(&self) -> bool {
         self.parts.values().any(|part| part.full.has_aliases())
+    }
+
+    /// Whether a type has a fixed length, which digests do not cover either.
+    pub(crate) fn has_lengths(&self) -> bool {
+        let mut parts = self.parts.values();
+        parts.any(|part| part.full.schema.lengths().is_some())
+    }
+
+    /// Whether some type has the same digest in both schemas, and another fixed length.
+    pub(crate) fn differs_only_in_length(&self, other: &Self) -> bool {
+        self.differences(other)
+            .any(|(_, a, b)| a.full.schema == b.full.schema)
+    }
+
+    /// Adds the fixed lengths of equal types in `other`, where none are recorded. Returns the same
+    /// allocation if there are none.
+    pub(crate) fn with_lengths(self: &Arc<Self>, other: &Self) -> Arc<Self> {
+        let mut extended = self.clone();
+        for (key, known) in &other.parts {
+            let lacks = |part: &Part| {
+                part.full.schema.lengths().is_none() && part.full.schema == known.full.schema
+            };
+            if known.full.schema.lengths().is_some()
+                && self.parts.get(key).is_some_and(lacks)
+                && let Some(part) = Arc::make_mut(&mut extended).parts.get_mut(key)
+            {
+                Arc::make_mut(&mut part.full).copy_lengths(&known.full);
+            }
+        }
+        extended
     }
 
     /// Replaces the queries with the queries of `other`.

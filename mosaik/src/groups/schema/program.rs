@@ -46,6 +46,8 @@ impl dyn Cursor + '_ {
 pub(crate) struct ProgramSchema {
     pub(crate) schema: Arc<GroupSchema>,
     pub(crate) queries: Methods,
+    /// The type of the events, which members do not compare.
+    pub(crate) events: Option<Arc<FullSchema>>,
     /// The number and the walk of the transaction command.
     pub(crate) compound: Option<(u64, Compound)>,
     pub(super) members: Arc<Members>,

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::id::TopicId;
 
-/// Maximum message size in bytes, enough for a schema and some text.
-pub(crate) const MAX_MESSAGE: usize = 128 * 1024;
+/// Maximum message size in bytes, enough for a schema, its lengths and some text.
+pub(crate) const MAX_MESSAGE: usize = 192 * 1024;
 /// Largest sequence number accepted from a peer. No real producer can count this far.
 pub(crate) const MAX_SEQUENCE: u64 = 1 << 62;
 /// Longest reason that is sent, in bytes.
@@ -39,6 +39,13 @@ pub(crate) enum ConsumerMessage {
     },
     /// From a member of a share.
     Receipts(Vec<Receipt>),
+    /// Like `Subscribe`, and a producer without a schema answers with `AcceptUnchecked`. Versions 0.1.0
+    /// and 0.1.1 refuse this message as malformed.
+    SubscribeChecked {
+        request: Subscribe,
+        /// The encoded fixed lengths of the consumer's type.
+        lengths: Option<Vec<u8>>,
+    },
 }
 
 /// Asks for a topic's datums.
@@ -120,6 +127,8 @@ pub(crate) enum ProducerMessage {
         /// The encoded schema, if known.
         schema: Option<Vec<u8>>,
     },
+    /// Like `Accept`, from a producer that has no schema to compare.
+    AcceptUnchecked(Accept),
 }
 
 /// The parameters of an accepted subscription.

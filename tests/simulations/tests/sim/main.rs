@@ -12,6 +12,7 @@ mod elections;
 mod export;
 mod fleet;
 mod follow;
+mod foreign_types;
 mod forgotten;
 mod groups;
 mod hidden_changes;

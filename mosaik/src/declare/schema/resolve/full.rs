@@ -3,18 +3,25 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    sync::Arc,
 };
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::input::{FieldId, Owner, Spans, spans};
 use crate::declare::schema::{
-    Kind, Schema,
+    Kind, Lengths, Schema,
     model::{Body, Field, OR, Table, Type},
 };
 
+/// The keys in `defaults` of the fixed lengths and of an attachment. No table has such a type, so
+/// version 0.1.1 stores and forwards these entries without reading them.
+const LENGTHS: FieldId = ((u32::MAX, 0), 0);
+const ATTACHMENT: FieldId = ((u32::MAX, 0), 1);
+
 /// Everything that a node needs to convert the values of a type that it does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub(crate) struct FullSchema {
     /// The schema, with the names of all aliases.
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
@@ -29,16 +36,55 @@ pub(crate) struct FullSchema {
     pub(crate) is_irregular: bool,
 }
 
+impl Serialize for FullSchema {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for FullSchema {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut full = Self::deserialize(deserializer)?;
+        if let Some(lengths) = full.defaults.get(&LENGTHS) {
+            let lengths = Lengths::decode(lengths).map_err(D::Error::custom)?;
+            full.schema.lengths = Some(Arc::new(lengths));
+        }
+        Ok(full)
+    }
+}
+
 impl FullSchema {
     /// Creates a schema in which no field has a default.
     pub(crate) fn bare(schema: &Schema) -> Self {
+        let lengths = schema.lengths().map(|lengths| (LENGTHS, lengths.encode()));
         Self {
             schema: schema.with_aliases(),
-            defaults: BTreeMap::new(),
+            defaults: lengths.into_iter().collect(),
             closed: BTreeSet::new(),
             omitted: BTreeSet::new(),
             is_irregular: false,
         }
+    }
+
+    /// Whether the schemas or their fixed lengths differ.
+    pub(crate) fn differs_from(&self, other: &Self) -> bool {
+        self.schema != other.schema || self.schema.length_difference(&other.schema).is_some()
+    }
+
+    /// Takes the fixed lengths of an equal schema.
+    pub(crate) fn copy_lengths(&mut self, other: &Self) {
+        self.schema.lengths.clone_from(&other.schema.lengths);
+        let lengths = other.defaults.get(&LENGTHS).cloned();
+        self.defaults.extend(lengths.map(|bytes| (LENGTHS, bytes)));
+    }
+
+    /// Adds bytes to the encoding, which version 0.1.1 ignores.
+    pub(crate) fn attach(&mut self, bytes: Vec<u8>) {
+        self.defaults.insert(ATTACHMENT, bytes);
+    }
+
+    pub(crate) fn attachment(&self) -> Option<&[u8]> {
+        self.defaults.get(&ATTACHMENT).map(Vec::as_slice)
     }
 
     pub(super) fn table(&self) -> Option<&Table> {

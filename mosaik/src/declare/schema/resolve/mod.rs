@@ -84,6 +84,7 @@ impl<T> fmt::Debug for Resolver<T> {
 impl Schema {
     /// Plans how `T`, whose schema this is, reads values of `written`. An error gives the reason.
     pub(crate) fn resolve<T: DeserializeOwned>(&self, written: &Self) -> Result<Plan, String> {
+        written.keeps_lengths(self)?;
         let kinds = (self.with_aliases().kind, written.with_aliases().kind);
         let (Kind::Traced(reader), Kind::Traced(writer)) = kinds else {
             return Err("a stated schema cannot be read by name".into());

@@ -33,7 +33,7 @@ impl FullSchema {
             return full;
         }
         let mut samples = Vec::new();
-        trace::for_each_sample::<T>(&mut |sample| {
+        trace::for_each_sample::<T>(schema.is_searched, &mut |sample| {
             let (mut bytes, mut released) = (Vec::new(), Vec::new());
             if wire::write(sample, rules, &mut bytes).is_ok()
                 && wire::write_released(sample, &mut released).is_ok()

@@ -18,7 +18,7 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    Key, MAX_DEPTH, MemberNames, Named, TraceError, Traced, Tracer,
+    Effort, Key, MAX_DEPTH, MemberNames, Named, TraceError, Traced, Tracer,
     aliases::Names,
     samples::{Choice, ODD, PLACE_BITS},
 };
@@ -34,12 +34,11 @@ pub(super) type FieldId = (Names, usize);
 /// Pairs of an enum and a variant index.
 type Variants = Vec<(Key, u32)>;
 
-/// Traces `T` with at most `most_values` sample values, and infers the rules for writing it.
+/// Traces `T`, and infers the rules for writing it.
 pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>(
-    most_values: usize,
+    effort: Effort,
 ) -> (Result<Traced, TraceError>, Rules) {
-    let mut tracer = Tracer::new(most_values);
-    let traced = tracer.schema::<T>();
+    let (traced, tracer) = super::trace_with_tracer::<T>(effort);
     let mut lessons = Lessons::default();
     if traced.is_ok() {
         // The comparison uses separate traces, so it cannot affect the schema.
@@ -47,7 +46,11 @@ pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>
     }
     let differs = lessons.differs;
     let (traced, rules) = lessons.conclude(&tracer, traced);
-    if traced.is_err() || rules.is_partial() || !differs || samples_round_trip::<T>(&rules) {
+    if traced.is_err() || rules.is_partial() || !differs {
+        return (traced, rules);
+    }
+    // A search gives some members only one value, which cannot reveal swapped fields.
+    if tracer.search.is_none() && samples_round_trip::<T>(&rules) {
         return (traced, rules);
     }
     (traced, rules.partial())
@@ -206,7 +209,7 @@ impl Lessons {
     fn compare<T: Serialize + DeserializeOwned>(&mut self, schema: &Tracer) -> bool {
         let mut tracers = Vec::new();
         let mut learn = |choice, most_nested| {
-            let tracer = Tracer::comparing(choice, most_nested);
+            let tracer = Tracer::comparing(choice, most_nested).searching(schema.search.clone());
             let (tracer, is_cut) = compare::<T>(tracer, |read, written| self.learn(read, written));
             tracers.push(tracer);
             is_cut
@@ -220,7 +223,7 @@ impl Lessons {
             }
         }
         if !self.left_out.is_empty() {
-            self.try_odd_values::<T>();
+            self.try_odd_values::<T>(schema);
         }
         let is_sampled = |key: &Key, index: u32| {
             let mut tracers = tracers.iter();
@@ -235,9 +238,10 @@ impl Lessons {
 
     /// Checks whether fields that are omitted when empty are also omitted for other values. If so,
     /// the value of an omitted field is unknown.
-    fn try_odd_values<T: Serialize + DeserializeOwned>(&mut self) {
+    fn try_odd_values<T: Serialize + DeserializeOwned>(&mut self, schema: &Tracer) {
         for place in 0..ODD {
-            let mut tracer = Tracer::comparing(Choice::Odd(place), usize::MAX);
+            let mut tracer =
+                Tracer::comparing(Choice::Odd(place), usize::MAX).searching(schema.search.clone());
             tracer.omissible.clone_from(&self.left_out);
             tracer.most_values /= ODD;
             compare::<T>(tracer, |read, written| {

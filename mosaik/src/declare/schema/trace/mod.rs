@@ -6,7 +6,8 @@
 //! known to be finite. This makes recursive types terminate. An enum explores one variant per
 //! round. A variant with incomplete contents is repeated until nothing is left to explore.
 //!
-//! A type that refuses a sample is offered the next one in the next round.
+//! A type that refuses a sample is offered the next one in the next round. If that fails, a
+//! [`search`] tries more samples.
 //!
 //! Types are identified by their Rust names, because serde names can collide. Rust names also
 //! collide for types from two versions of a crate or two blocks of a function. Member names and
@@ -26,6 +27,7 @@
 mod aliases;
 mod lessons;
 mod samples;
+mod search;
 mod site;
 mod trial;
 
@@ -40,13 +42,14 @@ use serde::{
 };
 
 use super::{
-    SchemaError,
+    Lengths, SchemaError,
     model::{Body, Field, Ref, Table, Type, Variant},
 };
 use crate::rt;
 use aliases::{Aliases, Names};
 use lessons::{FieldId, Read};
 use samples::{Choice, Pick};
+use search::{Position, Search};
 use site::Site;
 
 pub(super) use lessons::trace_written;
@@ -55,14 +58,20 @@ pub(super) use trial::{StructId, Trial, run_trials};
 /// The maximum number of rounds per trace. Each round explores a variant or tries another sample.
 const MAX_ROUNDS: u32 = 4096;
 
+/// The maximum number of rounds of a search, which may try 200 samples for one type.
+const MAX_SEARCH_ROUNDS: u32 = 4 * MAX_ROUNDS;
+
 /// The maximum number of values per round, including nested values.
 const MAX_VALUES: usize = 1 << 20;
 
 /// The maximum number of values per trace.
-pub(super) const MAX_TOTAL_VALUES: usize = 1 << 26;
+const MAX_TOTAL_VALUES: usize = 1 << 26;
 
 /// The value limit for a type with a stated schema, which may be too large to trace.
-pub(super) const MAX_STATED_VALUES: usize = 1 << 20;
+const MAX_STATED_VALUES: usize = 1 << 20;
+
+/// The value limit for a search.
+const MAX_SEARCHED_VALUES: usize = 1 << 23;
 
 /// The value limit for a trace that compares samples with their serialized form.
 const MAX_COMPARED_VALUES: usize = 1 << 20;
@@ -77,17 +86,71 @@ pub(super) struct Traced {
     pub(super) announced: Table,
     /// The table with the names of aliased members, if there are any.
     pub(super) named: Option<Table>,
+    pub(super) lengths: Option<Lengths>,
+    /// Whether the type needed a search.
+    pub(super) is_searched: bool,
 }
 
-/// Traces `T` completely, with at most `most_values` sample values.
-pub(super) fn trace<T: DeserializeOwned>(most_values: usize) -> Result<Traced, TraceError> {
-    Tracer::new(most_values).schema::<T>()
+/// How hard a trace tries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// Few samples, for a type with a stated schema, which may be too large to trace.
+    Stated,
+    /// No search. A stated version stands for the types that versions 0.1.0 and 0.1.1 cannot trace.
+    Plain,
+    Search,
+}
+
+impl Effort {
+    fn most_values(self) -> usize {
+        match self {
+            Self::Stated => MAX_STATED_VALUES,
+            Self::Plain | Self::Search => MAX_TOTAL_VALUES,
+        }
+    }
+}
+
+/// Traces `T` completely.
+pub(super) fn trace<T: DeserializeOwned>(effort: Effort) -> Result<Traced, TraceError> {
+    trace_with_tracer::<T>(effort).0
+}
+
+/// Also returns the tracer that has found the schema. After a failure, returns the plain tracer.
+fn trace_with_tracer<T: DeserializeOwned>(effort: Effort) -> (Result<Traced, TraceError>, Tracer) {
+    let mut tracer = Tracer::new(effort.most_values());
+    let mut traced = tracer.schema::<T>();
+    if effort == Effort::Search && matches!(traced, Err(TraceError::Refused(_))) {
+        let mut searcher = Tracer::new(MAX_SEARCHED_VALUES).searching(Some(Search::default()));
+        match searcher.schema::<T>() {
+            Ok(found) => (traced, tracer) = (Ok(found), searcher),
+            // Such a type runs without a schema as long as its values avoid that part.
+            Err(TraceError::Uncarried(why)) => traced = Err(TraceError::Refused(why)),
+            Err(TraceError::Refused(why)) => {
+                let field = searcher.failed_field.map(|field| field.label());
+                let field = field.unwrap_or_else(|| "it".into());
+                let why = format!("{field} accepts no sample value: {why}");
+                traced = Err(TraceError::Refused(why));
+            }
+            Err(_) => {}
+        }
+    }
+    if let (Ok(traced), false) = (&mut traced, effort == Effort::Stated) {
+        traced.lengths = tracer.measure::<T>(&traced.announced);
+    }
+    (traced, tracer)
+}
+
+/// Returns a new search if a plain trace of `T` fails.
+fn needed_search<T: DeserializeOwned>() -> Option<Search> {
+    let plain = Tracer::new(MAX_TOTAL_VALUES).table::<T>();
+    plain.is_err().then(Search::default)
 }
 
 /// Calls `each` with samples of `T` that together hold every struct and variant, as far as `T`
 /// accepts them.
-pub(super) fn for_each_sample<T: DeserializeOwned>(each: &mut dyn FnMut(&T)) {
-    let mut tracer = Tracer::comparing(Choice::First, usize::MAX);
+pub(super) fn for_each_sample<T: DeserializeOwned>(is_searched: bool, each: &mut dyn FnMut(&T)) {
+    let search = is_searched.then(Search::default);
+    let mut tracer = Tracer::comparing(Choice::First, usize::MAX).searching(search);
     // If `T` rejects a later sample or panics, the earlier samples remain valid.
     drop(rt::caught(|| {
         tracer.run::<T>(&mut |sample, _| each(sample))
@@ -98,6 +161,8 @@ pub(super) fn for_each_sample<T: DeserializeOwned>(each: &mut dyn FnMut(&T)) {
 pub(super) enum TraceError {
     /// The type needs a self-describing format, for example because it calls `deserialize_any`.
     SelfDescribing,
+    /// Like `SelfDescribing`, with the field and the remedy in words.
+    Uncarried(String),
     /// The type returned an error.
     Refused(String),
     /// The type exceeds a limit of the tracer.
@@ -113,7 +178,9 @@ impl TraceError {
             Self::Refused(reason) | Self::Limit(reason) => {
                 SchemaError::Untraceable { type_name, reason }
             }
-            Self::Mismatched(reason) => SchemaError::Mismatched { type_name, reason },
+            Self::Mismatched(reason) | Self::Uncarried(reason) => {
+                SchemaError::Mismatched { type_name, reason }
+            }
         }
     }
 
@@ -126,9 +193,10 @@ impl fmt::Display for TraceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SelfDescribing => f.write_str("it asks the format what comes next"),
-            Self::Refused(reason) | Self::Limit(reason) | Self::Mismatched(reason) => {
-                f.write_str(reason)
-            }
+            Self::Refused(reason)
+            | Self::Limit(reason)
+            | Self::Mismatched(reason)
+            | Self::Uncarried(reason) => f.write_str(reason),
         }
     }
 }
@@ -194,8 +262,12 @@ struct Tracer {
     incomplete: usize,
     /// Whether this round failed and the next will not fail in the same way.
     retry: bool,
-    /// Whether the type required a self-describing format in this round.
-    asked: bool,
+    /// The Rust type that required a self-describing format in this round.
+    asked: Option<&'static str>,
+    /// The innermost named field that has failed in this round.
+    failed_field: Option<Position>,
+    /// Replaces `refused` and `took_sample`.
+    search: Option<Search>,
     /// The input of this round's sample. Recorded only if samples are compared.
     read: Option<Read>,
     /// The variants that this round has explored, if samples are compared.
@@ -264,15 +336,40 @@ impl Tracer {
         }
     }
 
+    fn searching(self, search: Option<Search>) -> Self {
+        Self { search, ..self }
+    }
+
+    /// Finds the fixed lengths of `T`, after this tracer has found `table`.
+    fn measure<T: DeserializeOwned>(&self, table: &Table) -> Option<Lengths> {
+        // A type with a fixed length refuses the first sample, which is empty.
+        let has_refused = self.search.is_some() || !self.refused.is_empty();
+        if !has_refused || !table.iter().any(|ty| matches!(ty, Type::Bytes | Type::Str)) {
+            return None;
+        }
+        let mut searcher = Self::new(MAX_SEARCHED_VALUES);
+        searcher.search = Some(self.search.clone().unwrap_or_default());
+        searcher.table::<T>().ok()?;
+        let search = searcher.search.map(Search::measuring);
+        let mut tracer = Self::new(MAX_SEARCHED_VALUES).searching(search);
+        tracer.aliases = self.aliases.asking().unwrap_or_default();
+        Lengths::new(tracer.table::<T>().ok()?)
+    }
+
     /// Traces the schema of `T`, and once more if it has aliases.
     fn schema<T: DeserializeOwned>(&mut self) -> Result<Traced, TraceError> {
         let announced = self.table::<T>()?;
         let named = self.aliases.asking().and_then(|aliases| {
-            let mut tracer = Self::new(self.most_values);
+            let mut tracer = Self::new(self.most_values).searching(self.search.clone());
             tracer.aliases = aliases;
             tracer.table::<T>().ok()
         });
-        Ok(Traced { announced, named })
+        Ok(Traced {
+            announced,
+            named,
+            lengths: None,
+            is_searched: self.search.is_some(),
+        })
     }
 
     /// Traces the types of `T`. Fails if `T` panics on a sample.
@@ -290,10 +387,16 @@ impl Tracer {
         &mut self,
         on_sample: &mut dyn FnMut(&T, &Read),
     ) -> Result<Table, TraceError> {
-        for _ in 0..MAX_ROUNDS {
+        let rounds = match self.search {
+            Some(_) => MAX_SEARCH_ROUNDS,
+            None => MAX_ROUNDS,
+        };
+        for _ in 0..rounds {
             self.start_round()?;
             let mut root = None;
-            let sample = T::deserialize(Site::explored(self, &mut root));
+            let sample = self.member(Position::default(), |tracer| {
+                T::deserialize(Site::explored(tracer, &mut root))
+            });
             if let (Ok(sample), Some(read)) = (&sample, &self.read) {
                 on_sample(sample, read);
                 for (key, index) in std::mem::take(&mut self.explored) {
@@ -308,7 +411,7 @@ impl Tracer {
             }
         }
         Err(TraceError::Limit(format!(
-            "it is not complete after {MAX_ROUNDS} rounds"
+            "it is not complete after {rounds} rounds"
         )))
     }
 
@@ -322,10 +425,21 @@ impl Tracer {
             return Ok(false);
         }
         // The type may have replaced the error with its own message.
-        Err(match self.asked {
-            true => TraceError::SelfDescribing,
-            false => error,
-        })
+        Err(self.asked.map_or(error, |asker| self.uncarried(asker)))
+    }
+
+    /// The error for the type `asker`, which needs a self-describing format.
+    fn uncarried(&self, asker: &str) -> TraceError {
+        if !asker.trim_end_matches('>').ends_with("::Decimal") {
+            return TraceError::SelfDescribing;
+        }
+        let field = self.failed_field.map(|field| field.label());
+        TraceError::Uncarried(format!(
+            "{} holds a `Decimal`, which asks the format what comes next; put \
+             `#[serde(with = \"rust_decimal::serde::str\")]` on the field, or enable the feature \
+             `serde-str` of rust_decimal",
+            field.as_deref().unwrap_or("it")
+        ))
     }
 
     /// Marks the variants of a failed round as incomplete, so that each still gets a sample. This
@@ -354,7 +468,11 @@ impl Tracer {
         self.round += 1;
         self.incomplete = 0;
         self.retry = false;
-        self.asked = false;
+        self.asked = None;
+        self.failed_field = None;
+        if let Some(search) = &mut self.search {
+            search.start_round();
+        }
         self.explored.clear();
         if let Some(read) = &mut self.read {
             *read = Read::default();

@@ -1,5 +1,9 @@
 //! The values that types are deserialized from.
 
+use std::sync::LazyLock;
+
+use serde::Serialize;
+
 /// The number of odd (edge-case) values to try, one per trace.
 pub(super) const ODD: usize = 16;
 
@@ -168,3 +172,93 @@ pub(super) const BYTES: Samples<&[u8]> = Samples {
     ],
     odd: &[&[0], &[0; 16]],
 };
+
+/// A kind of sample value. A [search](super::search) knows more values of some kinds.
+pub(super) trait Sample: Copy + Serialize + 'static {
+    /// The samples that a search tries after the usual samples.
+    fn further() -> &'static [Self] {
+        &[]
+    }
+
+    /// The number of bytes, if the sample is a run of zero bytes or its hexadecimal form.
+    fn length(self) -> Option<usize> {
+        None
+    }
+
+    /// A sample of the same form with another [`length`](Self::length).
+    fn resized(self, _len: usize) -> Self {
+        self
+    }
+}
+
+macro_rules! plain_samples {
+    ($($ty:ty),+) => {$( impl Sample for $ty {} )+};
+}
+plain_samples! { (), bool, char, f32, f64, i8, i16, i32, i64, i128, u8, u16, u32, u64, u128 }
+
+/// The longest sample, in bytes. A measurement also tries twice that length.
+const MAX_LENGTH: usize = 4096;
+
+static ZEROS: [u8; 2 * MAX_LENGTH] = [0; 2 * MAX_LENGTH];
+
+static HEX_ZEROS: LazyLock<String> = LazyLock::new(|| format!("0x{}", "00".repeat(ZEROS.len())));
+
+/// The lengths that a search tries, in bytes, with the most common lengths first.
+fn lengths() -> impl Iterator<Item = usize> {
+    let long = [160, 192, 200, 224, 384, 512, 768, 1024, 2048, MAX_LENGTH];
+    [32, 20, 256].into_iter().chain(1..=128).chain(long)
+}
+
+impl Sample for &'static [u8] {
+    fn further() -> &'static [Self] {
+        static FURTHER: LazyLock<Vec<&[u8]>> =
+            LazyLock::new(|| lengths().map(|len| &ZEROS[..len]).collect());
+        &FURTHER
+    }
+
+    fn length(self) -> Option<usize> {
+        Some(self.len()).filter(|len| *len > 0)
+    }
+
+    fn resized(self, len: usize) -> Self {
+        &ZEROS[..len]
+    }
+}
+
+impl Sample for &'static str {
+    fn further() -> &'static [Self] {
+        static FURTHER: LazyLock<Vec<&str>> = LazyLock::new(|| {
+            let words = ["A", "AAA", "0.5", "a@a.aa"].into_iter();
+            let prefixed = [20, 32, 48, 64, 65].map(|len| "0x".resized(len));
+            let plain = lengths().map(|len| "".resized(len));
+            words.chain(plain).chain(prefixed).collect()
+        });
+        &FURTHER
+    }
+
+    fn length(self) -> Option<usize> {
+        let digits = self.strip_prefix("0x").unwrap_or(self);
+        let is_hex = digits.len() > 1 && digits.bytes().all(|digit| digit == b'0');
+        is_hex.then_some(digits.len() / 2)
+    }
+
+    fn resized(self, len: usize) -> Self {
+        let start = if self.starts_with("0x") { 0 } else { 2 };
+        &HEX_ZEROS[start..2 + 2 * len]
+    }
+}
+
+impl<S: Sample> Samples<S> {
+    /// The number of samples of a search.
+    pub(super) fn searched_count(&self) -> usize {
+        self.pairs.len() + S::further().len()
+    }
+
+    /// The sample of a search with this index, which is below [`searched_count`](Self::searched_count).
+    pub(super) fn searched(&self, index: usize) -> S {
+        match self.pairs.get(index) {
+            Some([first, _]) => *first,
+            None => S::further()[index - self.pairs.len()],
+        }
+    }
+}

@@ -2,18 +2,16 @@
 
 use std::any::type_name;
 
-use serde::{
-    Serialize,
-    de::{
-        DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
-        VariantAccess, Visitor,
-    },
+use serde::de::{
+    DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
 };
 
 use super::{
     Key, MemberNames, TraceError, Tracer, Trial,
     aliases::{AliasProbe, Names},
-    samples::{BOOLS, BYTES, CHARS, Samples, TEXTS, UNITS, integers},
+    samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
+    search::Position,
 };
 use crate::declare::schema::model::{Body, Ref, Type};
 
@@ -57,13 +55,20 @@ impl<'a> Site<'a> {
     }
 
     /// Offers a sample. If the type rejects it, the next round offers the next sample.
-    fn leaf<'de, V: Visitor<'de>, S: Copy + Serialize>(
+    fn leaf<'de, V: Visitor<'de>, S: Sample>(
         mut self,
         ty: Type,
         samples: &Samples<S>,
         visit: impl FnOnce(S) -> Result<V::Value, TraceError>,
     ) -> Result<V::Value, TraceError> {
         self.tracer.count()?;
+        let usual = samples.get(self.tracer.pick(), 0);
+        if let Some(search) = &mut self.tracer.search {
+            let (sample, fixed) = search.sample(samples, usual);
+            self.write(fixed.unwrap_or(ty));
+            self.tracer.put(&sample);
+            return visit(sample);
+        }
         self.write(ty);
         let rust_name = type_name::<V::Value>();
         let refused = self.tracer.refused.get(rust_name).copied();
@@ -94,6 +99,7 @@ impl<'a> Site<'a> {
         let mut members = Members {
             tracer,
             explore,
+            owner: type_name::<V::Value>(),
             names,
             left: len,
             seen: Vec::new(),
@@ -142,7 +148,7 @@ macro_rules! leaves {
 macro_rules! self_describing {
     ($($deserialize:ident)+) => {$(
         fn $deserialize<V: Visitor<'de>>(self, _: V) -> Result<V::Value, TraceError> {
-            self.tracer.asked = true;
+            self.tracer.asked = Some(type_name::<V::Value>());
             Err(TraceError::SelfDescribing)
         }
     )+};
@@ -294,6 +300,7 @@ impl<'de> Deserializer<'de> for Site<'_> {
         let mut members = Members {
             tracer,
             explore: is_filled,
+            owner: type_name::<V::Value>(),
             names: None,
             left: 2 * entries,
             seen: Vec::new(),
@@ -350,6 +357,8 @@ impl<'de> Deserializer<'de> for Site<'_> {
 struct Members<'a> {
     tracer: &'a mut Tracer,
     explore: bool,
+    /// The Rust name of the type that has the members.
+    owner: &'static str,
     /// The type's name list, if the members are named fields.
     names: Option<Names>,
     left: usize,
@@ -368,7 +377,14 @@ impl Members<'_> {
         let mut slot = None;
         let field = self.names.map(|names| (names, self.seen.len()));
         let field = field.map(|field| self.tracer.begin_field(field));
-        let value = seed.deserialize(Site::inner(self.tracer, &mut slot, self.explore))?;
+        let position = Position {
+            owner: self.owner,
+            names: self.names,
+            index: self.seen.len(),
+        };
+        let value = self.tracer.member(position, |tracer| {
+            seed.deserialize(Site::inner(tracer, &mut slot, self.explore))
+        })?;
         if let Some(begun) = field {
             self.tracer.end_field(begun);
         }
@@ -460,7 +476,14 @@ impl<'de> VariantAccess<'de> for Alternative<'_> {
         seed: S,
     ) -> Result<S::Value, TraceError> {
         let mut item = None;
-        let value = seed.deserialize(Site::inner(self.tracer, &mut item, self.explore))?;
+        let position = Position {
+            owner: self.key.rust_name,
+            names: None,
+            index: self.index as usize,
+        };
+        let value = self.tracer.member(position, |tracer| {
+            seed.deserialize(Site::inner(tracer, &mut item, self.explore))
+        })?;
         *self.body = item.map(Body::NewType);
         Ok(value)
     }

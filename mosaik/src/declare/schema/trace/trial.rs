@@ -11,7 +11,7 @@ use serde::de::{
     value::{StrDeserializer, UnitDeserializer},
 };
 
-use super::{MAX_TOTAL_VALUES, TraceError, Tracer, aliases::Names, site::Site};
+use super::{MAX_TOTAL_VALUES, TraceError, Tracer, aliases::Names, search::Position, site::Site};
 use crate::declare::schema::model::OR;
 
 /// The name of a struct, or the name of an enum and the index of a struct variant.
@@ -36,6 +36,7 @@ pub(crate) fn run_trials<T: DeserializeOwned>(trials: BTreeSet<Trial>) -> Result
     }
     let mut tracer = Tracer::new(MAX_TOTAL_VALUES);
     tracer.trials = trials;
+    tracer.search = super::needed_search::<T>();
     let traced = tracer.table::<T>();
     if let Some(reason) = tracer.failed_trial {
         return Err(reason);
@@ -124,7 +125,13 @@ impl<'de> MapAccess<'de> for WrittenFields<'_> {
             return seed.deserialize(UnitDeserializer::new());
         }
         // An explored position gets the samples of the first trace, which the type has accepted.
-        let value = seed.deserialize(Site::explored(self.tracer, &mut None));
+        let position = Position {
+            index: self.keys.len(),
+            ..Position::default()
+        };
+        let value = self.tracer.member(position, |tracer| {
+            seed.deserialize(Site::explored(tracer, &mut None))
+        });
         self.has_failed_sample |= value.is_err();
         value
     }

@@ -340,7 +340,9 @@ impl Connector {
     ) -> Result<Arc<Translation>, Unserved> {
         let schemas = self.shared.program().schemas();
         let translation = Translation::new(schemas.current(), schema, *tag);
+        // After a refusal the client offers its digests, which would hide another length.
         let is_related = tag.number > 0
+            || schemas.current().schema.differs_only_in_length(schema)
             || schemas
                 .previous()
                 .is_some_and(|old| !old.differs_from(schema));
@@ -360,14 +362,10 @@ impl Connector {
         self.shared.program().schemas().get().translation.clone()
     }
 
-    /// Whether equal digests can hide another order of fields or variants.
-    fn has_aliases(&self) -> bool {
-        self.shared
-            .program()
-            .schemas()
-            .current()
-            .schema
-            .has_aliases()
+    /// Whether equal digests can hide another order of fields or variants, or another fixed length.
+    fn needs_schema(&self) -> bool {
+        let schema = &self.shared.program().schemas().current().schema;
+        schema.has_aliases() || schema.has_lengths()
     }
 
     fn connect_local(
@@ -379,7 +377,7 @@ impl Connector {
             return Err(Unserved::Refused(Refusal::Key));
         }
         let translation = match gateway.compare(&self.version) {
-            Ok(()) if self.has_aliases() => {
+            Ok(()) if self.needs_schema() => {
                 self.translation(&gateway.schema(), Refusal::Machine)?
             }
             Ok(()) => self.identity(),
@@ -410,9 +408,9 @@ impl Connector {
     }
 
     /// Offers the client's own types first, which is all that the first release understands. A client with
-    /// aliases asks for the member's schema before that.
+    /// aliases or fixed lengths asks for the member's schema before that.
     async fn connect_peer(&self, peer: PeerId) -> Result<Served, Unserved> {
-        if self.has_aliases() {
+        if self.needs_schema() {
             match self.greet(peer, Some(Refusal::Machine)).await {
                 Err(Unserved::Refused(_)) => {}
                 served => return served,

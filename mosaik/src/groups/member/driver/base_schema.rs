@@ -63,6 +63,8 @@ impl Driver {
             base = base.without_commands(|number| {
                 !schemas.has_command(number) && !machine.used.has(number)
             });
+            // Older versions record no lengths. This program has read the values, so its lengths fit.
+            base = base.with_lengths(&now.running.schema);
         }
         if now.runs.is_err()
             || (Arc::ptr_eq(&base, &self.stored.base) && now.state.tag == self.stored.state.tag)

@@ -44,6 +44,7 @@ impl Transcoder {
     /// Plans the conversion. An error says why no value can be converted.
     pub(crate) fn new(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<Self, String> {
         let (source, target) = from.table().zip(to.table()).ok_or(STATED)?;
+        from.schema.keeps_lengths(&to.schema)?;
         let (steps, changes) = plan::plan((from, source), (to, target))?;
         Ok(Self {
             from: from.clone(),
@@ -51,6 +52,16 @@ impl Transcoder {
             steps,
             changes,
         })
+    }
+
+    /// Checks that a reader with the schema `to` reads every value of the schema `from`.
+    pub(crate) fn check_reader(from: &Arc<FullSchema>, to: &Arc<FullSchema>) -> Result<(), String> {
+        let changes = Self::new(from, to)?.changes;
+        let denied = changes.denied;
+        let denied = denied.map(|field| format!("the consumer denies {field}"));
+        let unknown = changes.lost_variants.first();
+        let unknown = unknown.map(|name| format!("the consumer lacks `{name}`"));
+        changes.narrowed.or(denied).or(unknown).map_or(Ok(()), Err)
     }
 
     pub(crate) fn changes(&self) -> &Changes {

@@ -396,9 +396,9 @@ fn variant_next_to_refused_samples_is_compared() {
 
 #[test]
 fn trace_stops_at_sample_limit() {
-    let traced = super::super::trace::<Side>(3);
+    let traced = Tracer::new(3).schema::<Side>();
     assert!(matches!(traced, Err(TraceError::Limit(_))));
-    assert!(super::super::trace::<Side>(1000).is_ok());
+    assert!(Tracer::new(1000).schema::<Side>().is_ok());
 }
 
 #[test]

@@ -1,0 +1,152 @@
+//! The lengths of values that accept only one length, such as a 20-byte address.
+//!
+//! A fingerprint sees every such value as `bytes` or `str`. So a second table lies beside the schema,
+//! in which a unit struct with a name like `20 bytes` stands for the value.
+
+use std::collections::{HashSet, VecDeque};
+
+use super::{
+    MAX_SCHEMA, SchemaError,
+    model::{Body, OR, Ref, Table, Type},
+};
+use crate::wire;
+
+/// The end of the name of a fixed length. No Rust name has a space.
+const SUFFIX: &str = " bytes";
+
+/// The maximum number of types and members to pair. A peer's table can cause quadratically many.
+const MAX_WORK: usize = 1 << 22;
+
+/// The type that stands for a value of `len` bytes.
+pub(super) fn fixed(len: usize) -> Type {
+    Type::Struct {
+        name: format!("{len}{SUFFIX}"),
+        body: Body::Unit,
+    }
+}
+
+fn length(ty: &Type) -> Option<&str> {
+    ty.name().filter(|name| name.ends_with(SUFFIX))
+}
+
+/// The types of a schema, of which at least one has a fixed length.
+#[derive(Clone, Debug)]
+pub(crate) struct Lengths(Table);
+
+impl Lengths {
+    /// Returns `None` if no length is fixed, or if peers would not accept the table.
+    pub(super) fn new(table: Table) -> Option<Self> {
+        let is_useful = table.iter().any(|ty| length(ty).is_some());
+        Self::decode(&is_useful.then(|| Self(table).encode())?).ok()
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        wire::encode(&self.0).expect("postcard can encode every table")
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SchemaError> {
+        if bytes.len() > MAX_SCHEMA {
+            return Err(SchemaError::TooLarge { len: bytes.len() });
+        }
+        let table: Table =
+            wire::decode(bytes).map_err(|error| SchemaError::Malformed(error.to_string()))?;
+        table.check().map_err(SchemaError::Malformed)?;
+        Ok(Self(table))
+    }
+
+    /// Describes the first value that has one fixed length here and another in `other`. Members are
+    /// matched by name, and all other differences are ignored.
+    pub(crate) fn difference(&self, other: &Self) -> Option<String> {
+        let (label, here, there) = self.change(other)?;
+        Some(format!("{label} is {here} here and {there} there"))
+    }
+
+    /// Returns the place and both lengths of the first difference.
+    pub(super) fn change<'a>(&'a self, other: &'a Self) -> Option<(String, &'a str, &'a str)> {
+        let mut queue = VecDeque::from([("the value".to_owned(), Table::ROOT, Table::ROOT)]);
+        let (mut seen, mut work) = (HashSet::new(), 0);
+        while let Some((label, here, there)) = queue.pop_front().filter(|_| work < MAX_WORK) {
+            let (a, b) = (self.0.get(here), other.0.get(there));
+            if let (Some(a), Some(b)) = (length(a), length(b))
+                && a != b
+            {
+                return Some((label, a, b));
+            }
+            for (member, here, there) in children((here, a), (there, b), &mut work) {
+                if seen.insert((here, there)) {
+                    let label = member.map_or_else(|| label.clone(), |name| format!("`{name}`"));
+                    queue.push_back((label, here, there));
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Two types in the same place, and the path of their member if that has a name.
+type Child = (Option<String>, Ref, Ref);
+
+fn children((here, a): (Ref, &Type), (there, b): (Ref, &Type), work: &mut usize) -> Vec<Child> {
+    let inner = |ty: &Type| match ty {
+        Type::Struct {
+            body: Body::NewType(inner),
+            ..
+        } => Some(*inner),
+        _ => None,
+    };
+    *work += 1;
+    match (a, b) {
+        _ if inner(a).or(inner(b)).is_some() => {
+            vec![(None, inner(a).unwrap_or(here), inner(b).unwrap_or(there))]
+        }
+        (Type::Struct { name, body }, Type::Struct { body: other, .. }) => {
+            fields(name, body, other, work)
+        }
+        (Type::Enum { name, variants }, Type::Enum { variants: all, .. }) => {
+            *work += variants.len() * all.len();
+            let matched = variants.iter().filter_map(|variant| {
+                let other = all.iter().find(|it| is_same(&variant.name, &it.name))?;
+                let owner = format!("{name}::{}", variant.name);
+                Some(fields(&owner, &variant.body, &other.body, work))
+            });
+            matched.flatten().collect()
+        }
+        _ => {
+            let pairs = items(a).into_iter().zip(items(b));
+            let pairs = pairs.inspect(|_| *work += 1);
+            pairs.map(|(a, b)| (None, a, b)).collect()
+        }
+    }
+}
+
+fn fields(owner: &str, here: &Body, there: &Body, work: &mut usize) -> Vec<Child> {
+    *work += here.types().count() * there.types().count();
+    let (Body::Struct(here), Body::Struct(there)) = (here, there) else {
+        let pairs = here.types().zip(there.types());
+        return pairs.map(|(a, b)| (Some(owner.into()), a, b)).collect();
+    };
+    let matched = here.iter().filter_map(|field| {
+        let other = there.iter().find(|it| is_same(&field.name, &it.name))?;
+        Some((Some(format!("{owner}.{}", field.name)), field.ty, other.ty))
+    });
+    matched.collect()
+}
+
+/// The parts of a type without a name. An array stands for a tuple of equal types.
+fn items(ty: &Type) -> Vec<Ref> {
+    /// The length of the longest tuple that serde supports.
+    const LONGEST_TUPLE: u32 = 16;
+    match ty {
+        Type::Option(item) | Type::Seq(item) => vec![*item],
+        Type::Map { key, value } => vec![*key, *value],
+        Type::Tuple(items) => items.clone(),
+        Type::Array { item, len } => vec![*item; LONGEST_TUPLE.min(*len) as usize],
+        _ => Vec::new(),
+    }
+}
+
+/// Whether two members share a name or an alias.
+fn is_same(here: &str, there: &str) -> bool {
+    here.split(OR)
+        .any(|name| there.split(OR).any(|other| name == other))
+}

@@ -1,0 +1,205 @@
+//! Searches for samples that a type accepts, and measures the types that accept only one length.
+//!
+//! A plain trace counts refusals by the type that took the sample. That fails if two types parse a
+//! `String`, or if a type checks a tuple. A search blames the innermost member that fails, and gives
+//! that member other samples. A search runs only after a plain trace, so that every type which a plain
+//! trace accepts keeps its fingerprint.
+
+use std::{any::type_name, collections::HashMap};
+
+use super::{
+    TraceError, Tracer,
+    aliases::Names,
+    samples::{Sample, Samples},
+};
+use crate::declare::schema::{lengths, model::Type};
+
+/// After all values of a member have changed together, this number of its values change alone.
+const MAX_SINGLES: usize = 8;
+
+/// The number of samples for a value that changes alone.
+const SINGLE_SAMPLES: usize = 24;
+
+/// The lengths that a type must refuse to count as fixed, besides the neighbours of its own length.
+const OTHER_LENGTHS: [usize; 10] = [4, 8, 16, 20, 32, 33, 48, 64, 65, 96];
+
+/// A position in a struct, variant or tuple.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub(super) struct Position {
+    /// The Rust name of the struct, enum or tuple.
+    pub(super) owner: &'static str,
+    pub(super) names: Option<Names>,
+    pub(super) index: usize,
+}
+
+impl Position {
+    /// The field as `Type.field`. Aliases shift the names, so the text also has the field's number.
+    pub(super) fn label(&self) -> String {
+        let path = self.owner.split('<').next().unwrap_or_default();
+        let owner = path.rsplit("::").next().unwrap_or_default();
+        let name = self.names.and_then(|names| names.get(self.index));
+        let (number, name) = (self.index + 1, name.unwrap_or(&"_"));
+        format!("field {number}, `{owner}.{name}`,")
+    }
+}
+
+/// The code that deserializes a member: its Rust type, and the position if the type is ambiguous.
+type Place = (&'static str, Option<Position>);
+
+/// The results of a search so far.
+#[derive(Clone, Default)]
+pub(super) struct Search {
+    /// The current attempt of each member that has failed.
+    attempts: HashMap<Place, usize>,
+    /// The members around the current position, outermost first.
+    scopes: Vec<Scope>,
+    /// Whether a member has been blamed for the failure of this round.
+    has_blamed: bool,
+    /// The number of lengths that each member has refused, or `None` if it has accepted a second
+    /// length. The map is absent unless the search measures.
+    measured: Option<HashMap<Place, Option<usize>>>,
+}
+
+/// A member that is being deserialized.
+#[derive(Clone)]
+struct Scope {
+    place: Place,
+    attempt: Option<usize>,
+    /// The number of values so far that no inner member has an attempt for.
+    values: usize,
+    /// The largest number of samples among those values.
+    samples: usize,
+    /// Whether the member was offered another length.
+    is_probed: bool,
+}
+
+impl Tracer {
+    /// Deserializes a member of type `T` with `read`.
+    pub(super) fn member<T>(
+        &mut self,
+        position: Position,
+        read: impl FnOnce(&mut Self) -> Result<T, TraceError>,
+    ) -> Result<T, TraceError> {
+        if let Some(search) = &mut self.search {
+            search.begin(type_name::<T>(), position);
+        }
+        let value = read(self);
+        self.end_member(position, value.as_ref().err())?;
+        value
+    }
+
+    /// Fails if the member was only probed.
+    fn end_member(
+        &mut self,
+        position: Position,
+        error: Option<&TraceError>,
+    ) -> Result<(), TraceError> {
+        if error.is_some() && position.names.is_some() {
+            self.failed_field.get_or_insert(position);
+        }
+        let Some(search) = &mut self.search else {
+            return Ok(());
+        };
+        let Some(scope) = search.scopes.pop() else {
+            return Ok(());
+        };
+        if let Some(measured) = search.measured.as_mut().filter(|_| scope.is_probed) {
+            let refused = measured.entry(scope.place).or_insert(Some(0));
+            *refused = refused.filter(|_| error.is_some()).map(|count| count + 1);
+            self.retry = true;
+            return Err(TraceError::Refused("only a length was tried".into()));
+        }
+        if matches!(error, Some(TraceError::Refused(_))) && !self.retry && !search.has_blamed {
+            search.has_blamed = true;
+            let next = scope.attempt.map_or(0, |attempt| attempt + 1);
+            search.attempts.insert(scope.place, next);
+            let singles = Some(scope.values.min(MAX_SINGLES)).filter(|values| *values > 1);
+            self.retry =
+                next < scope.samples.max(SINGLE_SAMPLES) + singles.unwrap_or(0) * SINGLE_SAMPLES;
+        }
+        if scope.attempt.is_none()
+            && let Some(outer) = search.scopes.last_mut()
+        {
+            outer.values += scope.values;
+            outer.samples = outer.samples.max(scope.samples);
+        }
+        Ok(())
+    }
+}
+
+impl Search {
+    /// Makes a complete search record a fixed length in place of the type of a value.
+    pub(super) fn measuring(self) -> Self {
+        Self {
+            measured: Some(HashMap::new()),
+            ..self
+        }
+    }
+
+    pub(super) fn start_round(&mut self) {
+        self.scopes.clear();
+        self.has_blamed = false;
+    }
+
+    fn begin(&mut self, rust_name: &'static str, position: Position) {
+        // serde gives one name to the wrappers of all fields that have the attribute `with`.
+        let is_ambiguous = rust_name.contains("__DeserializeWith");
+        let place = (rust_name, is_ambiguous.then_some(position));
+        self.scopes.push(Scope {
+            place,
+            attempt: self.attempts.get(&place).copied(),
+            values: 0,
+            samples: 0,
+            is_probed: false,
+        });
+    }
+
+    /// Chooses the sample for a value, which is `usual` unless a member around the value has failed.
+    /// Also returns the type to record, if the value has a fixed length.
+    pub(super) fn sample<S: Sample>(
+        &mut self,
+        samples: &Samples<S>,
+        usual: S,
+    ) -> (S, Option<Type>) {
+        let mut before = 0;
+        let ruling = self.scopes.iter().rev().find_map(|scope| {
+            before += scope.values;
+            scope.attempt
+        });
+        let count = samples.searched_count();
+        let sample = ruling.map_or(usual, |attempt| {
+            samples.searched(sample_index(attempt, count, before))
+        });
+        let Some(scope) = self.scopes.last_mut() else {
+            return (sample, None);
+        };
+        scope.values += 1;
+        scope.samples = scope.samples.max(count);
+        let (Some(measured), Some(len), Some(_)) = (&self.measured, sample.length(), scope.attempt)
+        else {
+            return (sample, None);
+        };
+        let Some(refused) = measured.get(&scope.place).copied().unwrap_or(Some(0)) else {
+            return (sample, None);
+        };
+        let others = [len + 1, len - 1, 2 * len].into_iter().chain(OTHER_LENGTHS);
+        match others.filter(|other| *other != len).nth(refused) {
+            Some(other) => {
+                scope.is_probed = true;
+                (sample.resized(other), None)
+            }
+            None => (sample, Some(lengths::fixed(len))),
+        }
+    }
+}
+
+/// Selects the sample of the value at `place` in its member. First all values change together, and
+/// then each value changes alone. `count` is the number of samples of the value.
+fn sample_index(attempt: usize, count: usize, place: usize) -> usize {
+    let index = match attempt.checked_sub(count.max(SINGLE_SAMPLES)) {
+        None => attempt,
+        Some(single) if single / SINGLE_SAMPLES == place => single % SINGLE_SAMPLES,
+        Some(_) => 0,
+    };
+    index.min(count - 1)
+}
