@@ -16,7 +16,8 @@ use std::{fmt, mem, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::state::State;
+use super::state::{FREED_ASIDE, State};
+use crate::rt;
 
 /// An old copy that still has readers is kept only if it lags by at most this many writes. Such a
 /// copy holds removed values in memory until the next write. The limit is low in tests so that they
@@ -61,6 +62,11 @@ impl<S: State> DoubleBuffer<S> {
     /// Takes the old copy and brings it up to date, unless it is still shared.
     fn caught_up(&mut self) -> Option<Arc<S>> {
         let mut before = self.before.take()?;
+        if before.item_count() >= self.now.item_count() + FREED_ASIDE {
+            // The old copy is the last owner of the removed values.
+            rt::drop_aside(Box::new(before));
+            return None;
+        }
         let steps = self.now.journal_len()?;
         match Arc::get_mut(&mut before) {
             Some(behind) => {
@@ -119,12 +125,20 @@ impl<'de, S: Deserialize<'de>> Deserialize<'de> for DoubleBuffer<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
+    use std::{
+        cell::Cell,
+        ops::Bound,
+        sync::mpsc,
+        thread::{self, ThreadId},
+        time::Duration,
+    };
 
     use super::*;
     use crate::collections::{
-        map::state::{MapState, MapWrite},
+        map::state::{MapState, MapWrite, SortedMapState},
+        queue::state::{QueueState, QueueWrite},
         state::{changes::Changes, stamp::Stamps},
+        vec::state::{VecState, VecWrite},
     };
 
     thread_local! {
@@ -214,6 +228,59 @@ mod tests {
         }
         let cloned = CLONED.get() - before;
         assert!(cloned <= 1000 * EACH, "{cloned}");
+    }
+
+    /// A value that reports the thread that frees it.
+    #[derive(Clone, Serialize, Deserialize)]
+    struct Traced {
+        #[serde(skip)]
+        freed: Option<mpsc::SyncSender<ThreadId>>,
+    }
+
+    impl Drop for Traced {
+        fn drop(&mut self) {
+            if let Some(freed) = &self.freed {
+                freed.send(thread::current().id()).unwrap();
+            }
+        }
+    }
+
+    #[track_caller]
+    fn check_freed_aside<S: State>(insert: impl Fn(u16, Traced) -> S::Write, remove: S::Write) {
+        let (freed, threads) = mpsc::sync_channel(1000);
+        let (mut buffer, mut stamps) = (DoubleBuffer::<S>::default(), Stamps::default());
+        let mut published = buffer.share();
+        let inserts = (0..1000).map(|key| {
+            insert(
+                key,
+                Traced {
+                    freed: Some(freed.clone()),
+                },
+            )
+        });
+        for write in inserts.chain([remove]) {
+            buffer
+                .write()
+                .write(write, &mut stamps, &mut Changes::ignored());
+            drop(mem::replace(&mut published, buffer.share()));
+            buffer.reconcile();
+        }
+        for _ in published.item_count()..1000 {
+            let freed_on = threads.recv_timeout(Duration::from_secs(30)).unwrap();
+            assert_ne!(freed_on, thread::current().id());
+        }
+    }
+
+    #[tokio::test]
+    async fn many_removed_values_are_freed_on_another_thread() {
+        check_freed_aside::<MapState<u16, Traced>>(MapWrite::Insert, MapWrite::Clear);
+        let all = MapWrite::RemoveRange((Bound::Unbounded, Bound::Unbounded));
+        check_freed_aside::<SortedMapState<u16, Traced>>(MapWrite::Insert, all);
+        let push = |_, value| VecWrite::PushBack(value);
+        check_freed_aside::<VecState<Traced>>(push, VecWrite::Clear);
+        check_freed_aside::<VecState<Traced>>(push, VecWrite::Truncate(10));
+        let queue = |key, value| QueueWrite::Insert(key, key, value);
+        check_freed_aside::<QueueState<u16, u16, Traced>>(queue, QueueWrite::Clear);
     }
 
     #[test]

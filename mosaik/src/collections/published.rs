@@ -74,6 +74,12 @@ impl NextExpiry {
         }
     }
 
+    /// Whether the state was restored, and has applied no command since. The group's time is then
+    /// unknown.
+    pub(super) fn lacks_time(&self) -> bool {
+        self.last.is_some_and(|(last, _)| last == Moment::default())
+    }
+
     /// Estimates the time until the next expiry, assuming that the last command was proposed when
     /// this node applied it. A replayed command is older, so the estimate is then too long.
     pub(super) fn left(&self) -> Option<Duration> {
@@ -159,8 +165,10 @@ impl<T: States> Publisher<T> {
         T::notify_feeds(version, pending, &self.feeds);
         self.published.updates.send_replace(());
         let due = NextExpiry::new(states.expiry(), stamps.now());
-        let is_other =
-            |before: &mut NextExpiry| std::mem::replace(before, due).expiry != due.expiry;
+        let is_other = |next: &mut NextExpiry| {
+            let before = std::mem::replace(next, due);
+            before.expiry != due.expiry || before.lacks_time() != due.lacks_time()
+        };
         self.published.expiry.send_if_modified(is_other);
         drop(before);
         states.reconcile();

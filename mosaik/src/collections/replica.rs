@@ -19,8 +19,8 @@ use super::{
 use crate::{
     declare::{Schema, SchemaSource},
     groups::{
-        Application, AskError, Ctx, Cursor, Here, Interface, Reply, Role, Unencodable, Unknown,
-        number,
+        Application, AskError, Ctx, Cursor, Here, Interface, Rebase, Reply, Role, Unencodable,
+        Unknown, number,
     },
 };
 
@@ -40,6 +40,10 @@ pub(super) const TRANSACTION: &str = "transaction";
 pub(super) const EXPIRE: &str = "expire";
 /// The name of the command that writes to the only collection of a store.
 pub(super) const WRITE: &str = "write";
+
+/// The time that the first lease to end has left, in milliseconds, in an export of mosaik 0.1.1 or
+/// older. Such an export does not say at which uptime it was made.
+const ASSUMED_LEASE: u64 = 5000;
 
 /// A store of one collection.
 #[derive(Debug)]
@@ -253,7 +257,11 @@ impl<L: Layout> Application for Replica<L> {
             uptime: ctx.uptime_millis(),
         });
         match operation {
-            Operation::Expire => reply.put(&(expired as u64)),
+            Operation::Expire => {
+                // The task that sent the command waits for the group's time to be published.
+                self.is_dirty = true;
+                reply.put(&(expired as u64))
+            }
             Operation::Write(write) => {
                 let (states, stamps, pending, feeds) = self.writing();
                 states.write(write, stamps, pending, feeds, reply)
@@ -276,6 +284,36 @@ impl<L: Layout> Application for Replica<L> {
 
     fn from_image(image: Self::Image) -> Self {
         Self::new(image.states, image.stamps)
+    }
+
+    fn exported(image: &mut Self::Image, uptime: u64) {
+        if image.states.expiry().uptime.is_some() {
+            image.states.move_leases(&|end| end.saturating_sub(uptime));
+            image.stamps.set_origin(Origin::EXPORTED);
+        }
+    }
+
+    fn rebase(&self) -> Option<Rebase<Self::Image>> {
+        let current = self.states.clone();
+        Some(Box::new(
+            move |Image { stamps, states }, (clock, uptime)| {
+                let exported = match states.expiry().uptime {
+                    Some(first) if stamps.origin() != Origin::EXPORTED => {
+                        tracing::warn!(
+                            "an older version made the export, so its leases may end early"
+                        );
+                        first.saturating_sub(ASSUMED_LEASE)
+                    }
+                    _ => 0,
+                };
+                states.move_leases(&|end| end.saturating_sub(exported).saturating_add(uptime));
+                states.replace(&current, clock);
+                if !states.fit(stamps) {
+                    // A lock that was never taken has received the first stamp.
+                    stamps.take();
+                }
+            },
+        ))
     }
 
     fn mark(&self) -> Option<u64> {

@@ -74,6 +74,12 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         feeds: &Self::Feeds,
     ) -> usize;
 
+    /// Calls [`State::move_leases`] on each state that has a lease.
+    fn move_leases(&mut self, end: &dyn Fn(u64) -> u64);
+
+    /// Calls [`State::replace`] on each state.
+    fn replace(&mut self, current: &Self, clock: u64);
+
     /// Whether the part's read set is empty.
     fn has_no_reads(part: &Self::Part) -> bool;
 
@@ -204,6 +210,10 @@ impl States for () {
         0
     }
 
+    fn move_leases(&mut self, _: &dyn Fn(u64) -> u64) {}
+
+    fn replace(&mut self, (): &(), _: u64) {}
+
     fn has_no_reads(part: &Never) -> bool {
         match *part {}
     }
@@ -294,6 +304,18 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
             false => 0,
         };
         expired + self.1.expire(stamps, pending, feeds)
+    }
+
+    fn move_leases(&mut self, end: &dyn Fn(u64) -> u64) {
+        if self.0.get().expiry().uptime.is_some() {
+            self.0.write().move_leases(end);
+        }
+        self.1.move_leases(end);
+    }
+
+    fn replace(&mut self, current: &Self, clock: u64) {
+        self.0.write().replace(current.0.get(), clock);
+        self.1.replace(&current.1, clock);
     }
 
     fn has_no_reads(part: &Self::Part) -> bool {

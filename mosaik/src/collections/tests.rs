@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     double_buffer::DoubleBuffer,
+    lock::state::{LockState, LockWrite, LockWrote},
     map::state::{MapState, MapWrite},
     published::Published,
     replica::{Alone, EXPIRE, Layout, Replica, TRANSACTION, WRITE},
@@ -406,4 +407,35 @@ fn malformed_transaction_fails_to_decode() {
     let many = [&number(TRANSACTION).to_le_bytes(), many.as_slice()].concat();
     assert!(Replica::<Market>::decode(&many).is_err());
     assert_eq!(Alone::<Prices>::WRITES, [WRITE]);
+}
+
+#[test]
+fn imported_lock_keeps_lease_and_token_floor() {
+    type LockStore = Replica<Alone<LockState>>;
+    let acquire = |store: &mut LockStore, now, lease| {
+        let peer = crate::id::PeerId::from_bytes([1; 32]);
+        let write = wire::encode(&LockWrite::Acquire { peer, lease }).unwrap();
+        match wire::decode(&apply(store, &Ctx::example_at(now), WRITE, &write)).unwrap() {
+            LockWrote::Held(holder, _) => (holder.token, holder.until),
+            LockWrote::Was(_) => panic!("expected the holder"),
+        }
+    };
+    let (mut old, mut ahead) = (LockStore::default(), LockStore::default());
+    acquire(&mut old, 90_000, 20_000);
+    acquire(&mut ahead, 500_000, 1);
+    for (current, exported_at, expected) in [
+        (&LockStore::default(), Some(91_000), (90_000, 19_100)),
+        // An older version does not mark its export.
+        (&LockStore::default(), None, (90_000, 5100)),
+        (&old, Some(91_000), (90_000, 110_000)),
+        (&ahead, Some(91_000), (500_001, 19_100)),
+    ] {
+        let mut image = old.image();
+        if let Some(uptime) = exported_at {
+            LockStore::exported(&mut image, uptime);
+        }
+        current.rebase().unwrap()(&mut image, (100, 100));
+        let image = wire::decode(&wire::encode(&image).unwrap()).unwrap();
+        assert_eq!(acquire(&mut LockStore::from_image(image), 100, 1), expected);
+    }
 }

@@ -33,8 +33,9 @@ async fn run(store: Store) {
         let mut knows_time = false;
         loop {
             expiry.mark_unchanged();
-            let left = expiry.borrow().left();
-            let Some(left) = left else {
+            let next = *expiry.borrow();
+            knows_time &= !next.lacks_time();
+            let Some(left) = next.left() else {
                 if expiry.changed().await.is_err() {
                     return;
                 }
@@ -49,6 +50,7 @@ async fn run(store: Store) {
                 let _ = rt::timeout(left, expiry.changed()).await;
             } else {
                 let expired = expire(&store).await;
+                let expired = expired.filter(|_| !expiry.borrow().lacks_time());
                 if expired.is_none() || (knows_time && expired == Some(0)) {
                     rt::sleep(PAUSE).await;
                 }

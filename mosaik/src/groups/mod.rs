@@ -59,7 +59,9 @@ pub use api::pending::Pending;
 pub use api::status::GroupExplanation;
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
-pub use machine::{AskError, Here, Interface, Previous, Reply, Unencodable, Unknown, number};
+pub use machine::{
+    AskError, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
+};
 pub use schema::EarlyValues;
 
 // The released names.

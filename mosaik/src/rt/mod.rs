@@ -157,6 +157,18 @@ pub(crate) async fn run_on_thread<T: Send + 'static>(
     result.await.map_err(std::io::Error::other)
 }
 
+/// Drops `value` on the blocking thread pool, for values that take long to free. A simulation, and a
+/// thread without a runtime, drop the value at once.
+pub(crate) fn drop_aside(value: Box<dyn Send>) {
+    #[cfg(any(test, feature = "sim"))]
+    if Machine::current().is_some() {
+        return;
+    }
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        drop(runtime.spawn_blocking(move || drop(value)));
+    }
+}
+
 /// Runs `work` on the blocking thread pool.
 ///
 /// # Panics

@@ -195,6 +195,29 @@ impl State for LockState {
         }
     }
 
+    fn move_leases(&mut self, end: &dyn Fn(u64) -> u64) {
+        if let Some(holder) = &mut self.holder {
+            holder.until = end(holder.until);
+        }
+    }
+
+    fn replace(&mut self, current: &Self, clock: u64) {
+        if let Some(holder) = &mut self.holder
+            && let Some(live) = current.held_with(holder.token)
+        {
+            // The holder may have renewed its lease since the export, and counts on that lease.
+            holder.until = holder.until.max(live.until);
+        }
+        // The clock is the floor for new tokens, unless issued tokens are ahead of it.
+        if current.last > self.last && current.last > clock {
+            self.last = current.last.saturating_add(1);
+            self.changed = self.changed.max(Stamp::FIRST);
+            if let Some(holder) = &mut self.holder {
+                holder.token = self.last;
+            }
+        }
+    }
+
     fn reads_still_valid(&self, LockRead(seen): &LockRead) -> bool {
         seen.is_none_or(|seen| seen == self.token())
     }

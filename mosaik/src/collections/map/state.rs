@@ -362,6 +362,10 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
         self.changed = newer.changed;
     }
 
+    fn item_count(&self) -> usize {
+        self.len()
+    }
+
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_valid(self.changed, |key| self.get(key).map(Stamped::stamp))
     }

@@ -414,6 +414,10 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
         self.changed = newer.changed;
     }
 
+    fn item_count(&self) -> usize {
+        self.len()
+    }
+
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         let is_end = |end, seen: &[Option<Stamp>]| {
             let mut items = self.items_from(end).map(Queued::stamp);

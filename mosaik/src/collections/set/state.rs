@@ -205,6 +205,10 @@ impl<T: Key> State for SetState<T> {
         self.changed = newer.changed;
     }
 
+    fn item_count(&self) -> usize {
+        self.len()
+    }
+
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         read.is_valid(self.changed, |element| self.contains(element))
     }

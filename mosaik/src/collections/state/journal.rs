@@ -2,7 +2,11 @@
 
 use std::{marker::PhantomData, ops::Deref};
 
-use super::table::{AHEAD, HashTrie, Sorted, Table};
+use super::{
+    FREED_ASIDE,
+    table::{AHEAD, HashTrie, Sorted, Table},
+};
+use crate::rt;
 
 /// Maximum number of writes in a journal. Beyond this, the table is cloned instead. The limit is
 /// low in tests so that they reach it.
@@ -34,7 +38,10 @@ impl<B: Table<K, T>, K: Clone, T: Clone> Journaled<B, K, T> {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.table = B::default();
+        let cleared = std::mem::take(&mut self.table);
+        if cleared.len() >= FREED_ASIDE {
+            rt::drop_aside(Box::new(cleared));
+        }
         self.journal = None;
     }
 

@@ -33,6 +33,11 @@ pub(crate) mod table;
 pub(crate) mod testing;
 pub(crate) mod ttl;
 
+/// This number of items, or more, is freed on another thread if one write removes them all.
+///
+/// Freeing takes time for each item, during which the store would apply no other write.
+pub(crate) const FREED_ASIDE: usize = 256;
+
 /// The state of one collection.
 ///
 /// Snapshots hold the encoded state, in an order that does not depend on the state's history.
@@ -80,6 +85,17 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     fn expiry(&self) -> Expiry {
         Expiry::default()
     }
+
+    /// The number of items, if the collection can hold many.
+    fn item_count(&self) -> usize {
+        0
+    }
+
+    /// Moves all leases to another clock. `end` maps the end of a lease, in group uptime.
+    fn move_leases(&mut self, _end: &dyn Fn(u64) -> u64) {}
+
+    /// Adjusts an imported state that is about to replace `current`, at the group time `clock`.
+    fn replace(&mut self, _current: &Self, _clock: u64) {}
 
     /// Returns the number of writes that [`State::catch_up`] replays from this state. If the writes
     /// are unknown, returns `None` and the state must be cloned.

@@ -12,6 +12,8 @@ pub struct Stamp(u64);
 impl Stamp {
     /// A sentinel below all issued stamps.
     pub(crate) const NEVER: Self = Self(0);
+    /// The first stamp that a store issues.
+    pub(crate) const FIRST: Self = Self(1);
     /// A sentinel that no stamp exceeds.
     pub(crate) const MAX: Self = Self(u64::MAX);
 }
@@ -30,6 +32,9 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Marks an exported state whose leases count from uptime 0. An import replaces the origin.
+    pub(crate) const EXPORTED: Self = Self::imported([0; 16], u64::MAX);
+
     /// The origin of a state that was built under this charter id.
     pub(crate) const fn of(epoch: [u8; 16]) -> Self {
         Self::imported(epoch, 0)

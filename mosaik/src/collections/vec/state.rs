@@ -367,6 +367,10 @@ impl<T: Value> State for VecState<T> {
         }
     }
 
+    fn item_count(&self) -> usize {
+        self.elements.len()
+    }
+
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
         let is_back = |back| self.back().map(Stamped::stamp) == back;
         let now = |index: &u64| self.get(*index).map(Stamped::stamp);

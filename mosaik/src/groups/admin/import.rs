@@ -480,27 +480,40 @@ impl ImportReplicator {
             replicated: 0,
             ended: false,
         };
-        let begin = Step::Begin {
-            id: steps.id,
-            length: header.length,
-            digest: announced.digest,
-            replace: announced.replace,
-        };
-        let (index, _) = steps.step(begin).await?;
-        // A later switch drops the import. An earlier switch may not have been applied here yet.
-        let applied = rt::timeout(
-            LEADER_TIMEOUT,
-            local_member.shared().progress().wait_for(index),
-        );
-        applied.await.map_err(|_| ImportRefused::NoLeader)?;
-        if header.layout != local_member.fingerprint().0 {
-            return Err(ImportRefused::Layout);
-        }
+        steps.announce().await?;
         Ok(steps)
     }
 
+    /// Announces the state to the group, which discards any unfinished import.
+    async fn announce(&mut self) -> Result<(), ImportRefused> {
+        let begin = Step::Begin {
+            id: self.id,
+            length: self.announced.header.length,
+            digest: self.announced.digest,
+            replace: self.announced.replace,
+        };
+        // A later switch drops the import. An earlier switch may not have been applied here yet.
+        self.apply(begin).await?;
+        if self.announced.header.layout != self.local_member.fingerprint().0 {
+            return Err(ImportRefused::Layout);
+        }
+        Ok(())
+    }
+
+    /// Submits a step, and waits until this member has applied it.
+    async fn apply(&mut self, step: Step) -> Result<(), ImportRefused> {
+        let (index, _) = self.step(step).await?;
+        let applied = rt::timeout(LEADER_TIMEOUT, self.replica.has_applied(index)).await;
+        match applied {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(ImportRefused::NoLeader),
+        }
+    }
+
     /// Checks that the state matches the announced digest and that this state machine can decode
-    /// it.
+    /// it. Then moves its leases to this group's uptime, and announces the result.
+    ///
+    /// Replicas of any version thus apply the same bytes.
     async fn check(&mut self, state: Bytes) -> Result<(), ImportRefused> {
         let (replica, digest) = (self.replica.clone(), self.announced.digest);
         let state = rt::blocking(move || {
@@ -511,7 +524,19 @@ impl ImportReplicator {
             read.map_err(|error| ImportRefused::Unreadable(error.to_string()))?;
             Ok(state)
         });
-        let mut state = state.await?;
+        let state = state.await?;
+        // The uptime advances only with an entry. The step also fails if another import has begun.
+        let (id, bytes) = (self.id, Bytes::new());
+        self.apply(Step::Chunk { id, at: 0, bytes }).await?;
+        let replica = self.replica.clone();
+        let rebased = rt::blocking(move || {
+            let state = replica.rebase(&state)?.map_or(state, Bytes::from);
+            Ok((*blake3::hash(&state).as_bytes(), state))
+        });
+        let (digest, mut state) = rebased.await.map_err(ImportRefused::Unreadable)?;
+        (self.announced.digest, self.announced.header.length) = (digest, state.len() as u64);
+        self.id = rt::random_bytes();
+        self.announce().await?;
         while !state.is_empty() {
             let len = state.len().min(CHUNK);
             self.left.push_back(state.split_to(len));

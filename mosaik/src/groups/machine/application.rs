@@ -14,6 +14,10 @@ use crate::{
 /// count as a panic.
 pub(super) const MAX_OUTPUT: usize = 8 * 1024 * 1024;
 
+/// Adapts an exported image to the importing group. The numbers are the group's time and uptime, in
+/// milliseconds.
+pub type Rebase<I> = Box<dyn FnOnce(&mut I, (u64, u64))>;
+
 /// A type that a group can replicate: any [`StateMachine`], or any type with `#[mosaik::group]`.
 ///
 /// Do not implement this trait by hand. Its items are not part of the public API.
@@ -73,6 +77,16 @@ pub trait Application: Default + Send + Sync + 'static {
     /// Rebuilds the state from an image.
     #[doc(hidden)]
     fn from_image(image: Self::Image) -> Self;
+
+    /// Makes an image independent of the group's `uptime`, for an export.
+    #[doc(hidden)]
+    fn exported(_image: &mut Self::Image, _uptime: u64) {}
+
+    /// Returns the change that an exported image needs before it replaces this state, if any.
+    #[doc(hidden)]
+    fn rebase(&self) -> Option<Rebase<Self::Image>> {
+        None
+    }
 
     /// Returns a value that replicas compare instead of command outputs, for outputs with several
     /// possible encodings.

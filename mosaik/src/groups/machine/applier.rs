@@ -520,10 +520,13 @@ impl Applier {
         })
     }
 
-    /// Like `freeze`, but captures only the user's state.
+    /// Like `freeze`, but captures only the user's state, for an export.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
-        Some(Image::new(last, self.machine.snapshot()))
+        Some(Image::new(
+            last,
+            self.machine.export(self.state.sessions.uptime()),
+        ))
     }
 
     /// Returns a closure that restores the content of a snapshot. The closure is slow and may run

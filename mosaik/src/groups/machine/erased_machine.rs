@@ -82,6 +82,13 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Captures a snapshot. Commands are blocked during the capture, but not during encoding.
     fn snapshot(&self) -> Encode;
 
+    /// Like `snapshot`, for a state that leaves the group at this uptime.
+    fn export(&self, uptime: u64) -> Encode;
+
+    /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
+    /// imported as it is.
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError>;
+
     /// Returns a closure that restores the state. The closure is slow and may run on another
     /// thread.
     fn restore(&mut self) -> Restore;
@@ -472,30 +479,25 @@ impl<M: Application> Machine for ErasedMachine<M> {
 
     fn snapshot(&self) -> Encode {
         let taken = guarded(|| self.shared.read().state.image());
-        let rules = self.rules.clone();
-        Box::new(move |write| {
-            let panicked = |message: &String| {
-                io::Error::other(format!("taking a snapshot panicked: {message}"))
-            };
-            let snapshot = taken.as_ref().map_err(panicked)?;
-            let number = number(type_name::<M::Image>());
-            let mut sink = Sink {
-                write,
-                error: None,
-                copy: rules.reads_back_type(number).then(Vec::new),
-            };
-            let encoded = guarded(|| {
-                wire::write_to(snapshot, &rules, &mut sink)?;
-                rules.check_written(number, sink.copy.as_deref().unwrap_or_default())
-            });
-            match encoded.map_err(|message| panicked(&message))? {
-                Ok(()) => Ok(()),
-                Err(error) => Err(sink.error.unwrap_or_else(|| {
-                    let text = format!("the state cannot be encoded: {error}");
-                    io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
-                })),
-            }
-        })
+        self.encoder(taken)
+    }
+
+    fn export(&self, uptime: u64) -> Encode {
+        self.encoder(guarded(|| {
+            let mut image = self.shared.read().state.image();
+            M::exported(&mut image, uptime);
+            image
+        }))
+    }
+
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
+        let Some(rebase) = self.shared.read().state.rebase() else {
+            return Ok(None);
+        };
+        let image = guarded(|| wire::decode::<M::Image>(bytes));
+        let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
+        rebase(&mut image, now);
+        Ok(Some(self.encoder(Ok(image))))
     }
 
     fn restore(&mut self) -> Restore {
@@ -577,6 +579,34 @@ impl<M: Application> Machine for ErasedMachine<M> {
 }
 
 impl<M: Application> ErasedMachine<M> {
+    /// `taken` is an image, or the message of a panic during its capture.
+    fn encoder(&self, taken: Result<M::Image, String>) -> Encode {
+        let rules = self.rules.clone();
+        Box::new(move |write| {
+            let panicked = |message: &String| {
+                io::Error::other(format!("taking a snapshot panicked: {message}"))
+            };
+            let snapshot = taken.as_ref().map_err(panicked)?;
+            let number = number(type_name::<M::Image>());
+            let mut sink = Sink {
+                write,
+                error: None,
+                copy: rules.reads_back_type(number).then(Vec::new),
+            };
+            let encoded = guarded(|| {
+                wire::write_to(snapshot, &rules, &mut sink)?;
+                rules.check_written(number, sink.copy.as_deref().unwrap_or_default())
+            });
+            match encoded.map_err(|message| panicked(&message))? {
+                Ok(()) => Ok(()),
+                Err(error) => Err(sink.error.unwrap_or_else(|| {
+                    let text = format!("the state cannot be encoded: {error}");
+                    io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
+                })),
+            }
+        })
+    }
+
     fn set_kept(&self, kept: Option<Box<dyn Any + Send>>) -> Option<Box<dyn Any + Send>> {
         let mut slot = self.shared.write();
         let slot = slot.kept.get_mut().unwrap_or_else(PoisonError::into_inner);

@@ -39,7 +39,7 @@ mod used_commands;
 
 pub use application::Application;
 #[doc(hidden)]
-pub use application::{AskError, Reply, Unencodable, Unknown};
+pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, StateImage};
 pub use ctx::Ctx;
 pub(crate) use entry::{

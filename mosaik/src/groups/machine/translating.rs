@@ -224,6 +224,26 @@ fn read_state<'a>(selection: &Selection, bytes: &'a [u8]) -> Result<Cow<'a, [u8]
     })
 }
 
+/// Makes `encode` write the group's schema.
+fn write_state(selection: Arc<Selection>, encode: Encode) -> Encode {
+    Box::new(move |write| {
+        let failed = |why| {
+            let text = format!("{UNFIT_STATE}: {why}");
+            io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
+        };
+        let translation = translation(&selection).map_err(failed)?;
+        let Some(writer) = translation
+            .map_or(Ok(None), Translation::state_writer)
+            .map_err(failed)?
+        else {
+            return encode(write);
+        };
+        let mut bytes = Vec::new();
+        encode(&mut bytes)?;
+        write.write_all(&writer.convert(&bytes, Dropped::Ignored).map_err(failed)?)
+    })
+}
+
 fn encoded(state: &Encode) -> Result<Vec<u8>, SwitchError> {
     let mut bytes = Vec::new();
     state(&mut bytes).map_err(|error| SwitchError::Failed(error.to_string()))?;
@@ -274,22 +294,20 @@ impl Machine for Translating {
     fn snapshot(&self) -> Encode {
         let selection = self.schemas.get();
         let encode = self.machine(&selection).snapshot();
-        Box::new(move |write| {
-            let failed = |why| {
-                let text = format!("{UNFIT_STATE}: {why}");
-                io::Error::new(io::ErrorKind::InvalidData, Unencodable(text))
-            };
-            let translation = translation(&selection).map_err(failed)?;
-            let Some(writer) = translation
-                .map_or(Ok(None), Translation::state_writer)
-                .map_err(failed)?
-            else {
-                return encode(write);
-            };
-            let mut bytes = Vec::new();
-            encode(&mut bytes)?;
-            write.write_all(&writer.convert(&bytes, Dropped::Ignored).map_err(failed)?)
-        })
+        write_state(selection, encode)
+    }
+
+    fn export(&self, uptime: u64) -> Encode {
+        let selection = self.schemas.get();
+        let encode = self.machine(&selection).export(uptime);
+        write_state(selection, encode)
+    }
+
+    fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError> {
+        let selection = self.schemas.get();
+        let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
+        let rebased = self.machine(&selection).rebase(&bytes, now)?;
+        Ok(rebased.map(|encode| write_state(selection, encode)))
     }
 
     fn restore(&mut self) -> Restore {

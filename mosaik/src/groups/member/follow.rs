@@ -475,6 +475,7 @@ async fn compact(
     compaction: &mut Compaction,
 ) -> io::Result<()> {
     compaction.drop_through(machine.last_switch());
+    compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));
     let (before, applied) = (covered(), LogId::behind(machine.last()));
     if log.sizes(|log| compaction.snapshot(log, before, applied)) {

@@ -41,6 +41,7 @@ pub(crate) struct Replica {
     log: GroupLog,
     store: SnapshotStore,
     progress: Arc<AppliedIndex>,
+    applied: Applied,
     /// Answers queries from other nodes.
     checker: Arc<dyn Machine>,
     gate: Arc<SupportedCommands>,
@@ -61,7 +62,6 @@ pub(crate) struct ReplicaParts {
 /// The components that exist only while Raft runs.
 struct Raft {
     node: Node,
-    applied: Applied,
     clock: Clock,
     proposer: Proposer,
     reads: Reads,
@@ -87,7 +87,6 @@ impl Replica {
                 ),
                 reads: Reads::start(round, tasks),
                 node,
-                applied: parts.applied.clone(),
                 clock,
             }
         });
@@ -98,6 +97,7 @@ impl Replica {
             store,
             progress,
             checker,
+            applied,
             ..
         } = parts;
         Arc::new(Self {
@@ -106,6 +106,7 @@ impl Replica {
             log,
             store,
             progress,
+            applied,
             checker,
             gate,
             raft,
@@ -180,8 +181,8 @@ impl Replica {
     /// Waits until every item that this leader has admitted is applied, then returns the used
     /// commands.
     pub(crate) async fn fence(&self) -> Result<Arc<UsedCommands>, ChangeError> {
-        let raft = self.raft.as_ref();
-        let mut progress = raft.ok_or(ChangeError::Stopped)?.applied.watch();
+        self.raft.as_ref().ok_or(ChangeError::Stopped)?;
+        let mut progress = self.applied.watch();
         let fenced = self.submit(FENCE).await;
         let (at, _) = fenced.map_err(|failed| match failed {
             SubmitError::NotLeader { leader } => ChangeError::NotLeader { leader },
@@ -215,6 +216,27 @@ impl Replica {
     /// Checks that `bytes` decodes as a state of the local program.
     pub(crate) fn check_state(&self, bytes: &[u8]) -> Result<(), RestoreError> {
         self.checker.check_state(bytes)
+    }
+
+    /// Adapts an exported state to the group's time and uptime. Returns `None` if the state can be
+    /// imported as it is.
+    pub(crate) fn rebase(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let clock = self.applied.time().map_or(0, |(clock, _)| clock);
+        let uptime = self.applied.watch().borrow().uptime.as_millis();
+        let now = (clock, u64::try_from(uptime).unwrap_or(u64::MAX));
+        let encode = self.checker.rebase(bytes, now);
+        let Some(encode) = encode.map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
+        let mut rebased = Vec::new();
+        encode(&mut rebased).map_err(|error| error.to_string())?;
+        Ok(Some(rebased))
+    }
+
+    /// Waits until the published status covers the entry at `index`, or the replica has stopped.
+    pub(crate) async fn has_applied(&self, index: u64) -> bool {
+        let covers = |known: &MachineStatus| known.applied.is_some_and(|at| at.index >= index);
+        self.applied.watch().wait_for(covers).await.is_ok()
     }
 
     /// Tries a switch on a copy of the state.

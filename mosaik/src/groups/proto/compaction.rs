@@ -4,8 +4,21 @@
 //! once the log after the last snapshot reaches a limit in entries or bytes. Some entries covered
 //! by the snapshot are kept, so that a slightly lagging follower can catch up without a snapshot
 //! transfer.
+//!
+//! Each snapshot writes the whole state. On disk, a snapshot therefore also waits until the log has
+//! outgrown the last snapshot, so that the cost of a written byte does not grow with the state.
 
 use super::log_size_index::LogSizeIndex;
+
+/// A log on disk grows to this multiple of the last snapshot before the next snapshot. Snapshots then
+/// add a third of a byte to each byte of log, or four thirds while all writes enlarge the state.
+const LOG_PER_SNAPSHOT: u64 = 3;
+
+/// The most that one request purges, because a purge delays the writes of all groups.
+const MAX_PURGE: Length = Length {
+    entries: 100_000,
+    bytes: 128 * 1024 * 1024,
+};
 
 /// A log length in entries and in bytes. The limit that is reached first applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +75,8 @@ pub(crate) struct Compaction {
     floor: u64,
     /// The floor and the covered entries when a snapshot was last requested for a floor.
     forced: Option<(u64, u64)>,
+    /// The size of the last snapshot on disk, in bytes.
+    stored: u64,
 }
 
 impl Compaction {
@@ -72,7 +87,14 @@ impl Compaction {
             kept: 0,
             floor: 0,
             forced: None,
+            stored: 0,
         }
+    }
+
+    /// Sets the size of the last snapshot on disk, in bytes. A log in memory passes 0, and so keeps
+    /// within the limits at any size of the state.
+    pub(crate) fn set_stored(&mut self, bytes: u64) {
+        self.stored = bytes;
     }
 
     /// Asks to drop the log up to and including `index`, regardless of the limits.
@@ -86,7 +108,8 @@ impl Compaction {
         let from = covered.max(self.requested);
         let every = self.limits.every;
         let is_due = applied > from
-            && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes);
+            && (applied - from >= every.entries || log.bytes(from..applied) >= every.bytes)
+            && log.bytes(from..applied) >= self.stored.saturating_mul(LOG_PER_SNAPSHOT);
         // A request is ignored while an earlier snapshot is built, so repeat it after that snapshot.
         let request = (self.floor, covered);
         let is_forced = covered < self.floor
@@ -105,6 +128,9 @@ impl Compaction {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
+        let rest = log.bytes(0..u64::MAX).saturating_sub(MAX_PURGE.bytes);
+        let kept = kept.min(log.tail(log.next(), rest));
+        let kept = kept.min(log.first().saturating_add(MAX_PURGE.entries));
         let kept = kept.max(self.floor.min(covered));
         if kept <= self.kept.max(log.first()) {
             return None;
@@ -194,6 +220,32 @@ mod tests {
         check(&purged, 33, None);
         check(&purged, 20, None);
         check(&purged, 34, Some(30));
+    }
+
+    #[test]
+    fn snapshots_cost_little_at_any_size_of_state() {
+        for (state, kib) in [(10 << 20, 1024), (500 << 20, 1024), (50 << 20, 1)] {
+            let log = log(200_000, kib);
+            let (mut compaction, mut written) = (Compaction::new(Limits::default()), 0);
+            compaction.set_stored(state);
+            for applied in 0..log.next() {
+                written += state * u64::from(compaction.snapshot(&log, 0, applied));
+            }
+            let logged = log.bytes(0..u64::MAX);
+            assert!(written > 0 && written * 3 <= logged, "{state}: {written}");
+        }
+    }
+
+    #[test]
+    fn long_log_is_purged_in_steps() {
+        for (entries, kib, step) in [(1000, 1024, 128), (500_000, 0, 100_000)] {
+            let (mut log, mut compaction) = (log(entries, kib), compaction());
+            while let Some(upto) = compaction.purge(&log, entries) {
+                assert!(upto < log.first() + step, "{upto}");
+                log.purge(upto + 1);
+            }
+            assert!(log.first() >= entries - 10, "{}", log.first());
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{compaction::Limits, founding::charter::CharterId};
 use crate::wire::{self, DecodeError};
 
-/// Memory for events: 128 MiB, which is more than the log takes between two snapshots.
+/// Memory for events: 128 MiB, which is more than the log of a small state takes.
 const MAX_BYTES: usize = 128 << 20;
 
 /// Maximum size of the events that are saved with a snapshot: 64 MiB, which is more than the log that

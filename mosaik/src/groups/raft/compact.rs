@@ -28,6 +28,7 @@ pub(super) async fn compact(
             )
         };
         compaction.drop_through(switched_at());
+        compaction.set_stored(server.store.bytes_on_disk());
         let (is_due, purge) = server.log.sizes(|log| {
             let is_due = compaction.snapshot(log, covered, applied);
             (is_due, compaction.purge(log, covered))

@@ -194,6 +194,12 @@ impl SnapshotStore {
         self.current().is_some_and(|current| current.is_damaged())
     }
 
+    /// The size of the current snapshot in bytes, or 0 if there is none on disk.
+    pub(crate) fn bytes_on_disk(&self) -> u64 {
+        let current = self.current().filter(|_| self.shared.dir.is_some());
+        current.map_or(0, |snapshot| snapshot.header().bytes)
+    }
+
     /// Writes a snapshot. The snapshot only becomes current once it is [published](Self::publish).
     ///
     /// # Errors

@@ -29,6 +29,7 @@ mod peers_of_topics;
 mod quiesce;
 mod reasons;
 mod recover;
+mod restore;
 mod rollback;
 mod shares;
 mod slow;
