@@ -5,14 +5,14 @@
 //! ```
 //!
 //! A gateway submits orders to a group of three, which numbers them. Each member follows the group and
-//! builds the same blocks. Only the leader streams them, with its term as the fencing token. Halfway,
+//! builds the same blocks. Only the leader streams them, with its fencing token. Halfway,
 //! the leader stops. All four nodes run in this process.
 
 use std::collections::VecDeque;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mosaik::{
-    groups::{Followed, Version},
+    groups::{Cursor, Followed},
     *,
 };
 
@@ -44,18 +44,18 @@ struct Block {
 
 /// Builds blocks from the sequenced orders, and streams them while this member leads.
 async fn build(network: Network, sequencer: SequencerGroup) -> Result<()> {
-    let mut follower = sequencer.follow(Version::ZERO);
+    let mut follower = sequencer.follow_from(Cursor::START);
     let (mut orders, mut recent) = (Vec::new(), VecDeque::<Block>::new());
     let mut lead: Option<(u64, Producer<Block>)> = None;
     loop {
-        let term = sequencer.leader_term();
-        lead = lead.filter(|(held, _)| Some(*held) == term);
-        if let (None, Some(term)) = (&lead, term) {
-            let producer = Block::producer_builder(&network).fence(term).build();
+        let token = sequencer.leader_token().await;
+        lead = lead.filter(|(held, _)| Some(*held) == token);
+        if let (None, Some(token)) = (&lead, token) {
+            let producer = Block::producer_builder(&network).fence(token).build();
             for block in &recent {
                 producer.send(block.clone()).await?;
             }
-            lead = Some((term, producer));
+            lead = Some((token, producer));
         }
         let followed = tokio::select! {
             followed = follower.recv() => followed?,
@@ -123,7 +123,7 @@ async fn main() -> Result<()> {
         if height == 2 {
             let leader = members
                 .iter()
-                .position(|(_, sequencer, _)| sequencer.leader_term().is_some());
+                .position(|(_, sequencer, _)| sequencer.is_leader());
             let (network, _, builder) = members.remove(leader.context("no member leads")?);
             println!("the leader stops");
             builder.abort();

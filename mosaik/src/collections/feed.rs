@@ -12,6 +12,7 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use futures::{
@@ -22,12 +23,18 @@ use futures::{
 use super::{
     handle::Handle,
     state::{State, changes::Changes},
+    store::Store,
     store_layout::Stored,
 };
-use crate::{groups::Version, rt::lock};
+use crate::{
+    groups::{Cursor, Version},
+    rt::{self, lock},
+};
 
 /// Maximum number of changes per collection that a node keeps for its feeds.
 pub(super) const MAX_HELD: usize = 4096;
+/// Delay before a feed asks again where the log ends.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// The latest changes of a collection, each with its version.
 #[derive(Debug)]
@@ -87,6 +94,14 @@ impl<C> Ring<C> {
         is_held.then(|| self.first + self.held.partition_point(|(at, _)| *at <= version) as u64)
     }
 
+    /// Returns the version of the change before a position, or the version at which the ring begins.
+    fn version_before(&self, position: u64) -> u64 {
+        match position.checked_sub(1).map(|before| self.at(before)) {
+            Some(Ok(Some((version, _)))) => *version,
+            _ => self.since,
+        }
+    }
+
     /// Returns the change at a position, or `None` if the change has not happened yet.
     fn at(&self, position: u64) -> Result<Option<&(u64, C)>, Missing> {
         let index = position.checked_sub(self.first).ok_or(Missing)?;
@@ -113,6 +128,8 @@ struct FeedInner<S, C> {
 struct FeedState<S, C> {
     ring: Ring<C>,
     state: Arc<S>,
+    /// The place of `state`.
+    at: Cursor,
 }
 
 impl<S, C> Feed<S, C> {
@@ -125,12 +142,12 @@ impl<S, C> Feed<S, C> {
         self.0.wanted.store(true, Ordering::Release);
     }
 
-    /// Stores `state` at `version`, along with the changes that produced it if they were recorded.
-    pub(super) fn add(&self, version: u64, state: Arc<S>, changes: &mut Changes<C>) {
+    /// Stores `state` at the cursor, along with the changes that produced it if they were recorded.
+    pub(super) fn add(&self, at: Cursor, state: Arc<S>, changes: &mut Changes<C>) {
         let made = changes.is_recording().then(|| changes.take());
         let mut last = lock(&self.0.last);
-        last.ring.add(version, made);
-        last.state = state;
+        last.ring.add(at.after, made);
+        (last.state, last.at) = (state, at);
     }
 }
 
@@ -145,6 +162,7 @@ impl<S: Default, C> Default for Feed<S, C> {
         let last = FeedState {
             ring: Ring::default(),
             state: Arc::default(),
+            at: Cursor::START,
         };
         Self(Arc::new(FeedInner {
             last: Mutex::new(last),
@@ -165,27 +183,58 @@ pub(super) fn feed<C: Stored>(
     handle: Handle<C::State, <C::State as State>::Change>,
     since: Option<Version>,
 ) -> BoxStream<'static, (Version, C::Change)> {
-    handle.feed().want();
-    let since = since.map(|Version(since)| since);
-    let position = since.and_then(|since| {
-        let last = lock(&handle.feed().0.last);
-        last.ring.position_after(since)
-    });
-    let reader = FeedCursor {
-        position,
-        known: since.unwrap_or(0),
-    };
+    let reader = FeedCursor::open(handle.feed(), since.map(Cursor::from), false);
+    let changes = read::<C>(handle, reader);
+    changes
+        .map(|(version, _, change)| (version, change))
+        .boxed()
+}
+
+/// Like [`feed`], with cursors.
+pub(super) fn feed_from<C: Stored>(
+    handle: Handle<C::State, <C::State as State>::Change>,
+    cursor: Cursor,
+) -> BoxStream<'static, (Cursor, C::Change)> {
+    let reader = FeedCursor::open(handle.feed(), Some(cursor), true);
+    let changes = read::<C>(handle, reader);
+    changes.map(|(_, cursor, change)| (cursor, change)).boxed()
+}
+
+fn read<C: Stored>(
+    handle: Handle<C::State, <C::State as State>::Change>,
+    reader: FeedCursor,
+) -> BoxStream<'static, (Version, Cursor, C::Change)> {
     let changes = stream::unfold((handle, reader), |(handle, mut reader)| async move {
         let feed = handle.feed().clone();
-        // The reason for closing is not a change, so the stream just ends.
-        let next = handle.until(|| reader.next(&feed)).await.ok()?;
-        Some((next, (handle, reader)))
+        let (version, cursor, next) = loop {
+            let known = Version(reader.known);
+            let is_ahead = reader.is_resuming && known > handle.store().version();
+            tokio::select! {
+                biased;
+                // The reason for closing is not a change, so the stream just ends.
+                next = handle.until(|| reader.next(&feed)) => break next.ok()?,
+                () = beyond_log(handle.store(), known), if is_ahead => {}
+            }
+            reader.position = None;
+        };
+        reader.is_resuming = false;
+        let change = match next {
+            Next::Change(made) => C::change(made),
+            Next::Reset(state) => C::reset(C::view(state)),
+        };
+        Some(((Version(version), cursor, change), (handle, reader)))
     });
-    let converted = changes.map(|(version, next)| match next {
-        Next::Change(made) => (Version(version), C::change(made)),
-        Next::Reset(state) => (Version(version), C::reset(C::view(state))),
-    });
-    converted.boxed()
+    changes.boxed()
+}
+
+/// Completes if the store's log ends before `version`, which is then of another history.
+async fn beyond_log(store: &Store, version: Version) {
+    while store.refresh().await.is_err() {
+        rt::sleep(RETRY).await;
+    }
+    if version <= store.version() {
+        std::future::pending::<()>().await;
+    }
 }
 
 struct FeedCursor {
@@ -193,6 +242,10 @@ struct FeedCursor {
     position: Option<u64>,
     /// The consumer has all changes up to this version, which may be ahead of this node.
     known: u64,
+    /// Whether the feed has yielded nothing yet.
+    is_resuming: bool,
+    /// Whether the consumer gave a cursor, and so must not get a change twice.
+    is_exact: bool,
 }
 
 enum Next<S: State> {
@@ -201,26 +254,60 @@ enum Next<S: State> {
 }
 
 impl FeedCursor {
-    fn next<S: State>(&mut self, feed: &Feed<S, S::Change>) -> Option<(u64, Next<S>)> {
+    fn open<S, C>(feed: &Feed<S, C>, from: Option<Cursor>, is_exact: bool) -> Self {
+        feed.want();
+        let last = lock(&feed.0.last);
+        // The first publication resets every feed.
+        let fits = |from: &Cursor| {
+            !is_exact
+                || last.at == Cursor::START
+                || last.at
+                    == Cursor {
+                        after: last.at.after,
+                        ..*from
+                    }
+        };
+        Self {
+            position: from
+                .filter(fits)
+                .and_then(|from| last.ring.position_after(from.after)),
+            known: from.map_or(0, |from| from.after),
+            is_resuming: true,
+            is_exact,
+        }
+    }
+
+    fn next<S: State>(&mut self, feed: &Feed<S, S::Change>) -> Option<(u64, Cursor, Next<S>)> {
         let last = lock(&feed.0.last);
         let ring = &last.ring;
-        let mut position = self.position;
-        while let Some(at) = position {
-            match ring.at(at) {
-                Ok(Some((version, change))) => {
-                    self.position = Some(at + 1);
-                    if *version > self.known {
-                        return Some((*version, Next::Change(change.clone())));
-                    }
-                    position = self.position;
-                }
-                Ok(None) => return None,
-                Err(Missing) => position = None,
+        while let Some(at) = self.position {
+            let (version, change) = match ring.at(at) {
+                Ok(held) => held?,
+                Err(Missing) => break,
+            };
+            self.position = Some(at + 1);
+            if *version <= self.known {
+                continue;
             }
+            // One version covers several entries, and each node groups the entries differently.
+            if self.is_exact && self.is_resuming && ring.version_before(at) != self.known {
+                break;
+            }
+            let is_partial = matches!(ring.at(at + 1), Ok(Some((next, _))) if next == version);
+            let cursor = Cursor {
+                after: *version,
+                is_partial,
+                ..last.at
+            };
+            return Some((*version, cursor, Next::Change(change.clone())));
         }
         let (end, version) = ring.end();
         (self.position, self.known) = (Some(end), version);
-        Some((version, Next::Reset(last.state.clone())))
+        let cursor = Cursor {
+            after: ring.version_before(end),
+            ..last.at
+        };
+        Some((version, cursor, Next::Reset(last.state.clone())))
     }
 }
 

@@ -314,11 +314,26 @@ macro_rules! collection {
             /// Streams the changes after `version`. If this node does not hold them all, the stream
             /// starts with a `Reset`. The node records changes from the first call of
             /// [`changes`](Self::changes) on.
+            ///
+            /// A version does not name its charter. To resume after a restart, use
+            /// [`changes_from`](Self::changes_from).
             pub fn changes_since(
                 &self,
                 version: Version,
             ) -> BoxStream<'static, (Version, $Change)> {
                 feed::<$Type<$($($T),+)?>>(self.0.clone(), Some(version))
+            }
+
+            /// Streams the changes after `cursor`, each with the cursor to resume from.
+            ///
+            /// The stream starts with a `Reset` unless this node holds exactly the later changes of
+            /// the same charter and import. So [`Cursor::START`](crate::groups::Cursor::START)
+            /// always starts with a `Reset`.
+            pub fn changes_from(
+                &self,
+                cursor: $crate::groups::Cursor,
+            ) -> BoxStream<'static, ($crate::groups::Cursor, $Change)> {
+                $crate::collections::feed::feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor)
             }
         }
 

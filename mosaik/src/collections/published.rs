@@ -20,7 +20,10 @@ use super::{
     },
     store_state::States,
 };
-use crate::rt::{self, Instant, watch};
+use crate::{
+    groups::Cursor,
+    rt::{self, Instant, watch},
+};
 
 /// The type-erased state of a collection.
 pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
@@ -144,11 +147,11 @@ impl<T: States> Publisher<T> {
         &self.published
     }
 
-    /// Publishes the states at `version`, then passes their changes to the feeds.
+    /// Publishes the states at the cursor, then passes their changes to the feeds.
     pub(super) fn publish(
         &self,
         states: &mut T,
-        version: u64,
+        at: Cursor,
         stamps: &Stamps,
         pending: &mut T::Pending,
     ) {
@@ -156,13 +159,13 @@ impl<T: States> Publisher<T> {
         let mut to_publish = Vec::with_capacity(before.states.len());
         states.gather(pending, &before.states, &mut to_publish);
         self.published.snapshot.store(Arc::new(StoreSnapshot {
-            version,
+            version: at.after,
             origin: stamps.origin(),
             states: to_publish.into(),
         }));
         // Feeds are updated second, so a consumer that receives a change also finds it in the
         // state.
-        T::notify_feeds(version, pending, &self.feeds);
+        T::notify_feeds(at, pending, &self.feeds);
         self.published.updates.send_replace(());
         let due = NextExpiry::new(states.expiry(), stamps.now());
         let is_other = |next: &mut NextExpiry| {

@@ -19,8 +19,8 @@ use super::{
 use crate::{
     declare::{Schema, SchemaSource},
     groups::{
-        Application, AskError, Ctx, Cursor, Here, Interface, Rebase, Reply, Role, Unencodable,
-        Unknown, number,
+        Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Rebase, Reply, Role,
+        Unencodable, Unknown, number,
     },
 };
 
@@ -182,7 +182,7 @@ type AnyTransaction<L> = (
 );
 
 /// Converts a transaction to another schema, part by part.
-fn convert_transaction(cursor: &mut dyn Cursor) -> Result<(), String> {
+fn convert_transaction(cursor: &mut dyn ConversionCursor) -> Result<(), String> {
     let (_, parts) = cursor.pass::<(Origin, u32)>()?;
     for _ in 0..parts {
         let number = u64::from_le_bytes(cursor.pass()?);
@@ -333,7 +333,7 @@ impl<L: Layout> Application for Replica<L> {
         self.is_dirty
     }
 
-    fn publish(&mut self, applied: u64) {
+    fn publish(&mut self, applied: Cursor) {
         self.is_dirty = false;
         let (states, pending) = (&mut self.states, &mut self.pending);
         self.publisher

@@ -13,7 +13,7 @@ use super::{
     published::AnyState,
     state::{State, changes::Changes, stamp::Stamps, ttl::Expiry},
 };
-use crate::groups::{Interface, Reply, Unencodable, Unknown};
+use crate::groups::{Cursor, Interface, Reply, Unencodable, Unknown};
 
 /// A type-level list of states: `(first, rest)`, terminated by `()`.
 pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -104,8 +104,8 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         to_publish: &mut Vec<AnyState>,
     );
 
-    /// Passes the changes that were just published at `version` to the feeds.
-    fn notify_feeds(version: u64, pending: &mut Self::Pending, feeds: &Self::Feeds);
+    /// Passes the changes that were just published at the cursor to the feeds.
+    fn notify_feeds(at: Cursor, pending: &mut Self::Pending, feeds: &Self::Feeds);
 
     /// Lets the old copy of each state catch up after a publication.
     fn reconcile(&mut self);
@@ -228,7 +228,7 @@ impl States for () {
 
     fn gather(&self, (): &mut (), _: &[AnyState], _: &mut Vec<AnyState>) {}
 
-    fn notify_feeds(_: u64, (): &mut (), (): &()) {}
+    fn notify_feeds(_: Cursor, (): &mut (), (): &()) {}
 
     fn reconcile(&mut self) {}
 
@@ -369,14 +369,14 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
     }
 
     fn notify_feeds(
-        version: u64,
+        at: Cursor,
         (unpublished, pending): &mut Self::Pending,
         (feed, feeds): &Self::Feeds,
     ) {
         if let Some(state) = unpublished.to_publish.take() {
-            feed.add(version, state, &mut unpublished.changes);
+            feed.add(at, state, &mut unpublished.changes);
         }
-        R::notify_feeds(version, pending, feeds);
+        R::notify_feeds(at, pending, feeds);
     }
 
     fn reconcile(&mut self) {

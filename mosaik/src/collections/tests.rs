@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     declare::{Schema, SchemaSource},
-    groups::{Application, Ctx, Reply, number},
+    groups::{Application, Ctx, Cursor, Reply, number},
     wire,
 };
 
@@ -84,11 +84,11 @@ fn applied_and_restored_states_are_published() {
     let published = publisher.published();
     insert(&mut store, &ctx, "a", 1);
     assert_eq!(price(published, "a"), None, "the entry is not applied yet");
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     let held: Arc<Prices> = published.load().keep(0);
     insert(&mut store, &ctx, "a", 2);
     insert(&mut store, &ctx, "b", 3);
-    store.publish(2);
+    store.publish(Cursor::bare(2));
     assert_eq!(price(published, "a"), Some(2));
     assert_eq!(*held.get(&"a".to_owned()).unwrap().value(), 1, "a snapshot");
 
@@ -102,7 +102,7 @@ fn applied_and_restored_states_are_published() {
     restored.succeed(&mut store);
     drop(store);
     assert_eq!(price(published, "a"), Some(2), "not published yet");
-    restored.publish(3);
+    restored.publish(Cursor::bare(3));
     assert_eq!(
         (price(published, "a"), price(published, "c")),
         (None, Some(4))
@@ -117,10 +117,10 @@ fn unchanged_collection_reuses_published_state() {
     let trade = wire::encode(&VecWrite::PushBack(7_u64)).unwrap();
     apply(&mut store, &ctx, "trades.write", &trade);
     insert(&mut store, &ctx, "a", 1);
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     let before = published.load_full();
     insert(&mut store, &ctx, "a", 2);
-    store.publish(2);
+    store.publish(Cursor::bare(2));
     let after = published.load_full();
     assert_eq!((before.version, after.version), (1, 2));
     let trades = |snapshot: &super::published::StoreSnapshot| snapshot.keep::<VecState<u64>>(1);
@@ -168,7 +168,7 @@ fn snapshot_preserves_keys_and_values() {
     let mut snapshot = Vec::new();
     wire::write(&store.image(), &rules, &mut snapshot).unwrap();
     let mut restored = SideStore::from_image(wire::decode(&snapshot).unwrap());
-    restored.publish(1);
+    restored.publish(Cursor::bare(1));
     let snapshot = restored.publisher().published().load_full();
     let value = |key| {
         snapshot
@@ -229,11 +229,11 @@ fn transaction_with_valid_reads_applies_atomically() {
     let mut store = Replica::<Market>::default();
     let published = store.publisher().published().clone();
     insert(&mut store, &ctx, "a", 1);
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     let trades = |store: &mut Replica<Market>| {
-        store.publish(9);
+        store.publish(Cursor::bare(9));
         published.load().state::<VecState<u64>>(1).len()
     };
     // A write to a key that the transaction did not read is no conflict.
@@ -248,7 +248,7 @@ fn transaction_with_valid_reads_applies_atomically() {
 }
 
 fn price_after(store: &mut Replica<Market>, published: &Published, key: &str) -> Option<u64> {
-    store.publish(9);
+    store.publish(Cursor::bare(9));
     price(published, key)
 }
 
@@ -258,11 +258,11 @@ fn transaction_from_other_charter_must_retry() {
     let mut store = Replica::<Market>::default();
     let published = store.publisher().published().clone();
     insert(&mut store, &ctx, "a", 1);
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     let first = propose(&published, "a");
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut store, &other, TRANSACTION, &first), refused);
-    store.publish(2);
+    store.publish(Cursor::bare(2));
     assert_eq!(
         published.load().origin,
         Origin::of([8; 16]),
@@ -289,7 +289,7 @@ fn transaction_from_before_import_is_rejected() {
     insert(&mut store, &ctx, "a", 1);
     insert(&mut other, &ctx, "a", 2);
     let published = store.publisher().published().clone();
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     let before = propose(&published, "a");
     // The imported state has the same stamps, whichever charter it comes from.
     let image = wire::encode(&other.image()).unwrap();
@@ -298,14 +298,14 @@ fn transaction_from_before_import_is_rejected() {
     imported.imported(ctx.charter_id(), 2);
     let (applied, refused) = (wire::encode(&true).unwrap(), wire::encode(&false).unwrap());
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &before), refused);
-    imported.publish(3);
+    imported.publish(Cursor::bare(3));
     let after = propose(&published, "a");
     assert_eq!(apply(&mut imported, &ctx, TRANSACTION, &after), applied);
     // The same holds after a snapshot of the imported state is restored.
     let image = wire::encode(&imported.image()).unwrap();
     let mut restored = Replica::<Market>::from_image(wire::decode(&image).unwrap());
     restored.succeed(&mut imported);
-    restored.publish(3);
+    restored.publish(Cursor::bare(3));
     let again = propose(&published, "a");
     assert_eq!(apply(&mut restored, &ctx, TRANSACTION, &before), refused);
     assert_eq!(apply(&mut restored, &ctx, TRANSACTION, &again), applied);
@@ -322,7 +322,7 @@ fn expired_keys_are_removed_before_command() {
     };
     apply(&mut store, &at(1000), "prices.write", &insert_for("a", 10));
     apply(&mut store, &at(1000), "prices.write", &insert_for("b", 20));
-    store.publish(1);
+    store.publish(Cursor::bare(1));
     assert_eq!(expiry.borrow().expiry.clock, Some(1010));
     let reads_a = propose(&published, "a");
     let reads_b = propose(&published, "b");
@@ -333,7 +333,7 @@ fn expired_keys_are_removed_before_command() {
         applied,
         "the key has not expired yet"
     );
-    store.publish(2);
+    store.publish(Cursor::bare(2));
     assert_eq!(
         (price(&published, "a"), price(&published, "b")),
         (None, Some(10))
@@ -344,7 +344,7 @@ fn expired_keys_are_removed_before_command() {
     let count = |count: u64| wire::encode(&count).unwrap();
     assert_eq!(expire(&mut store, 1024), count(0));
     assert_eq!(expire(&mut store, 1025), count(1));
-    store.publish(3);
+    store.publish(Cursor::bare(3));
     assert_eq!(
         (price(&published, "b"), price(&published, "c")),
         (Some(10), None)
@@ -382,7 +382,7 @@ fn expiry_per_command_is_limited() {
     let ctx = Ctx::example_at(9);
     for left in [10, 0] {
         apply(&mut store, &ctx, EXPIRE, &[]);
-        store.publish(1);
+        store.publish(Cursor::bare(1));
         let snapshot = store.publisher().published().load_full();
         assert_eq!(snapshot.state::<Prices>(0).len(), left);
     }

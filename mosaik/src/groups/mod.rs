@@ -62,6 +62,7 @@ pub use machine::{Application, Ctx, StateMachine};
 pub use machine::{
     AskError, Here, Interface, Previous, Rebase, Reply, Unencodable, Unknown, number,
 };
+pub use proto::cursor::Cursor;
 pub use schema::EarlyValues;
 
 // The released names.
@@ -72,4 +73,4 @@ pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::handle::Config;
 pub(crate) use api::options::setters;
 
-pub(crate) use schema::{Cursor, GroupTypes, Role};
+pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};

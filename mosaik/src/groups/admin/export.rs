@@ -20,6 +20,7 @@ use crate::{
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
+        proto::fencing,
         snapshot::{format::CHUNK, image::ImageReader},
     },
     id::{GroupId, PeerId},
@@ -148,13 +149,19 @@ impl Groups {
             let (header, chunks) = Chunks::of_stopped(&stopped).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
-        let ordered = ask::order(peer_table, at, AdminAction::Export, &key, group);
-        let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
-        let (peer_connection, mut link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
-        let answer = rt::timeout(IMAGE_TIMEOUT + ask::TIMEOUT, link.rx.recv()).await;
-        let answer = answer.map_err(|_| Unanswered::TimedOut)?;
-        match answer.map_err(|error| Unanswered::link(&error))? {
-            Some(AdminResponse::Exporting { header, proof }) => {
+        let order = |what| {
+            let ordered = rt::timeout(ask::TIMEOUT, ask::order(peer_table, at, what, &key, group));
+            async { ordered.await.unwrap_or(Err(Unanswered::TimedOut)) }
+        };
+        let (mut peer_connection, mut link) = order(AdminAction::ExportWithFloor).await?;
+        let mut answer = first_answer(&mut link).await;
+        if let Err(Unanswered::NoPart | Unanswered::Unreachable(_)) = answer {
+            // An older member ends the stream at a request that it does not know.
+            (peer_connection, link) = order(AdminAction::Export).await?;
+            answer = first_answer(&mut link).await;
+        }
+        match answer? {
+            AdminResponse::Exporting { header, proof } => {
                 if proof != peer_connection.proof_as(&key, End::Exporter, group) {
                     return Err(ExportError::Refused(Refusal::Key));
                 }
@@ -171,11 +178,10 @@ impl Groups {
                     })),
                 ))
             }
-            Some(AdminResponse::NoExport(why)) => Err(why.into()),
-            Some(AdminResponse::Refused(why)) => Err(ExportError::Refused(why)),
-            Some(AdminResponse::Busy) => Err(ExportError::Busy),
-            Some(_) => Err(Unanswered::Malformed("it answers something else".into()).into()),
-            None => Err(Unanswered::NoPart.into()),
+            AdminResponse::NoExport(why) => Err(why.into()),
+            AdminResponse::Refused(why) => Err(ExportError::Refused(why)),
+            AdminResponse::Busy => Err(ExportError::Busy),
+            _ => Err(Unanswered::Malformed("it answers something else".into()).into()),
         }
     }
 
@@ -202,6 +208,19 @@ impl Groups {
         }
         Err(none())
     }
+}
+
+/// Receives the answer to an export request, and puts any floor into its header.
+async fn first_answer(link: &mut Link<(), AdminResponse>) -> Result<AdminResponse, Unanswered> {
+    let answer = ask::answer(link, IMAGE_TIMEOUT + ask::TIMEOUT).await?;
+    let AdminResponse::Floor(floor) = answer else {
+        return Ok(answer);
+    };
+    let mut answer = ask::answer(link, STALL_TIMEOUT).await?;
+    if let AdminResponse::Exporting { header, .. } = &mut answer {
+        header.floor = Some(floor);
+    }
+    Ok(answer)
 }
 
 /// An export in progress, returned by [`Groups::export`].
@@ -311,6 +330,7 @@ pub(super) async fn send(
     local_member: &LocalMember,
     peer_connection: &PeerConnection,
     operator: Operator<()>,
+    with_floor: bool,
 ) -> Result<(), LinkError> {
     let replica = local_member.serving().borrow().clone();
     let taken = match replica {
@@ -325,7 +345,7 @@ pub(super) async fn send(
         Err(why) => return decline(operator, why).await,
     };
     let proof = peer_connection.proof_as(local_member.key(), End::Exporter, local_member.group());
-    let sending = send_chunks(operator, proof, taken);
+    let sending = send_chunks(operator, proof, taken, with_floor);
     local_member.while_served(&replica, sending).await
 }
 
@@ -334,10 +354,11 @@ pub(super) async fn send_stopped(
     stopped: &Stopped,
     peer_connection: &PeerConnection,
     operator: Operator<()>,
+    with_floor: bool,
 ) -> Result<(), LinkError> {
     let proof = peer_connection.proof_as(&stopped.key, End::Exporter, stopped.shared.id());
     match Chunks::of_stopped(stopped).await {
-        Ok(taken) => send_chunks(operator, proof, taken).await,
+        Ok(taken) => send_chunks(operator, proof, taken, with_floor).await,
         Err(why) => decline(operator, why).await,
     }
 }
@@ -351,7 +372,11 @@ async fn send_chunks(
     mut operator: Operator<()>,
     proof: [u8; 32],
     (header, mut chunks): (ExportHeader, Chunks),
+    with_floor: bool,
 ) -> Result<(), LinkError> {
+    if let Some(floor) = header.floor.filter(|_| with_floor) {
+        operator.respond(&AdminResponse::Floor(floor)).await?;
+    }
     operator
         .respond(&AdminResponse::Exporting { header, proof })
         .await?;
@@ -404,6 +429,7 @@ impl Chunks {
             version,
             layout,
             length: parts.len(),
+            floor: fencing::unimplied(replica.charter_id(), replica.epoch()),
         };
         let rest = Bytes::new();
         Ok((header, Self { parts, rest }))
@@ -413,7 +439,7 @@ impl Chunks {
     async fn of_stopped(stopped: &Stopped) -> Result<(ExportHeader, Self), ExportRefused> {
         let image = stopped.image().await.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
-        let (shared, version) = (&stopped.shared, image.last().index);
+        let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
         let parts = image.read().await;
         let parts = parts.map_err(|error| ExportRefused::Image(error.to_string()))?;
         let header = ExportHeader {
@@ -422,6 +448,7 @@ impl Chunks {
             version,
             layout: shared.program().schemas().get().written.fingerprint(),
             length: parts.len(),
+            floor: fencing::unimplied(stopped.charter_id, floor),
         };
         let rest = Bytes::new();
         Ok((header, Self { parts, rest }))

@@ -2,6 +2,9 @@
 //!
 //! A file holds eight magic bytes, the header length as a little-endian `u32`, and the header. The
 //! state fills the rest of the file.
+//!
+//! The charter id usually implies the floor for fencing tokens. Only if it does not, the header ends
+//! with the floor and has format 2, which mosaik 0.1.1 refuses.
 
 use std::{
     fmt,
@@ -10,11 +13,16 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::wire;
+use crate::{
+    groups::proto::{fencing, founding::charter::CharterId},
+    wire,
+};
 
 const MAGIC: [u8; 8] = *b"mosaik-x";
-/// The file format that this version writes and reads.
-const EXPORT_FORMAT: u16 = 1;
+/// The newest file format, whose header ends with a floor.
+const EXPORT_FORMAT: u16 = 2;
+/// The format without a floor, which all versions read.
+const PLAIN_FORMAT: u16 = 1;
 /// Domain separation for export digests.
 const DIGEST_CONTEXT: &str = "mosaik/group/export/1";
 /// Maximum size of an encoded header, in bytes.
@@ -34,6 +42,9 @@ pub struct ExportHeader {
     pub layout: [u8; 32],
     /// The size of the encoded state, in bytes.
     pub length: u64,
+    /// The [epoch](fencing) of the exported group, if the charter id implies a lower epoch.
+    #[serde(skip)]
+    pub(crate) floor: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,21 +56,31 @@ struct FileHeader {
 }
 
 impl ExportHeader {
+    /// The [epoch](fencing) of the exported group.
+    pub(super) fn epoch(&self) -> u64 {
+        let implied = fencing::epoch_of_id(CharterId::from_bytes(self.charter));
+        implied.max(self.floor.unwrap_or(0))
+    }
+
     /// Starts the digest of a file. The caller must add the state.
     pub(crate) fn hasher(&self) -> io::Result<blake3::Hasher> {
         let mut hasher = blake3::Hasher::new_derive_key(DIGEST_CONTEXT);
         hasher.update(&wire::encode(self).map_err(io::Error::other)?);
+        if let Some(floor) = self.floor {
+            hasher.update(&floor.to_le_bytes());
+        }
         Ok(hasher)
     }
 
     /// Encodes the part of a file that precedes the state. The length does not depend on `digest`.
     pub(crate) fn encode(&self, digest: [u8; 32]) -> io::Result<Vec<u8>> {
         let header = FileHeader {
-            format: EXPORT_FORMAT,
+            format: self.floor.map_or(PLAIN_FORMAT, |_| EXPORT_FORMAT),
             header: self.clone(),
             digest,
         };
-        let header = wire::encode(&header).map_err(io::Error::other)?;
+        let mut header = wire::encode(&header).map_err(io::Error::other)?;
+        header.extend(self.floor.iter().flat_map(|floor| floor.to_le_bytes()));
         let len = u32::try_from(header.len()).map_err(|_| io::ErrorKind::FileTooLarge)?;
         Ok([&MAGIC[..], &len.to_le_bytes(), &header].concat())
     }
@@ -120,10 +141,15 @@ impl Export {
         let unsound = |_| ExportFileError::Damaged("its header cannot be read");
         // The format number comes first in every version.
         let (found, _) = wire::decode_first::<u16>(&header).map_err(unsound)?;
-        if found != EXPORT_FORMAT {
-            return Err(ExportFileError::Format { found });
-        }
-        let FileHeader { header, digest, .. } = wire::decode(&header).map_err(unsound)?;
+        let decoded = match found {
+            PLAIN_FORMAT => wire::decode(&header).map(|file| (file, None)),
+            EXPORT_FORMAT => {
+                wire::decode(&header).map(|(file, floor)| (file, Some(u64::from_le_bytes(floor))))
+            }
+            _ => return Err(ExportFileError::Format { found }),
+        };
+        let (FileHeader { header, digest, .. }, floor) = decoded.map_err(unsound)?;
+        let header = ExportHeader { floor, ..header };
         // The length in the header is untrusted, so the buffer grows only as data arrives.
         let mut state = Vec::new();
         let limit = header.length.saturating_add(1);
@@ -175,6 +201,7 @@ mod tests {
             version: 4711,
             layout: [5; 32],
             length: state.len() as u64,
+            floor: None,
         };
         let digest = header.hasher().unwrap().update(state).finalize();
         let start = header.encode(*digest.as_bytes()).unwrap();
@@ -191,6 +218,18 @@ mod tests {
         assert_eq!(export.decode::<(u64, String)>().unwrap().0, 7);
         let wrong = export.decode::<u64>().unwrap_err().to_string();
         assert!(wrong.contains("not of this type"), "{wrong}");
+    }
+
+    #[test]
+    fn only_export_with_floor_has_new_format() {
+        let (mut header, plain) = file(b"");
+        assert_eq!(plain[MAGIC.len() + 4], 1);
+        header.floor = Some(1 << 41);
+        let digest = header.hasher().unwrap().finalize();
+        let mut file = header.encode(*digest.as_bytes()).unwrap();
+        assert_eq!(Export::read(&file[..]).unwrap().header, header);
+        *file.last_mut().unwrap() ^= 1;
+        assert!(Export::read(&file[..]).is_err());
     }
 
     #[test]

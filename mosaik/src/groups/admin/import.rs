@@ -23,6 +23,7 @@ use crate::{
         leader::result::SubmitError,
         machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
+        proto::fencing,
         snapshot::format::CHUNK,
     },
     id::{GroupId, PeerId},
@@ -222,11 +223,13 @@ impl Groups {
             }
             answer => return Err(refusal(answer)),
         }
-        let sent = rt::timeout(
-            STALL_TIMEOUT,
-            link.tx.send(&ImportFrame::Announced(announced)),
-        )
-        .await;
+        let announcing = async {
+            if let Some(floor) = announced.header.floor {
+                link.tx.send(&ImportFrame::Floor(floor)).await?;
+            }
+            link.tx.send(&ImportFrame::Announced(announced)).await
+        };
+        let sent = rt::timeout(STALL_TIMEOUT, announcing).await;
         let sent = sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)));
         sent.map_err(|error| Unanswered::link(&error))?;
         match ask::answer(&mut link, LEADER_TIMEOUT + ask::TIMEOUT).await? {
@@ -409,9 +412,14 @@ async fn take(
     operator: &mut Operator<ImportFrame>,
 ) -> Result<Result<u64, ImportRefused>, LinkError> {
     let malformed = || LinkError::Stream(CloseCode::Malformed);
-    let ImportFrame::Announced(announced) = operator.next_frame(STALL_TIMEOUT).await? else {
+    let (floor, frame) = match operator.next_frame(STALL_TIMEOUT).await? {
+        ImportFrame::Floor(floor) => (Some(floor), operator.next_frame(STALL_TIMEOUT).await?),
+        frame => (None, frame),
+    };
+    let ImportFrame::Announced(mut announced) = frame else {
         return Err(malformed());
     };
+    announced.header.floor = floor;
     let mut steps = match ImportReplicator::begin(local_member, &announced).await {
         Ok(steps) => steps,
         Err(why) => return Ok(Err(why)),
@@ -427,7 +435,7 @@ async fn take(
                 }
             }
             ImportFrame::End => break,
-            ImportFrame::Announced(_) => return Err(malformed()),
+            ImportFrame::Announced(_) | ImportFrame::Floor(_) => return Err(malformed()),
         }
     }
     if let Err(why) = steps.check(state.into()).await {
@@ -535,13 +543,23 @@ impl ImportReplicator {
         });
         let (digest, mut state) = rebased.await.map_err(ImportRefused::Unreadable)?;
         (self.announced.digest, self.announced.header.length) = (digest, state.len() as u64);
-        self.id = rt::random_bytes();
+        self.id = fencing::import_id(self.floor(), rt::random_bytes());
         self.announce().await?;
         while !state.is_empty() {
             let len = state.len().min(CHUNK);
             self.left.push_back(state.split_to(len));
         }
         Ok(())
+    }
+
+    /// The least epoch of fencing tokens after the import. Within one charter, terms keep growing.
+    fn floor(&self) -> u64 {
+        let header = &self.announced.header;
+        let exported = match header.charter == *self.replica.charter_id().as_bytes() {
+            true => header.epoch(),
+            false => fencing::next_epoch(header.epoch()),
+        };
+        exported.max(self.replica.epoch())
     }
 
     async fn next(&mut self) -> Result<ImportStep, ImportRefused> {
@@ -551,6 +569,8 @@ impl ImportReplicator {
             self.ended = true;
             // An acknowledged import must be visible on this member.
             self.local_member.shared().progress().wait_for(index).await;
+            // The status has the new floor. If the replica has stopped, the import still counts.
+            self.replica.has_applied(index).await;
             return Ok(ImportStep::Imported(index));
         };
         let at = self.replicated;

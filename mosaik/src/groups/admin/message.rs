@@ -79,6 +79,8 @@ pub(super) enum AdminAction {
     ResumeCharter([u8; 16]),
     /// Switch to newer types, or hold the switch back.
     Upgrade(Upgrade),
+    /// Like `Export`, for an operator that knows [`AdminResponse::Floor`].
+    ExportWithFloor,
 }
 
 impl AdminAction {
@@ -86,7 +88,7 @@ impl AdminAction {
     pub(super) fn end(self) -> End {
         match self {
             Self::Recover => End::Recovery,
-            Self::Export => End::Export,
+            Self::Export | Self::ExportWithFloor => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
             Self::Upgrade(_) => End::Upgrade,
@@ -126,6 +128,8 @@ pub(super) enum AdminResponse {
     Charter(Result<(), CharterError>),
     /// The number of the schema after an upgrade request, or the reason for its failure.
     Upgraded(Result<u32, String>),
+    /// The floor of the header in the `Exporting` that follows, if it has one.
+    Floor(u64),
 }
 
 /// The frames that an operator sends during an import: the offer, the chunks, then the end marker.
@@ -134,6 +138,8 @@ pub(super) enum ImportFrame {
     Announced(ImportOffer),
     Chunk(Bytes),
     End,
+    /// The floor of the header in the `Announced` that follows, if it has one.
+    Floor(u64),
 }
 
 impl AdminRequest {
@@ -225,6 +231,7 @@ mod tests {
             version: u64::MAX,
             layout: [0xff; 32],
             length: u64::MAX,
+            floor: None,
         };
         let proof = [0xff; 32];
         let exporting = wire::encode(&AdminResponse::Exporting { header, proof }).unwrap();

@@ -108,8 +108,10 @@ pub(in crate::groups) async fn serve_request(
             AdminAction::Upgrade(order) => {
                 AdminResponse::Upgraded(order.execute(local_member).await)
             }
-            AdminAction::Export => {
-                return export::send(local_member, conn, Operator::resume(halves)).await;
+            AdminAction::Export | AdminAction::ExportWithFloor => {
+                let (operator, with_floor) =
+                    (Operator::resume(halves), order.what != AdminAction::Export);
+                return export::send(local_member, conn, operator, with_floor).await;
             }
             AdminAction::Import => {
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
@@ -130,7 +132,8 @@ pub(in crate::groups) async fn serve_stopped(
     halves: Halves,
 ) -> Result<(), LinkError> {
     let (order, mut halves) = receive(halves).await?;
-    if !matches!(order.what, AdminAction::Export) {
+    let with_floor = order.what == AdminAction::ExportWithFloor;
+    if !with_floor && order.what != AdminAction::Export {
         halves.0.reset(CloseCode::NotFound);
         return Ok(());
     }
@@ -138,7 +141,7 @@ pub(in crate::groups) async fn serve_stopped(
     let answer = if let Some(refusal) = refusal(&order, conn, stopped.shared.id(), rules).await {
         refusal
     } else if let Some(_exporting) = stopped.try_begin_export() {
-        return export::send_stopped(stopped, conn, Operator::resume(halves)).await;
+        return export::send_stopped(stopped, conn, Operator::resume(halves), with_floor).await;
     } else {
         AdminResponse::Busy
     };

@@ -25,11 +25,15 @@ use crate::{
     declare::{Plan, Schema},
     groups::{
         client::{
-            pages::{FOLLOW, next_page},
+            pages::{FOLLOW, FOLLOW_FROM, next_page},
             remote::Unanswered,
             session::ClientSession,
+            with_cursor,
         },
-        proto::journal::{Bookmark, Emitted, Page, each_event},
+        proto::{
+            cursor::Cursor,
+            journal::{Bookmark, Emitted, Page, each_event},
+        },
     },
     wire,
 };
@@ -44,7 +48,8 @@ pub trait Emits {
     type Event: DeserializeOwned + Send + 'static;
 }
 
-/// One step of a [`Follower`]. To continue after a restart, save the version.
+/// One step of a [`Follower`]. To continue after a restart, save the follower's
+/// [cursor](Follower::cursor).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Followed<E> {
     /// The events of one log entry.
@@ -55,8 +60,24 @@ pub enum Followed<E> {
         events: Vec<E>,
     },
     /// Events up to this version are not available, or the group has another charter now. Read the
-    /// state again. The events after this version follow.
+    /// state again, with [`Group::with_cursor`]. The events after this version follow.
     Reset(Version),
+}
+
+const ONE_QUERY: &str = "`with_cursor` takes exactly one query of its own group";
+
+impl Cursor {
+    /// The version within the cursor's charter.
+    pub fn version(&self) -> Version {
+        Version(self.after)
+    }
+}
+
+/// A cursor that names no charter, for a version that an earlier program has saved.
+impl From<Version> for Cursor {
+    fn from(version: Version) -> Self {
+        Self::bare(version.0)
+    }
 }
 
 impl<M: Emits> Group<M> {
@@ -65,30 +86,88 @@ impl<M: Emits> Group<M> {
     /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
     /// its log, with at most 64 MiB from before its snapshot. A slow follower never delays the group,
     /// and gets [`Followed::Reset`] instead.
+    ///
+    /// A version does not name its charter, so a saved version can skip the events of a new charter.
+    /// Only a version beyond the end of the log is reset. Resume with [`follow_from`](Self::follow_from).
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
-        Follower::new(self.caller(), after)
+        self.follow_from(after.into())
+    }
+
+    /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
+    /// another charter or import, the first step is a reset.
+    pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
+        Follower::new(self.caller(), cursor)
+    }
+
+    /// Runs one query of this group, such as `group.orders()`, and returns its answer with the cursor
+    /// of the state that gave it. [`follow_from`](Self::follow_from) then yields exactly the later events.
+    ///
+    /// # Errors
+    /// The errors of the query. A member of mosaik 0.1.1 answers a client with
+    /// [`GroupError::Unsupported`].
+    ///
+    /// # Panics
+    /// Panics if `query` succeeds without running exactly one linearizable query of this group.
+    pub async fn with_cursor<T>(
+        &self,
+        query: impl Future<Output = Result<T, GroupError>>,
+    ) -> Result<(T, Cursor), GroupError> {
+        let (answer, cursor) = with_cursor::scope(self.id(), query).await;
+        Ok((answer?, cursor.expect(ONE_QUERY)))
     }
 }
 
 impl<M: Emits> GroupClient<M> {
     /// Like [`Group::follow`]. If the serving member fails, another member continues.
     pub fn follow(&self, after: Version) -> Follower<M::Event> {
-        Follower::new(self.caller(), after)
+        self.follow_from(after.into())
+    }
+
+    /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
+    /// another charter or import, the first step is a reset.
+    pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
+        Follower::new(self.caller(), cursor)
+    }
+
+    /// Runs one query of this group, such as `group.orders()`, and returns its answer with the cursor
+    /// of the state that gave it. [`follow_from`](Self::follow_from) then yields exactly the later events.
+    ///
+    /// # Errors
+    /// The errors of the query. A member of mosaik 0.1.1 answers a client with
+    /// [`GroupError::Unsupported`].
+    ///
+    /// # Panics
+    /// Panics if `query` succeeds without running exactly one linearizable query of this group.
+    pub async fn with_cursor<T>(
+        &self,
+        query: impl Future<Output = Result<T, GroupError>>,
+    ) -> Result<(T, Cursor), GroupError> {
+        let (answer, cursor) = with_cursor::scope(self.id(), query).await;
+        Ok((answer?, cursor.expect(ONE_QUERY)))
     }
 }
 
 /// A [`Stream`] of a group's events. It waits while the group is unavailable, and ends after an error.
 #[must_use = "a follower does nothing unless polled"]
-pub struct Follower<E>(BoxStream<'static, Result<Followed<E>, GroupError>>);
+pub struct Follower<E> {
+    steps: BoxStream<'static, Result<(Followed<E>, Cursor), GroupError>>,
+    cursor: Cursor,
+}
+
+impl<E> Follower<E> {
+    /// The place after the last step that this follower has yielded. Save the cursor together with
+    /// the effects of that step, and resume with [`Group::follow_from`].
+    pub fn cursor(&self) -> Cursor {
+        self.cursor
+    }
+}
 
 impl<E: DeserializeOwned + Send + 'static> Follower<E> {
-    fn new(caller: Caller, after: Version) -> Self {
+    fn new(caller: Caller, cursor: Cursor) -> Self {
         let reading = Reading {
             caller,
-            from: Bookmark {
-                charter: None,
-                after: after.0,
-            },
+            from: cursor,
+            number: FOLLOW_FROM,
             entries: VecDeque::new(),
             schema: Bytes::new(),
             plan: None,
@@ -102,9 +181,17 @@ impl<E: DeserializeOwned + Send + 'static> Follower<E> {
                 },
                 None => Followed::Reset(Version(reading.from.after)),
             };
-            Ok(Some((step, reading)))
+            let (Followed::Events { version, .. } | Followed::Reset(version)) = &step;
+            let cursor = Cursor {
+                after: version.0,
+                ..reading.from
+            };
+            Ok(Some(((step, cursor), reading)))
         });
-        Self(steps.boxed())
+        Self {
+            steps: steps.boxed(),
+            cursor,
+        }
     }
 
     /// Waits for the next step. Cancel-safe.
@@ -112,7 +199,7 @@ impl<E: DeserializeOwned + Send + 'static> Follower<E> {
     /// # Errors
     /// Fails if the handle is closed or refused, or if this program cannot read an event.
     pub async fn recv(&mut self) -> Result<Followed<E>, GroupError> {
-        self.0.next().await.unwrap_or(Err(GroupError::Closed))
+        self.next().await.unwrap_or(Err(GroupError::Closed))
     }
 }
 
@@ -120,7 +207,10 @@ impl<E> Stream for Follower<E> {
     type Item = Result<Followed<E>, GroupError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_next_unpin(cx)
+        self.steps.poll_next_unpin(cx).map_ok(|(step, cursor)| {
+            self.cursor = cursor;
+            step
+        })
     }
 }
 
@@ -133,7 +223,9 @@ impl<E> fmt::Debug for Follower<E> {
 /// The state of a follower, without its type.
 struct Reading {
     caller: Caller,
-    from: Bookmark,
+    from: Cursor,
+    /// The query for pages, which is `FOLLOW` while an older member serves the client.
+    number: u64,
     entries: VecDeque<Emitted>,
     /// The encoded schema of `entries`, and a plan if this program has another type.
     schema: Bytes,
@@ -147,12 +239,12 @@ impl Reading {
         async move {
             tokio::task::consume_budget().await;
             while self.entries.is_empty() {
-                let page = self.page().await?;
+                let (page, next) = self.page().await?;
                 if !page.schema.is_empty() && page.schema != self.schema {
                     self.plan = self.plan_for(&page.schema).map_err(GroupError::Encoding)?;
                     self.schema = page.schema;
                 }
-                (self.from, self.entries) = (page.next, page.entries);
+                (self.from, self.entries) = (next, page.entries);
                 if page.is_reset {
                     return Ok(None);
                 }
@@ -162,27 +254,44 @@ impl Reading {
         .boxed()
     }
 
-    async fn page(&self) -> Result<Page, GroupError> {
+    async fn page(&mut self) -> Result<(Page, Cursor), GroupError> {
         let shared = &self.caller.shared;
         let (journal, _) = shared.program().events().ok_or_else(|| shared.gone())?;
         let mut routes = shared.routes();
         if self.caller.connected.is_none() {
+            let catch_up = ClientSession::read(shared).map(|read| read.is_ok());
             return tokio::select! {
                 biased;
-                page = next_page(journal, shared.progress(), self.from) => Ok(page),
+                page = next_page(journal, shared.progress(), self.from, catch_up) => Ok(page),
                 () = routes.wait_for(Result::is_err).map(drop) => Err(shared.gone()),
             };
         }
-        let request = (
-            FOLLOW.to_le_bytes(),
-            (self.from, *blake3::hash(&self.schema).as_bytes()),
-        );
-        let request = wire::encode(&request)
-            .map_err(|error| GroupError::Encoding(error.to_string()))?
-            .into();
+        let known = *blake3::hash(&self.schema).as_bytes();
         loop {
-            match ClientSession::query(shared, &request).await {
+            let number = self.number.to_le_bytes();
+            let request = match self.number {
+                FOLLOW => wire::encode(&(number, Bookmark::from(self.from), known)),
+                _ => wire::encode(&(number, self.from, known)),
+            };
+            let request = request.map_err(|error| GroupError::Encoding(error.to_string()))?;
+            match ClientSession::query(shared, &request.into()).await {
+                Ok(Ok(answer)) if self.number == FOLLOW => {
+                    let page: Page = decode_all(&answer.bytes)?;
+                    let import = self.from.import.filter(|_| !page.is_reset);
+                    let next = Cursor {
+                        import,
+                        ..page.next.into()
+                    };
+                    if page.entries.is_empty() {
+                        // While there is nothing to read, look for a newer member again.
+                        self.number = FOLLOW_FROM;
+                    }
+                    return Ok((page, next));
+                }
                 Ok(Ok(answer)) => return decode_all(&answer.bytes),
+                Ok(Err(Unanswered::Unknown { .. })) if self.number != FOLLOW => {
+                    self.number = FOLLOW
+                }
                 Ok(Err(Unanswered::Unknown { peer, .. })) => {
                     return Err(GroupError::Unsupported(Box::new(Unsupported {
                         command: "follow".into(),

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     groups::{
-        client::group_inner::GroupInner,
+        client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
         machine::{Application, Local, StateMachine},
         member::driver::Stop,
     },
@@ -111,13 +111,27 @@ impl<M: StateMachine> Group<M> {
 
 // The names of these methods are not reserved. A command with such a name hides the method.
 impl<M: Application> Group<M> {
-    /// The Raft term, if this node leads. Within a charter, each later leader has a greater term, so the
-    /// term can serve as a fencing token.
+    /// The Raft term, if this node leads. Within a charter, each later leader has a greater term. Terms
+    /// start again with a new charter, so fence with [`leader_token`](Self::leader_token) instead.
     pub fn leader_term(&self) -> Option<u64> {
         let status = self.joined.shared.status().borrow();
         status
             .term
             .filter(|_| status.leader.is_some() && status.leader == status.me)
+    }
+
+    /// A fencing token, if this node leads. Each later leader has a greater token, also after a
+    /// recovery or an import. After a new founding, this holds as far as the founder's clock is right.
+    ///
+    /// A leader that was just elected first waits until it has applied the log. An import may raise
+    /// the token of the current leader. Tokens are below 2^63, and far above any
+    /// [term](Self::leader_term).
+    pub async fn leader_token(&self) -> Option<u64> {
+        let route = self.joined.shared.routes().borrow().clone();
+        match route {
+            Ok(Some(LeaderRoute::Local(replica))) => replica.leader_token().await,
+            _ => None,
+        }
     }
 }
 
@@ -144,7 +158,15 @@ impl<M> Group<M> {
         self.caller().read().await?;
         self.wait_until_restored().await?;
         let restoring = || GroupError::Unavailable(Unavailable::Restoring);
-        self.local(look).ok_or_else(restoring)
+        let journal = self.joined.shared.program().events();
+        let Some((journal, _)) = journal.filter(|_| with_cursor::is_wanted(self.id())) else {
+            return self.local(look).ok_or_else(restoring);
+        };
+        let read = with_cursor::read_settled(journal, || self.local(look));
+        let read = rt::timeout(self.command_timeout(), read).await;
+        let (read, cursor) = read.map_err(|_| restoring())?;
+        read.inspect(|_| with_cursor::record(cursor))
+            .ok_or_else(restoring)
     }
 
     /// Reads the local state immediately; the state may be stale. Commands wait while the closure
@@ -230,7 +252,7 @@ impl<M> Group<M> {
             return Ok(());
         }
         let route = self.joined.shared.routes().borrow().clone();
-        let Ok(Some(crate::groups::client::route::LeaderRoute::Local(replica))) = route else {
+        let Ok(Some(LeaderRoute::Local(replica))) = route else {
             return Err(TransferError::NotLeader { leader });
         };
         let voter = {

@@ -12,3 +12,4 @@ pub(crate) mod pending_command;
 pub(crate) mod remote;
 pub(crate) mod route;
 pub(crate) mod session;
+pub(crate) mod with_cursor;

@@ -3,52 +3,63 @@
 //! A client asks with a query that has a reserved number. The member holds that query until it has
 //! events. So following shares the client's connection, admission and failover.
 
-use std::{sync::Mutex, time::Duration};
+use std::{pin::pin, sync::Mutex, time::Duration};
+
+use futures::FutureExt as _;
 
 use crate::{
     groups::{
         machine::{applied_index::AppliedIndex, number},
-        proto::journal::{Bookmark, Journal, Page},
+        proto::{
+            cursor::Cursor,
+            journal::{Journal, Page},
+        },
     },
     rt::{self, lock},
 };
 
 /// The number of the query. No method can have this name.
 pub(crate) const FOLLOW: u64 = number("mosaik::follow");
+/// Like [`FOLLOW`], with a cursor in the request and after the page. mosaik 0.1.1 lacks this query.
+pub(crate) const FOLLOW_FROM: u64 = number("mosaik::follow_from");
 
 /// A wait ends after this time, so that a follower notices another charter.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// A client's place, and the BLAKE3 digest of the schema that it has.
-pub(crate) type PageRequest = (Bookmark, [u8; 32]);
+pub(crate) type PageRequest<P> = (P, [u8; 32]);
 
-/// Returns the next events or a reset. After `MAX_WAIT`, returns an empty page.
+/// Returns the next events or a reset, and the place after them. After `MAX_WAIT`, returns an empty
+/// page.
+///
+/// If `from` is ahead of the replica, either the replica lags or `from` is of another history.
+/// `catch_up` decides that: it returns `true` once the replica has all committed entries.
 pub(crate) async fn next_page(
     journal: &Mutex<Journal>,
     applied: &AppliedIndex,
-    mut from: Bookmark,
-) -> Page {
+    mut from: Cursor,
+    catch_up: impl Future<Output = bool>,
+) -> (Page, Cursor) {
     let deadline = rt::now() + MAX_WAIT;
+    let (mut catch_up, mut is_current) = (pin!(catch_up.fuse()), false);
     loop {
         let visible = applied.get();
         if let Some(visible) = visible {
-            let page = lock(journal).page(from, visible);
+            let (page, next) = lock(journal).resume(from, visible, is_current);
             // After a reset, the follower reads the state, which must have reached the new place.
-            if (page.is_reset && page.next.after <= visible) || !page.entries.is_empty() {
-                return page;
+            if (page.is_reset && next.after <= visible) || !page.entries.is_empty() {
+                return (page, next);
             }
             if !page.is_reset {
-                from = page.next;
+                from = next;
             }
         }
-        let advanced = applied.wait_for(visible.map_or(0, |index| index + 1));
-        if rt::timeout_at(deadline, advanced).await.is_err() {
-            return Page {
-                is_reset: false,
-                schema: Default::default(),
-                entries: Default::default(),
-                next: from,
-            };
+        let is_ahead = visible.is_some_and(|visible| from.after > visible);
+        tokio::select! {
+            biased;
+            () = rt::sleep_until(deadline) => return (Page::empty(false, from.into()), from),
+            is_done = &mut catch_up, if is_ahead => is_current = is_done,
+            () = applied.wait_for(visible.map_or(0, |index| index + 1)) => {}
         }
     }
 }

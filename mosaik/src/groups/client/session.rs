@@ -22,8 +22,9 @@ use super::{
     call_batcher::CallBatcher,
     encoded::Encoded,
     group_inner::{CloseReason, GroupInner},
-    remote::{Answer, Unanswered},
+    remote::{Answer, Unanswered, message::Answered},
     route::LeaderRoute,
+    with_cursor::{self, WITH_CURSOR},
 };
 use crate::{
     groups::{
@@ -209,7 +210,7 @@ impl ClientSession {
                 }
             };
             let sent = encoded.as_ref().map_or(query, |encoded| &encoded.bytes);
-            match route.query(sent.clone()).await {
+            match Self::ask(shared, &route, sent).await {
                 Ok(Ok(answer)) if let Some(encoded) = &encoded => {
                     let bytes = encoded
                         .results(&answer.bytes)
@@ -224,6 +225,21 @@ impl ClientSession {
                 }
             }
         }
+    }
+
+    /// Sends an encoded query, and records its cursor if the caller wants it.
+    async fn ask(shared: &GroupInner, route: &LeaderRoute, query: &Bytes) -> Answered {
+        if !with_cursor::is_wanted(shared.id()) {
+            return route.query(query.clone()).await;
+        }
+        let query = [&WITH_CURSOR.to_le_bytes()[..], query].concat();
+        Ok(route.query(query.into()).await?.and_then(|answer| {
+            let (cursor, bytes) = crate::wire::decode_first(&answer.bytes)
+                .map_err(|error| Unanswered::Encoding(error.to_string()))?;
+            with_cursor::record(cursor);
+            let bytes = answer.bytes.slice_ref(bytes);
+            Ok(Answer { bytes, ..answer })
+        }))
     }
 
     /// Whether the group still writes `schema`. A call must not fail because this node lags.

@@ -7,6 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number, lost_event};
 use crate::{
     declare::{Dropped, Transcoder},
+    groups::proto::cursor::Cursor,
     wire::{self, DecodeError, Rules, Unwritable},
 };
 
@@ -116,7 +117,7 @@ pub trait Application: Default + Send + Sync + 'static {
     /// Publishes the effects of all entries up to `applied` to lock-free readers. Called between
     /// commands, and only if `has_news` is true.
     #[doc(hidden)]
-    fn publish(&mut self, _applied: u64) {}
+    fn publish(&mut self, _applied: Cursor) {}
 }
 
 impl<M: StateMachine> Application for M {

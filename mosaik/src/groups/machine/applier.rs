@@ -24,6 +24,8 @@ use crate::{
     groups::{
         proto::{
             blob::Blob,
+            cursor::Cursor,
+            fencing,
             founding::{
                 charter::{Charter, CharterId},
                 verdict::takes_effect,
@@ -139,6 +141,7 @@ impl Applier {
         }
         // Cleared once the whole entry is applied.
         self.broken = true;
+        self.set_settled(None);
         let mut answers = EntryReplies {
             replies: Vec::new(),
             digest: self.state.digests.begin(record.id.index),
@@ -155,6 +158,7 @@ impl Applier {
         }
         if let Some(mut journal) = self.journal() {
             journal.commit(self.charter_id, record.id.index);
+            journal.set_import(record.id.index, self.import_tag());
         }
         self.state.digests.end(answers.digest);
         self.state.last = Some(record.id);
@@ -523,10 +527,9 @@ impl Applier {
     /// Like `freeze`, but captures only the user's state, for an export.
     pub(crate) fn image(&self) -> Option<Image> {
         let last = self.state.last.filter(|_| !self.broken)?;
-        Some(Image::new(
-            last,
-            self.machine.export(self.state.sessions.uptime()),
-        ))
+        let mut image = Image::new(last, self.machine.export(self.state.sessions.uptime()));
+        image.floor = self.floor();
+        Some(image)
     }
 
     /// Returns a closure that restores the content of a snapshot. The closure is slow and may run
@@ -534,6 +537,7 @@ impl Applier {
     pub(super) fn restoring(
         &mut self,
     ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
+        self.set_settled(None);
         let restore = self.machine.restore_in();
         move |content| State::restore(content, restore)
     }
@@ -554,10 +558,11 @@ impl Applier {
 
     /// Completes a restore that `restoring` began. `events` are those saved with the snapshot.
     pub(super) fn restored(&mut self, state: State, events: Option<SavedEvents>) {
-        if let (Some(last), Some(mut journal)) = (state.last, self.journal()) {
-            journal.restored(self.charter_id, last.index, events);
-        }
         self.state = state;
+        if let (Some(last), Some(mut journal)) = (self.state.last, self.journal()) {
+            journal.restored(self.charter_id, last.index, events);
+            journal.set_import(last.index, self.import_tag());
+        }
         self.broken = false;
         self.forget();
         self.prune();
@@ -565,6 +570,7 @@ impl Applier {
 
     /// Resets the applier to the empty state.
     pub(super) fn reset(&mut self) -> Result<(), FatalError> {
+        self.set_settled(None);
         let reset = self.machine.reset();
         reset.map_err(|error| FatalError::restore(&error))?;
         self.hidden = true;
@@ -617,8 +623,33 @@ impl Applier {
             self.machine.mark_readable();
         }
         if let Some(last) = self.state.last.filter(|_| !self.hidden) {
-            self.machine.publish(last.index);
+            let cursor = Cursor {
+                charter: Some(self.charter_id),
+                import: Some(self.import_tag()),
+                ..Cursor::bare(last.index)
+            };
+            self.machine.publish(cursor);
+            self.set_settled(Some(cursor));
         }
+    }
+
+    fn set_settled(&self, cursor: Option<Cursor>) {
+        if let Some(mut journal) = self.journal() {
+            journal.settled = cursor;
+        }
+    }
+
+    /// Identifies the last import in a cursor.
+    fn import_tag(&self) -> u64 {
+        self.state
+            .imports
+            .done()
+            .map_or(0, |id| fencing::number(&id[8..]))
+    }
+
+    /// The [floor](fencing) of the last import.
+    pub(crate) fn floor(&self) -> u64 {
+        self.state.imports.done().map_or(0, fencing::floor)
     }
 
     fn journal(&self) -> Option<MutexGuard<'_, Journal>> {

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     declare::{Losses, Transcoder},
     groups::{
-        proto::group_time::Source,
+        proto::{cursor::Cursor, group_time::Source},
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
@@ -117,7 +117,7 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     fn released(&mut self) -> Option<Released>;
 
     /// Publishes the state as of entry `applied` to lock-free readers, unless the state is torn.
-    fn publish(&mut self, applied: u64);
+    fn publish(&mut self, applied: Cursor);
 
     /// Keeps an in-memory checkpoint to [roll back](Self::roll_back) to. Returns whether that
     /// succeeded.
@@ -540,7 +540,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         self.shared.read().state.mark()
     }
 
-    fn publish(&mut self, applied: u64) {
+    fn publish(&mut self, applied: Cursor) {
         // Take the write lock, which waits for readers, only if there is something to publish.
         if !self.shared.read().state.has_news() {
             return;

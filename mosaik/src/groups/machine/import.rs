@@ -105,6 +105,11 @@ pub(super) struct ImportContext {
 }
 
 impl Imports {
+    /// The last completed import.
+    pub(super) fn done(&self) -> Option<ImportId> {
+        self.done
+    }
+
     /// Drops the partial import.
     pub(super) fn abandon(&mut self) {
         self.incoming = None;

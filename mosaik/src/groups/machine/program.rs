@@ -148,6 +148,7 @@ impl Program {
     pub(crate) fn name(&self, number: u64) -> String {
         match self.names.get(&number) {
             Some(name) => (*name).into(),
+            None if number == super::number("mosaik::with_cursor") => "with_cursor".into(),
             None if number == 0 => "the call".into(),
             None => format!("{number:016x}"),
         }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     declare::{Dropped, Losses, Transcoder},
     groups::{
-        proto::{group_time::Source, journal::Journal},
+        proto::{cursor::Cursor, group_time::Source, journal::Journal},
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
@@ -364,7 +364,7 @@ impl Machine for Translating {
         self.running().released()
     }
 
-    fn publish(&mut self, applied: u64) {
+    fn publish(&mut self, applied: Cursor) {
         self.current.publish(applied);
         self.changed();
     }

@@ -11,12 +11,13 @@ use crate::{
     groups::{
         api::error::Refusal,
         client::{
-            pages::{FOLLOW, PageRequest, next_page},
+            pages::{FOLLOW, FOLLOW_FROM, PageRequest, next_page},
             remote::message::{
                 Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome,
             },
             route::LeaderRoute,
             session::ClientSession,
+            with_cursor::{WITH_CURSOR, read_settled},
         },
         leader::{
             proposer::{InFlight, MAX_ITEM, ReplyTo, ask},
@@ -25,7 +26,7 @@ use crate::{
             status_updates::StatusUpdates,
         },
         machine::{Item, ItemReply, QueryError},
-        proto::log_id::LogId,
+        proto::{cursor::Cursor, journal::Bookmark, log_id::LogId},
         schema::{Selection, Selector},
     },
     id::PeerId,
@@ -202,14 +203,27 @@ impl Gateway {
     async fn follow(&self, query: &[u8]) -> Option<Result<Answer, Unanswered>> {
         let shared = self.local_member.shared();
         let (journal, _) = shared.program().events()?;
-        let (from, known): PageRequest =
-            wire::decode(query.strip_prefix(&FOLLOW.to_le_bytes())?).ok()?;
-        let mut page = next_page(journal, shared.progress(), from).await;
+        let (number, request) = query.split_first_chunk()?;
+        let number = u64::from_le_bytes(*number);
+        let (from, known): PageRequest<Cursor> = match number {
+            FOLLOW_FROM => wire::decode(request).ok()?,
+            FOLLOW => {
+                let (from, known): PageRequest<Bookmark> = wire::decode(request).ok()?;
+                (from.into(), known)
+            }
+            _ => return None,
+        };
+        let catch_up = ClientSession::read(shared).map(|read| read.is_ok());
+        let (mut page, next) = next_page(journal, shared.progress(), from, catch_up).await;
         if blake3::hash(&page.schema) == known {
             page.schema.clear();
         }
         let version = shared.progress().get().unwrap_or(0);
-        let bytes = wire::encode(&page).map_err(|error| Unanswered::Encoding(error.to_string()));
+        let bytes = match number {
+            FOLLOW => wire::encode(&page),
+            _ => wire::encode(&(page, next)),
+        };
+        let bytes = bytes.map_err(|error| Unanswered::Encoding(error.to_string()));
         Some(bytes.map(|bytes| Answer {
             version,
             bytes: bytes.into(),
@@ -219,7 +233,19 @@ impl Gateway {
     /// Answers a query once the state is not being restored.
     async fn query_when_restored(&self, query: &[u8]) -> Result<Vec<u8>, Unanswered> {
         loop {
-            return match self.replica.query(query) {
+            let journal = self.local_member.shared().program().events();
+            let (answer, cursor) = match (query.strip_prefix(&WITH_CURSOR.to_le_bytes()), journal) {
+                (Some(query), Some((journal, _))) => {
+                    let (answer, cursor) =
+                        read_settled(journal, || self.replica.query(query)).await;
+                    (answer, Some(cursor))
+                }
+                _ => (self.replica.query(query), None),
+            };
+            return match answer {
+                Ok(answer) if let Some(cursor) = cursor => wire::encode(&cursor)
+                    .map(|cursor| [cursor, answer].concat())
+                    .map_err(|error| Unanswered::Encoding(error.to_string())),
                 Ok(answer) => Ok(answer),
                 Err(QueryError::Restoring) => {
                     rt::sleep(RESTORE_POLL).await;

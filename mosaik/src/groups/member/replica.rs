@@ -19,7 +19,7 @@ use crate::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
             applied_index::AppliedIndex,
         },
-        proto::{founding::charter::CharterId, log_id::LogId, session::SessionId},
+        proto::{fencing, founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Switch},
         snapshot::store::SnapshotStore,
@@ -37,6 +37,8 @@ const FENCE: Item = Item::Close {
 /// The handle through which a running replica serves requests.
 pub(crate) struct Replica {
     charter_id: CharterId,
+    /// The [epoch](fencing) of the charter.
+    epoch: u64,
     me: MemberId,
     log: GroupLog,
     store: SnapshotStore,
@@ -50,6 +52,7 @@ pub(crate) struct Replica {
 
 pub(crate) struct ReplicaParts {
     pub(crate) charter_id: CharterId,
+    pub(crate) epoch: u64,
     pub(crate) me: MemberId,
     pub(crate) log: GroupLog,
     pub(crate) store: SnapshotStore,
@@ -92,6 +95,7 @@ impl Replica {
         });
         let ReplicaParts {
             charter_id,
+            epoch,
             me,
             log,
             store,
@@ -102,6 +106,7 @@ impl Replica {
         } = parts;
         Arc::new(Self {
             charter_id,
+            epoch,
             me,
             log,
             store,
@@ -115,6 +120,25 @@ impl Replica {
 
     pub(crate) fn charter_id(&self) -> CharterId {
         self.charter_id
+    }
+
+    /// The [epoch](fencing) of the applied state.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.max(self.applied.watch().borrow().floor)
+    }
+
+    /// The fencing token, if this member leads. Waits until all imports of earlier terms are applied.
+    pub(crate) async fn leader_token(&self) -> Option<u64> {
+        let node = self.node()?;
+        let (term, deposed) = (node.term(), node.leads_no_longer());
+        let mut progress = self.applied.watch();
+        let has_begun = |known: &MachineStatus| known.applied.is_some_and(|at| at.term == term);
+        let floor = tokio::select! {
+            biased;
+            () = deposed => return None,
+            known = progress.wait_for(has_begun) => known.ok()?.floor,
+        };
+        (node.term() == term).then(|| fencing::token(self.epoch.max(floor), term))
     }
 
     pub(crate) fn me(&self) -> MemberId {

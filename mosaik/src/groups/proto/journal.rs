@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{compaction::Limits, founding::charter::CharterId};
+use super::{compaction::Limits, cursor::Cursor, founding::charter::CharterId};
 use crate::wire::{self, DecodeError};
 
 /// Memory for events: 128 MiB, which is more than the log of a small state takes.
@@ -36,6 +36,21 @@ pub(crate) struct Bookmark {
     pub(crate) after: u64,
 }
 
+impl From<Cursor> for Bookmark {
+    fn from(Cursor { charter, after, .. }: Cursor) -> Self {
+        Self { charter, after }
+    }
+}
+
+impl From<Bookmark> for Cursor {
+    fn from(Bookmark { charter, after }: Bookmark) -> Self {
+        Self {
+            charter,
+            ..Self::bare(after)
+        }
+    }
+}
+
 /// The events of one entry. Each event is a postcard byte string.
 pub(crate) type Emitted = (u64, Bytes);
 
@@ -59,6 +74,17 @@ pub(crate) struct Page {
     pub(crate) schema: Bytes,
     pub(crate) entries: VecDeque<Emitted>,
     pub(crate) next: Bookmark,
+}
+
+impl Page {
+    pub(crate) fn empty(is_reset: bool, next: Bookmark) -> Self {
+        Self {
+            is_reset,
+            schema: Bytes::new(),
+            entries: VecDeque::new(),
+            next,
+        }
+    }
 }
 
 /// The events of the entries after `floor`, up to and including the last entry of a snapshot.
@@ -97,6 +123,11 @@ pub(crate) struct Journal {
     pending: (Vec<u8>, Bytes),
     /// Whether that entry changes the state without complete events.
     is_incomplete: bool,
+    /// Identifies the last import up to `last`.
+    import: u64,
+    /// The place of the readable state, or `None` while the state changes. The state stays as it is
+    /// while a reader locks a settled journal.
+    pub(crate) settled: Option<Cursor>,
 }
 
 impl Journal {
@@ -208,6 +239,39 @@ impl Journal {
         self.entries.partition_point(|(entry, _)| entry.0 <= index)
     }
 
+    /// Records the last import up to the entry at `index`, unless that entry is replayed.
+    pub(crate) fn set_import(&mut self, index: u64, import: u64) {
+        if index == self.last {
+            self.import = import;
+        }
+    }
+
+    /// Like `page`, but also resets a cursor of another import. If `is_current`, the journal has all
+    /// entries that were committed when the cursor was made, so a cursor beyond its end is reset too.
+    pub(crate) fn resume(&self, from: Cursor, visible: u64, is_current: bool) -> (Page, Cursor) {
+        let is_foreign = match from.after > self.last {
+            true => is_current,
+            false => from.import.is_some_and(|import| import != self.import),
+        };
+        let page = match is_foreign {
+            true => Page::empty(
+                true,
+                Bookmark {
+                    charter: self.charter,
+                    after: self.floor,
+                },
+            ),
+            false => self.page(from.into(), visible),
+        };
+        let is_reached = page.next.after <= self.last;
+        let import = is_reached.then_some(self.import).or(from.import);
+        let next = Cursor {
+            import,
+            ..page.next.into()
+        };
+        (page, next)
+    }
+
     /// Returns the next events up to the entry `visible`.
     pub(crate) fn page(&self, from: Bookmark, visible: u64) -> Page {
         let end = visible.min(self.last);
@@ -220,15 +284,13 @@ impl Journal {
         } else {
             end.max(from.after)
         };
-        let mut page = Page {
+        let mut page = Page::empty(
             is_reset,
-            schema: Bytes::new(),
-            entries: VecDeque::new(),
-            next: Bookmark {
+            Bookmark {
                 charter: self.charter,
                 after,
             },
-        };
+        );
         let start = self.count_through(from.after);
         let mut bytes = 0;
         for (entry, schema) in self
@@ -294,6 +356,28 @@ mod tests {
         check(&journal, (8, 9), (true, &[], 9));
         journal.restored(CharterId::from_bytes([2; 16]), 4, None);
         check(&journal, (9, 4), (true, &[], 4));
+    }
+
+    #[test]
+    fn cursor_of_other_import_or_beyond_end_resets() {
+        let mut journal = Journal::default();
+        (1..=3).for_each(|index| apply(&mut journal, index));
+        journal.set_import(3, 7);
+        for (after, import, is_current, is_reset) in [
+            (2, Some(7), true, false),
+            (2, None, true, false),
+            (2, Some(0), false, true),
+            // The replica may lag behind the cursor and its import.
+            (4, Some(8), false, false),
+            (4, None, true, true),
+        ] {
+            let from = Cursor {
+                import,
+                ..Cursor::bare(after)
+            };
+            let (page, _) = journal.resume(from, 3, is_current);
+            assert_eq!(page.is_reset, is_reset, "{from:?}");
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 pub(crate) mod blob;
 pub(crate) mod clock;
 pub(crate) mod compaction;
+pub(crate) mod cursor;
+pub(crate) mod fencing;
 pub(crate) mod founding;
 pub(crate) mod group_time;
 pub(crate) mod journal;

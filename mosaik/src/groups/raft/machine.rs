@@ -110,6 +110,8 @@ pub(crate) struct Progress {
     pub(crate) commands: bool,
     /// The total time during which the group had a leader.
     pub(crate) uptime: Duration,
+    /// The least epoch of fencing tokens, which the last import has set.
+    pub(crate) floor: u64,
     /// Which commands were ever applied.
     pub(crate) used: Arc<UsedCommands>,
     /// The index of the last attempt to switch the schema.
@@ -598,6 +600,7 @@ impl Applied {
             }
             progress.switched_at = applier.switched_at();
             progress.commands = applier.has_commands();
+            progress.floor = applier.floor();
             progress.uptime = applier.uptime();
             let before = std::mem::replace(&mut progress.applied, applier.last());
             before != progress.applied

@@ -22,6 +22,8 @@ pub(crate) struct Image {
     /// The last entry that the state has applied.
     last: LogId,
     encode: Encode,
+    /// The floor for fencing tokens that the last import has set, or 0.
+    pub(crate) floor: u64,
 }
 
 /// Reads an image part by part.
@@ -36,7 +38,11 @@ pub(crate) struct ImageReader {
 impl Image {
     /// `encode` must write the state as of `last`, with identical output on every call.
     pub(crate) fn new(last: LogId, encode: Encode) -> Self {
-        Self { last, encode }
+        Self {
+            last,
+            encode,
+            floor: 0,
+        }
     }
 
     /// The last entry that the state has applied.

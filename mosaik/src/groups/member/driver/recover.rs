@@ -37,6 +37,7 @@ use crate::{
         api::error::RecoverError,
         member::peers::{Control, Report},
         proto::{
+            fencing,
             founding::{
                 charter::{Charter, CharterId},
                 message::{Binding, Input, Record},
@@ -660,7 +661,12 @@ impl Driver {
     ) -> Result<(), DriverExit> {
         let me = self.local_member.me();
         let round = self.local_member.record().round.max(lost.charter.round);
-        let charter_id = new_charter_id(lost.charter.terms.durable);
+        let floor = self
+            .running
+            .as_ref()
+            .map_or(0, |running| running.machine().floor);
+        let epoch = fencing::next_epoch(fencing::epoch(&lost.charter).max(floor));
+        let charter_id = new_charter_id(lost.charter.terms.durable, epoch);
         let charter = lost
             .charter
             .descendant(charter_id, me, round.saturating_add(1));

@@ -25,6 +25,7 @@ use crate::{
             schema_status::StoredSchemas,
         },
         proto::{
+            fencing,
             founding::{
                 charter::{Charter, CharterId},
                 message::{Awaited, Input, Output, Record, Timer},
@@ -383,7 +384,7 @@ impl Driver {
             && entry.key().0 <= now
         {
             let timer = entry.remove();
-            let charter_id = new_charter_id(self.parts.resolved.durable);
+            let charter_id = new_charter_id(self.parts.resolved.durable, 0);
             let timing = self.local_member.timing();
             self.local_member.send(Input::TimerFired {
                 timer,
@@ -632,9 +633,8 @@ impl Driver {
 }
 
 /// Generates the id of a charter that is founded now.
-pub(super) fn new_charter_id(durable: bool) -> CharterId {
-    let now = u32::try_from(rt::unix_millis() / 1000).unwrap_or(u32::MAX);
-    let charter_id = CharterId::founded_at(now, rt::random_bytes());
+pub(super) fn new_charter_id(durable: bool, least_epoch: u64) -> CharterId {
+    let charter_id = fencing::charter_id(rt::unix_millis().max(least_epoch), rt::random_bytes());
     if durable {
         charter_id
     } else {

@@ -23,6 +23,7 @@ use crate::{
         },
         proto::{
             clock::Verdict,
+            fencing,
             founding::{
                 charter::{Charter, CharterId},
                 message::Input,
@@ -182,7 +183,7 @@ impl Driver {
         }
         self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(charter.charter_id).await?;
+        let (machine, parts) = self.open_machine(&charter).await?;
         let is_new = self.log.ends() == (None, None);
         let node = self
             .start_node(self.measured.timing(&charter), machine, &parts, &tasks)
@@ -204,7 +205,7 @@ impl Driver {
         self.stop_running().await;
         self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(charter.charter_id).await?;
+        let (machine, parts) = self.open_machine(&charter).await?;
         let (status_tx, followed) = watch::channel(FollowStatus::default());
         let spawning = tasks.clone();
         let replica = self.runs(charter, parts, None, followed, tasks);
@@ -303,8 +304,9 @@ impl Driver {
 
     async fn open_machine(
         &mut self,
-        charter_id: CharterId,
+        charter: &Charter,
     ) -> Result<(RaftMachine, replica::ReplicaParts), DriverExit> {
+        let charter_id = charter.charter_id;
         let store = self.open_store(charter_id).await?;
         let progress = self.parts.shared.progress().clone();
         let machine = (self.parts.machine)();
@@ -312,6 +314,7 @@ impl Driver {
         let (machine, applied) = opened.map_err(|halt| DriverExit::Halted(halt.to_string()))?;
         let parts = replica::ReplicaParts {
             charter_id,
+            epoch: fencing::epoch(charter),
             me: self.local_member.me(),
             log: self.log.clone(),
             store,

@@ -13,7 +13,7 @@ use super::run::DriverParts;
 use crate::{
     groups::{
         admin::ExportHeader,
-        proto::founding::charter::CharterId,
+        proto::{fencing, founding::charter::CharterId},
         snapshot::image::{Image, ImageReader},
     },
     rt::{
@@ -48,6 +48,7 @@ impl DriverParts {
             version: image.last().index,
             layout: self.shared.program().schemas().get().written.fingerprint(),
             length: 0,
+            floor: fencing::unimplied(charter_id, image.floor),
         };
         async move {
             let Some(dir) = dir else {
