@@ -2,7 +2,11 @@
 
 use std::{path::Path, process::Command, time::Duration};
 
-use mosaik::{Network, collections::Map, groups::Upgrade};
+use mosaik::{
+    Network,
+    collections::Map,
+    groups::{GroupError, Refusal, Upgrade},
+};
 use mosaik_released::{Bank, Order};
 
 #[mosaik::group(name = "released.bank", founders = 3, previous = Bank)]
@@ -96,8 +100,7 @@ async fn upgrade(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn released_data_switches_to_newer_types() -> anyhow::Result<()> {
+fn unpack() -> anyhow::Result<tempfile::TempDir> {
     let dir = tempfile::tempdir()?;
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/b5d5191.tar.gz");
     assert!(
@@ -108,5 +111,41 @@ async fn released_data_switches_to_newer_types() -> anyhow::Result<()> {
             .status()?
             .success()
     );
+    Ok(dir)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn released_data_switches_to_newer_types() -> anyhow::Result<()> {
+    let dir = unpack()?;
     tokio::time::timeout(Duration::from_secs(90), upgrade(dir.path())).await?
+}
+
+async fn open_by_fingerprint(dir: &Path) -> anyhow::Result<()> {
+    for node in start(dir).await? {
+        let store = Map::<String, i128>::writer(&node, "released.symbols");
+        let error = store.refresh().await.unwrap_err();
+        let is_refused = matches!(error, GroupError::Refused(Refusal::StoredTypes { .. }));
+        let text = error.to_string();
+        assert!(is_refused, "{text}");
+        for word in ["only a fingerprint", "0.1.0", "ignore_stored_types(true)"] {
+            assert!(text.contains(word), "{text}");
+        }
+        node.shutdown().await;
+    }
+
+    let nodes = start(dir).await?;
+    let stores: Vec<_> = nodes.iter().map(mosaik_released::Symbols::writer).collect();
+    for store in &stores {
+        store.when().online().await;
+        store.refresh().await?;
+        assert!((0..40).all(|n| store.get(&format!("symbol {n}")) == Some(n)));
+    }
+    Ok(())
+}
+
+/// The released version stored only a fingerprint of the state, in the charter.
+#[tokio::test(flavor = "multi_thread")]
+async fn fingerprint_only_data_opens_with_same_types() -> anyhow::Result<()> {
+    let dir = unpack()?;
+    tokio::time::timeout(Duration::from_secs(90), open_by_fingerprint(dir.path())).await?
 }

@@ -137,6 +137,21 @@ struct Inner {
     tasks: Tasks,
 }
 
+/// Starts the tasks that publish the status, time heartbeats and elections, and keep the snapshot sound.
+fn spawn_upkeep(server: &Arc<Server>, timing: Timing, tasks: &Tasks) -> watch::Receiver<Status> {
+    let (published, status) = watch::channel(Status::default());
+    let heartbeat = &server.heartbeat;
+    tasks.spawn(status::publish(server.clone(), published));
+    let sending = run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
+    tasks.spawn(sending);
+    let backoff = run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
+    tasks.spawn(backoff);
+    if !server.log.is_volatile() {
+        tasks.spawn(rewrite::run(server.clone()));
+    }
+    status
+}
+
 impl Node {
     /// Starts a member from its log and state. The member only campaigns once it is in a
     /// membership.
@@ -154,10 +169,8 @@ impl Node {
     {
         let raft_config = Arc::new(config.raft()?);
         let (me, timing) = (config.me, config.timing);
-        let caution = Arc::new(match config.is_after_power_cut && log.last().is_some() {
-            true => Caution::after_power_cut(),
-            false => Caution::default(),
-        });
+        let may_lack_entries = config.is_after_power_cut && log.last().is_some();
+        let caution = Arc::new(Caution::new(may_lack_entries));
         let heartbeat = Arc::new(Heartbeat::default());
         let network = Network::new(NetworkContext {
             me,
@@ -188,20 +201,11 @@ impl Node {
             caution: caution.clone(),
             contradiction: watch::Sender::new(None),
         });
-        let (published, status) = watch::channel(Status::default());
         let tasks = tasks.child();
-        tasks.spawn(status::publish(server.clone(), published));
-        let sending = run_heartbeats(server.clone(), timing, status.clone(), heartbeat.clone());
-        tasks.spawn(sending);
-        let backoff =
-            run_election_backoff(server.clone(), timing, status.clone(), heartbeat.clone());
-        tasks.spawn(backoff);
+        let status = spawn_upkeep(&server, timing, &tasks);
         let compaction = Compaction::new(config.limits);
         let compacting = compact::compact(server.clone(), compaction, status.clone(), switched_at);
         tasks.spawn(compacting);
-        if !server.log.is_volatile() {
-            tasks.spawn(rewrite::run(server.clone()));
-        }
         let ask = move |voter| network.clone().last_of(voter);
         tasks.spawn(power_cut::survey(caution, me, status.clone(), ask));
         let inner = Inner {

@@ -53,10 +53,15 @@ enum Stance {
 }
 
 impl Caution {
-    /// Abstains until [`survey`] has compared the logs.
-    pub(super) fn after_power_cut() -> Self {
+    /// If the log may lack acknowledged entries, abstains until [`survey`] has compared the logs.
+    pub(super) fn new(may_lack_entries: bool) -> Self {
+        let stance = if may_lack_entries {
+            Stance::Abstains
+        } else {
+            Stance::Unrestricted
+        };
         Self {
-            stance: Mutex::new(Stance::Abstains),
+            stance: Mutex::new(stance),
             has_candidate: AtomicBool::new(false),
         }
     }
