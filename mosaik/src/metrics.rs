@@ -70,6 +70,10 @@ pub const GROUP_SUPERSEDED: &str = "mosaik_group_superseded_total";
 pub const GROUP_REBUILDS: &str = "mosaik_group_rebuilds_total";
 /// Counter: times that a local disk was found rolled back to an older image.
 pub const GROUP_ROLLBACKS: &str = "mosaik_group_rollbacks_total";
+/// Counter: times that this node's logs were found damaged.
+pub const GROUP_LOGS_DAMAGED: &str = "mosaik_group_logs_damaged_total";
+/// Counter: times that damaged logs were moved aside, to be fetched from the peers.
+pub const GROUP_LOGS_REPLACED: &str = "mosaik_group_logs_replaced_total";
 
 /// Histogram: duration of a command call in seconds, including failed calls. A batch is one call.
 pub const GROUP_COMMAND_SECONDS: &str = "mosaik_group_command_seconds";

@@ -16,7 +16,7 @@ use mosaik::{
     Group, Network,
     groups::{Durability, Event, Events, GroupClient, GroupError, GroupExplanation, StateMachine},
     sim::{
-        Campaign, Conditions, Host, Nemesis, Schedule, World,
+        Campaign, Conditions, DiskNemesis, Fault, Host, Nemesis, Schedule, World,
         history::{History, Model, check_linearizable},
     },
 };
@@ -75,6 +75,8 @@ pub struct Kind {
     pub plan: Plan,
     /// The faults to inject.
     pub nemesis: Nemesis,
+    /// The failed syncs and damaged files to add.
+    pub disks: DiskNemesis,
 }
 
 /// Frequent, short faults.
@@ -152,8 +154,30 @@ pub fn kinds() -> Vec<Kind> {
             no_crash,
         ),
     ];
-    kinds.extend(crowds());
+    kinds.extend(crowds().into_iter().chain(failing_disks()));
     kinds
+}
+
+/// The campaigns in which syncs fail, or the logs of a minority are damaged.
+fn failing_disks() -> [Kind; 3] {
+    let logs = ["redb", "wal", "mark"].map(|extension| format!("data/groups/groups.{extension}"));
+    let damage = |count| DiskNemesis::default().damage(count, logs.clone());
+    let with = |disks, kind| Kind { disks, ..kind };
+    let syncs = DiskNemesis::default().failed_syncs(4);
+    [
+        with(
+            syncs,
+            kind("durable, 3, failed syncs", plan(3, 0, 3, true), hasty()),
+        ),
+        with(
+            damage(3),
+            kind("durable, 3, damaged files", plan(3, 0, 3, true), hasty()),
+        ),
+        with(
+            damage(4),
+            kind("durable, 5, damaged files", plan(5, 0, 5, true), hasty()),
+        ),
+    ]
 }
 
 /// The campaigns in which a node batches many concurrent commands.
@@ -198,6 +222,7 @@ fn kind(name: &'static str, plan: Plan, nemesis: Nemesis) -> Kind {
         name,
         plan,
         nemesis,
+        disks: DiskNemesis::default(),
     }
 }
 
@@ -211,7 +236,8 @@ pub fn campaign(kind: &Kind, seeds: Range<u64>) -> (u64, Seen) {
     let hosts = kind.plan.writers + kind.plan.observers + kind.plan.clients;
     let campaign = Campaign::new(hosts)
         .seeds(seeds)
-        .nemesis(kind.nemesis.clone());
+        .nemesis(kind.nemesis.clone())
+        .disk_nemesis(kind.disks.clone());
     let seeds = campaign.run(|world, schedule| {
         seen.set(seen.get().and(run(world, schedule, kind.plan)));
     });
@@ -379,6 +405,14 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         for (n, host) in hosts.iter().enumerate() {
             let run = run.clone();
             host.start(move |host| run.clone().run_process(host, n));
+        }
+        // A founder that is damaged before its group exists has no peers to heal from.
+        if schedule
+            .steps()
+            .iter()
+            .any(|step| matches!(step.fault, Fault::DamageFile(..) | Fault::RollBackFile(..)))
+        {
+            run.healed(&hosts).await;
         }
         schedule.carry_out(world).await;
         let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;

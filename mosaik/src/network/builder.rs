@@ -55,6 +55,7 @@ pub struct Builder {
     #[cfg(feature = "lan")]
     lan: Option<bool>,
     founders: usize,
+    heal_damaged_logs: bool,
 }
 
 impl Builder {
@@ -83,6 +84,7 @@ impl Builder {
             #[cfg(feature = "lan")]
             lan: None,
             founders: 1,
+            heal_damaged_logs: true,
         }
     }
 
@@ -283,6 +285,17 @@ impl Builder {
         self
     }
 
+    /// Sets whether a node with damaged logs moves them aside and rejoins its groups as a new member.
+    /// Default: true.
+    ///
+    /// The node does so only once the other voters of one of its groups have a leader. From then on it
+    /// founds no durable group until [`allow_founding`](crate::groups::Groups::allow_founding) is
+    /// called. If false, the node's durable groups stay closed and report the damaged file.
+    pub fn heal_damaged_logs(mut self, on: bool) -> Self {
+        self.heal_damaged_logs = on;
+        self
+    }
+
     /// Starts the node, without waiting for any other machine.
     ///
     /// # Errors
@@ -344,6 +357,7 @@ impl Builder {
         let is_public = self.is_public() && !simulated;
         let groups_config = groups::Config {
             founders: self.founders,
+            heal: self.heal_damaged_logs,
             dir: data_dir.as_ref().map(DataDir::groups),
             bootstrap: bootstrap.iter().map(|addr| addr.peer).collect(),
             rendezvous: !simulated,

@@ -6,10 +6,12 @@
 //!
 //! In a crash, each unsynced write survives at random, and the last write may be torn. As on real
 //! systems, the writes of a failed sync are lost in the next crash, even if later syncs succeed.
+//! Until that crash, such writes stay readable unless the cache of the file is dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -22,6 +24,8 @@ use super::{Instant, now, timeout_at};
 
 /// The default duration of a sync.
 const SYNC_LATENCY: Duration = Duration::from_millis(1);
+/// The size of a block, in bytes.
+const BLOCK: usize = 4096;
 
 /// A handle to a simulated disk. Clones share the disk.
 #[derive(Clone, Debug)]
@@ -43,6 +47,8 @@ struct State {
     durable_dirs: BTreeSet<PathBuf>,
     files: BTreeMap<u64, File>,
     next: u64,
+    /// The targets of unsynced renames between directories. A crash never loses both names.
+    moved: BTreeMap<u64, PathBuf>,
     /// Incremented by each crash, which invalidates older handles.
     generation: u64,
     random: StdRng,
@@ -56,6 +62,23 @@ struct File {
     data: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Write>,
+    last_write: Range<usize>,
+}
+
+/// A kind of damage to a file. The seed chooses the place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Damage {
+    /// One bit of a byte that is not zero flips.
+    FlipBit,
+    /// The file loses its end.
+    Cut,
+    /// A block of 4 KiB that holds data reads as zeros.
+    ZeroBlock,
+    /// The bytes of the last write read as zeros.
+    ZeroLastWrite,
+    /// The file is gone.
+    Remove,
 }
 
 /// A snapshot of a disk's durable contents.
@@ -78,6 +101,8 @@ enum Write {
 pub(crate) struct Faults {
     /// The error returned by every write and sync.
     pub(crate) write_error: Option<io::ErrorKind>,
+    /// The error returned by every sync of a file. Writes still reach the cache.
+    pub(crate) sync_error: Option<io::ErrorKind>,
     /// The error returned by every read.
     pub(crate) read_error: Option<io::ErrorKind>,
     /// The total capacity in bytes.
@@ -96,6 +121,7 @@ impl Default for Faults {
     fn default() -> Self {
         Self {
             write_error: None,
+            sync_error: None,
             read_error: None,
             capacity: None,
             stalled_until: None,
@@ -115,6 +141,7 @@ impl Disk {
             durable_dirs: BTreeSet::new(),
             files: BTreeMap::new(),
             next: 0,
+            moved: BTreeMap::new(),
             generation: 0,
             random: StdRng::seed_from_u64(seed),
             faults: Faults::default(),
@@ -161,6 +188,7 @@ impl Disk {
             random,
             generation,
             faults,
+            moved,
             ..
         } = &mut *state;
         *generation += 1;
@@ -180,6 +208,11 @@ impl Disk {
                 };
             }
         }
+        for (file, to) in std::mem::take(moved) {
+            if !durable_names.values().any(|held| *held == file) {
+                durable_names.insert(to, file);
+            }
+        }
         names.clone_from(durable_names);
         let held: BTreeSet<u64> = names.values().copied().collect();
         files.retain(|file, _| held.contains(file));
@@ -197,6 +230,70 @@ impl Disk {
         state.dirs.clear();
         state.durable_dirs.clear();
         state.files.clear();
+        state.moved.clear();
+    }
+
+    /// Invalidates all handles, as the death of a process does. The cache is kept.
+    pub(crate) fn close_files(&self) {
+        self.state().generation += 1;
+    }
+
+    /// The paths of all files.
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
+        self.state().names.keys().cloned().collect()
+    }
+
+    /// Damages a file, on the disk and in the cache. Returns whether the file exists.
+    pub(crate) fn damage(&self, path: &Path, damage: Damage) -> bool {
+        let state = &mut *self.state();
+        let Some(file) = state
+            .names
+            .get(path)
+            .and_then(|file| state.files.get_mut(file))
+        else {
+            return false;
+        };
+        file.write_back();
+        let bytes = &mut file.durable;
+        let used = || (0..bytes.len()).filter(|at| bytes[*at] != 0);
+        let nth = state.random.random_range(0..used().count().max(1));
+        let (at, len) = (used().nth(nth), bytes.len());
+        match (damage, at) {
+            (Damage::Remove, _) => {
+                state.names.remove(path);
+                state.durable_names.remove(path);
+            }
+            (_, None) => {}
+            (Damage::FlipBit, Some(at)) => bytes[at] ^= 1 << state.random.random_range(0..8),
+            (Damage::Cut, Some(at)) => bytes.truncate(at),
+            (Damage::ZeroBlock, Some(at)) => {
+                let start = at - at % BLOCK;
+                bytes[start..len.min(start + BLOCK)].fill(0);
+            }
+            (Damage::ZeroLastWrite, _) => {
+                bytes[len.min(file.last_write.start)..len.min(file.last_write.end)].fill(0);
+            }
+        }
+        file.data.clone_from(&file.durable);
+        true
+    }
+
+    /// Gives one file its contents from `image`. Returns whether both versions exist.
+    pub(crate) fn restore_file(&self, image: &Image, path: &Path) -> bool {
+        let state = &mut *self.state();
+        let file = state
+            .names
+            .get(path)
+            .and_then(|file| state.files.get_mut(file));
+        let Some((file, bytes)) = file.zip(image.files.get(path)) else {
+            return false;
+        };
+        *file = File {
+            data: bytes.clone(),
+            durable: bytes.clone(),
+            ..File::default()
+        };
+        true
     }
 
     /// Takes a snapshot of the durable contents.
@@ -222,7 +319,7 @@ impl Disk {
             let held = File {
                 data: bytes.clone(),
                 durable: bytes.clone(),
-                pending: Vec::new(),
+                ..File::default()
             };
             state.files.insert(file, held);
             state.names.insert(path.clone(), file);
@@ -296,6 +393,9 @@ impl Disk {
         state.may_write(0)?;
         let file = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_path_buf(), file);
+        if from.parent() != to.parent() {
+            state.moved.insert(file, to.to_path_buf());
+        }
         Ok(())
     }
 
@@ -328,6 +428,7 @@ impl Disk {
             durable_names,
             dirs,
             durable_dirs,
+            moved,
             ..
         } = &mut *state;
         // Paths in the current directory have an empty parent.
@@ -337,6 +438,7 @@ impl Disk {
             dir
         };
         let is_here = |path: &PathBuf| path.parent() == Some(dir);
+        moved.retain(|_, to| !is_here(to));
         durable_names.retain(|path, _| !is_here(path));
         let here = names.iter().filter(|(path, _)| is_here(path));
         durable_names.extend(here.map(|(path, file)| (path.clone(), *file)));
@@ -425,6 +527,13 @@ impl File {
         }
     }
 
+    /// Makes the pending writes durable.
+    fn write_back(&mut self) {
+        for write in self.pending.drain(..) {
+            Self::apply(&mut self.durable, &write);
+        }
+    }
+
     fn crash(&mut self, random: &mut StdRng) {
         let last = self.pending.len().saturating_sub(1);
         for (n, mut write) in self.pending.drain(..).enumerate() {
@@ -489,6 +598,9 @@ impl Handle {
         let file = state.files.get_mut(&self.file);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         File::apply(&mut file.data, &write);
+        if let Write::Bytes(at, _) = write {
+            file.last_write = at..end;
+        }
         file.pending.push(write);
         Ok(())
     }
@@ -499,17 +611,27 @@ impl Handle {
         let latency = state.faults.sync_latency;
         state.cost += latency;
         state.change()?;
-        let failed = state.faults.write_error;
+        let failed = state.faults.write_error.or(state.faults.sync_error);
         let file = state.files.get_mut(&self.file);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         // A failed sync marks its writes as clean without persisting them, so later syncs skip
         // them.
-        let pending = std::mem::take(&mut file.pending);
         if let Some(kind) = failed {
+            file.pending.clear();
             return Err(injected(kind));
         }
-        for write in &pending {
-            File::apply(&mut file.durable, write);
+        file.write_back();
+        Ok(())
+    }
+
+    /// Drops the clean pages of the file from the cache, and with them the writes of failed syncs.
+    pub(super) fn drop_cache(&self) -> io::Result<()> {
+        let mut state = self.open()?;
+        let file = state.files.get_mut(&self.file);
+        let file = file.ok_or(io::ErrorKind::NotFound)?;
+        file.data.clone_from(&file.durable);
+        for write in &file.pending {
+            File::apply(&mut file.data, write);
         }
         Ok(())
     }

@@ -256,6 +256,27 @@ impl File {
         }
     }
 
+    /// Syncs the file and drops its cached pages, so that later reads show what the disk holds.
+    ///
+    /// After a failed sync, Linux keeps the unwritten pages, marks them clean and never writes them.
+    /// On other systems this function only syncs.
+    pub(crate) fn drop_cache(&self) -> io::Result<()> {
+        self.sync_data()?;
+        match &self.0 {
+            #[cfg(any(target_os = "linux", target_os = "android"))]
+            Kind::System(file) => Ok(rustix::fs::fadvise(
+                file,
+                0,
+                None,
+                rustix::fs::Advice::DontNeed,
+            )?),
+            #[cfg(not(any(target_os = "linux", target_os = "android")))]
+            Kind::System(_) => Ok(()),
+            #[cfg(any(test, feature = "sim"))]
+            Kind::Simulated(file) => file.drop_cache(),
+        }
+    }
+
     /// Syncs the data and only the metadata needed to read it.
     pub(crate) fn sync_data(&self) -> io::Result<()> {
         match &self.0 {

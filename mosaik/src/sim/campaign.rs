@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use super::{Nemesis, Schedule, World};
+use super::{DiskNemesis, Nemesis, Schedule, World};
 
 /// The variable that names the one seed to run.
 const SEED: &str = "MOSAIK_SIM_SEED";
@@ -41,6 +41,7 @@ pub struct Campaign {
     hosts: usize,
     seeds: Range<u64>,
     nemesis: Nemesis,
+    disks: DiskNemesis,
 }
 
 impl Campaign {
@@ -50,6 +51,7 @@ impl Campaign {
             hosts,
             seeds: 0..100,
             nemesis: Nemesis::default(),
+            disks: DiskNemesis::default(),
         }
     }
 
@@ -64,6 +66,13 @@ impl Campaign {
     #[must_use]
     pub fn nemesis(mut self, nemesis: Nemesis) -> Self {
         self.nemesis = nemesis;
+        self
+    }
+
+    /// Adds failed syncs and damaged files to each schedule. Default: none.
+    #[must_use]
+    pub fn disk_nemesis(mut self, disks: DiskNemesis) -> Self {
+        self.disks = disks;
         self
     }
 
@@ -106,7 +115,9 @@ impl Campaign {
 
     fn schedule(&self, seed: u64) -> Schedule {
         let names: Vec<_> = (1..=self.hosts).map(|n| format!("n{n}")).collect();
-        self.nemesis.schedule(seed, &names)
+        let schedule = self.nemesis.schedule(seed, &names);
+        self.disks
+            .add_to(schedule, seed, &names, self.nemesis.duration)
     }
 
     fn chosen(&self) -> Range<u64> {

@@ -3,6 +3,7 @@
 use std::{
     fmt, io,
     net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -14,7 +15,9 @@ use crate::{
     id::{NetworkId, PeerAddr, PeerId, SecretKey},
     network::{Builder, Network},
     rt::{
-        self, lock,
+        self,
+        disk::Damage,
+        lock,
         machine::{Machine, Process},
     },
     transport::memory::Fabric,
@@ -158,6 +161,18 @@ impl Host {
         }
     }
 
+    /// Kills the process, like `kill -9`. The machine keeps its power, so unsynced writes are kept.
+    /// Does nothing if the host is down.
+    pub async fn kill(&self) {
+        let process = lock(&self.inner.process).take();
+        if let Some(process) = process {
+            self.inner.fabric.crash(self.ip());
+            self.inner.machine.disk().close_files();
+            process.kill().await;
+            self.resume();
+        }
+    }
+
     /// Kills the host's process and removes its program.
     pub(super) async fn end(&self) {
         *lock(&self.inner.program) = None;
@@ -233,6 +248,28 @@ impl Disk {
     /// Makes every write and sync fail with `error`. `None` clears the fault.
     pub fn fail_writes(&self, error: Option<io::ErrorKind>) {
         self.disk().set_faults(|faults| faults.write_error = error);
+    }
+
+    /// Makes every sync of a file fail with `error`, while writes succeed. `None` clears the fault.
+    ///
+    /// As on Linux, the writes of a failed sync stay readable, but never reach the disk.
+    pub fn fail_syncs(&self, error: Option<io::ErrorKind>) {
+        self.disk().set_faults(|faults| faults.sync_error = error);
+    }
+
+    /// Returns the paths of all files.
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.disk().files()
+    }
+
+    /// Damages the file at `path`. Returns whether the file exists.
+    pub fn damage(&self, path: impl AsRef<Path>, damage: Damage) -> bool {
+        self.disk().damage(path.as_ref(), damage)
+    }
+
+    /// Rolls the file at `path` back to `image`. Returns whether the disk and the image have the file.
+    pub fn restore_file(&self, image: &DiskImage, path: impl AsRef<Path>) -> bool {
+        self.disk().restore_file(&image.0, path.as_ref())
     }
 
     /// Makes every read fail with `error`. `None` clears the fault.

@@ -48,7 +48,7 @@
 //! |---|---|
 //! | links | latency, jitter, loss, reordering, bandwidth ([`Conditions`]), for all or for one way; cuts in one direction or both; partitions |
 //! | hosts | [crash](Host::crash) and restart, where synced data survives and unsynced data survives at random; [pause](Host::pause) |
-//! | disks | [stalls](Disk::stall), errors of reads and of writes, full disks, slow syncs, a [power cut](Disk::cut_power_after) between any two changes, torn writes at a crash, loss of everything, an [older image](Disk::restore) in its place |
+//! | disks | [stalls](Disk::stall), errors of reads and of writes, full disks, slow syncs, a [power cut](Disk::cut_power_after) between any two changes, torn writes at a crash, loss of everything, an [older image](Disk::restore) in its place, [failed syncs](Disk::fail_syncs), [damaged files](Disk::damage) |
 //! | clocks | wall clocks that are [wrong, and jump](Host::set_clock) |
 //!
 //! Connections behave like QUIC. Lost data is retransmitted and arrives later. Each stream stays in
@@ -116,6 +116,7 @@
 //! Virtual time has a resolution of one millisecond, that of tokio's timers.
 
 mod campaign;
+mod disk_nemesis;
 pub mod history;
 mod host;
 mod nemesis;
@@ -123,9 +124,10 @@ mod schedule;
 mod world;
 
 pub use campaign::Campaign;
+pub use disk_nemesis::DiskNemesis;
 pub use host::{Crashed, Disk, DiskImage, Host};
 pub use nemesis::Nemesis;
 pub use schedule::{Fault, Schedule, Step};
 pub use world::{DEFAULT_LIMIT, World};
 
-pub use crate::transport::memory::Conditions;
+pub use crate::{rt::disk::Damage, transport::memory::Conditions};

@@ -3,11 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
+    path::PathBuf,
     time::Duration,
 };
 
-use super::{Conditions, Host, World};
-use crate::rt;
+use super::{Conditions, DiskImage, Host, World};
+use crate::rt::{self, disk::Damage};
 
 /// Longer than any schedule.
 const FOR_EVER: Duration = Duration::from_secs(1 << 32);
@@ -36,6 +37,13 @@ pub enum Fault {
     DiskError(String),
     /// The host's disk has no free space.
     DiskFull(String),
+    /// Syncs on the host's disk fail, while writes reach the cache.
+    SyncError(String),
+    /// The host's process is killed, and this file is damaged. The program restarts when the fault ends.
+    DamageFile(String, PathBuf, Damage),
+    /// As [`DamageFile`](Self::DamageFile), but the file gets the contents that it had when a fault last
+    /// began or ended.
+    RollBackFile(String, PathBuf),
 }
 
 impl fmt::Display for Fault {
@@ -52,6 +60,17 @@ impl fmt::Display for Fault {
             Self::DiskStall(host) => write!(f, "the disk of {host} stalls"),
             Self::DiskError(host) => write!(f, "the disk of {host} fails"),
             Self::DiskFull(host) => write!(f, "the disk of {host} is full"),
+            Self::SyncError(host) => write!(f, "syncs of {host} fail"),
+            Self::DamageFile(host, path, damage) => {
+                write!(
+                    f,
+                    "{host} is killed, and {} suffers {damage:?}",
+                    path.display()
+                )
+            }
+            Self::RollBackFile(host, path) => {
+                write!(f, "{host} is killed, and {} is rolled back", path.display())
+            }
         }
     }
 }
@@ -124,6 +143,7 @@ impl Schedule {
         let began = rt::now();
         let mut applied = AppliedFaults::default();
         for time in times {
+            let images = self.images(world, time);
             rt::sleep_until(began + time).await;
             let lasts = |step: &&Step| step.at <= time && time < step.at + step.lasts;
             let active: Vec<_> = self
@@ -134,6 +154,38 @@ impl Schedule {
                 .collect();
             tracing::debug!(?active, "faults");
             applied.reconcile(world, &active).await;
+            self.damage(world, time, &images);
+        }
+    }
+
+    /// Copies the disks on which a file is rolled back at `time`.
+    fn images(&self, world: &World, time: Duration) -> BTreeMap<String, DiskImage> {
+        let hosts = world.hosts().into_iter().filter(|host| {
+            let mut steps = self.steps.iter().filter(|step| step.at == time);
+            steps.any(
+                |step| matches!(&step.fault, Fault::RollBackFile(name, _) if name == host.name()),
+            )
+        });
+        hosts
+            .map(|host| (host.name().to_owned(), host.disk().image()))
+            .collect()
+    }
+
+    /// Damages the files of the faults that begin at `time`.
+    fn damage(&self, world: &World, time: Duration, images: &BTreeMap<String, DiskImage>) {
+        for step in self.steps.iter().filter(|step| step.at == time) {
+            for host in world.hosts() {
+                let found = match (&step.fault, images.get(host.name())) {
+                    (Fault::DamageFile(name, path, damage), _) if name == host.name() => {
+                        host.disk().damage(path, *damage)
+                    }
+                    (Fault::RollBackFile(name, path), Some(image)) if name == host.name() => {
+                        host.disk().restore_file(image, path)
+                    }
+                    _ => continue,
+                };
+                tracing::debug!(%step, found, "damaged a file");
+            }
         }
     }
 }
@@ -233,7 +285,10 @@ impl AppliedFaults {
             hosts[&host].disk().repair();
         }
         for fault in active {
-            let (Fault::DiskStall(name) | Fault::DiskError(name) | Fault::DiskFull(name)) = fault
+            let (Fault::DiskStall(name)
+            | Fault::DiskError(name)
+            | Fault::DiskFull(name)
+            | Fault::SyncError(name)) = fault
             else {
                 continue;
             };
@@ -243,6 +298,7 @@ impl AppliedFaults {
             match fault {
                 Fault::DiskStall(_) => disk.stall(FOR_EVER),
                 Fault::DiskFull(_) => disk.set_capacity(Some(0)),
+                Fault::SyncError(_) => disk.fail_syncs(Some(io::ErrorKind::Other)),
                 _ => disk.fail_writes(Some(io::ErrorKind::Other)),
             }
             self.disks.insert(name.clone());
@@ -267,14 +323,21 @@ impl AppliedFaults {
     async fn crashes(&mut self, hosts: &BTreeMap<String, Host>, active: &[&Fault]) {
         let mut down = BTreeSet::new();
         for fault in active {
-            let (Fault::Crash(name) | Fault::CrashAndWipe(name)) = fault else {
+            let (Fault::Crash(name)
+            | Fault::CrashAndWipe(name)
+            | Fault::DamageFile(name, ..)
+            | Fault::RollBackFile(name, _)) = fault
+            else {
                 continue;
             };
             let Some(host) = hosts.get(name) else {
                 continue;
             };
             if !self.down.contains(name) {
-                host.crash().await;
+                match fault {
+                    Fault::Crash(_) | Fault::CrashAndWipe(_) => host.crash().await,
+                    _ => host.kill().await,
+                }
             }
             if matches!(fault, Fault::CrashAndWipe(_)) {
                 host.disk().wipe();

@@ -2,8 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    io,
     marker::PhantomData,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
@@ -14,6 +15,7 @@ use tracing::{Instrument as _, info_span, warn};
 
 use super::{
     caller::Caller,
+    disk::{Disk, DiskKeeper, REOPEN},
     error::{Refusal, Unavailable},
     group::Group,
     group_client::GroupClient,
@@ -35,18 +37,17 @@ use crate::{
         proto::founding::message::Awaited,
         raft::Slots,
         schema::GroupTypes,
-        storage::{Failure, OpenError, Storage},
+        storage::{
+            Failure, Storage,
+            aside::{self, SNAPSHOTS},
+        },
     },
     id::{GroupId, PeerId},
-    rt::{self, Tasks, fs, lock, watch},
+    rt::{self, Tasks, lock, watch},
     tickets::{self, RequiredTickets},
     transport::{Connection, Pool},
 };
 
-/// Delay before failed storage is reopened, with ±50% jitter.
-const REOPEN: Duration = Duration::from_secs(1);
-/// The subdirectory for snapshots, below the log directory.
-const SNAPSHOTS: &str = "snapshots";
 /// How long a graceful stop waits for groups to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
 /// How long a stopping node waits for its peers to receive its leave messages.
@@ -65,6 +66,8 @@ pub(crate) struct Config {
     pub(crate) founders: usize,
     /// The directory for logs and snapshots, if they are kept on disk.
     pub(crate) dir: Option<PathBuf>,
+    /// Whether damaged logs are replaced from the peers.
+    pub(crate) heal: bool,
     /// Peers to ask before founding alone.
     pub(crate) bootstrap: Vec<PeerId>,
     /// Whether every peer source must finish a lookup before this node founds a group alone.
@@ -79,19 +82,11 @@ struct Inner {
     tasks: Tasks,
     state: Mutex<State>,
     durable: watch::Sender<Disk>,
+    /// The marker that forbids founding durable groups, while it exists.
+    marker: watch::Sender<Option<PathBuf>>,
     volatile: Storage,
     /// Each outgoing snapshot transfer holds a slot.
     slots: Slots,
-}
-
-/// The state of the disk storage, which is reopened after any failure.
-#[derive(Clone, Debug)]
-enum Disk {
-    /// The storage is being opened, or no group has needed it yet.
-    Opening,
-    Open(Storage),
-    /// Opening failed, for the given reason.
-    OpenFailed(String),
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +130,7 @@ impl Groups {
             tasks,
             state: Mutex::default(),
             durable: watch::Sender::new(Disk::Opening),
+            marker: watch::Sender::new(None),
             volatile,
             slots: Slots::default(),
         };
@@ -175,6 +171,21 @@ impl Groups {
     /// machine. An observer never votes.
     pub fn observe<M: StateMachine>(&self, name: impl Into<String>) -> Group<M> {
         self.builder(name).observe()
+    }
+
+    /// Lets this node found durable groups again, after its damaged logs were moved aside.
+    ///
+    /// Call this only once every group of the node is online again. A group that no other node holds
+    /// is founded again with an empty state. Removing the file `groups/groups.no-founding` from the
+    /// data directory has the same effect.
+    ///
+    /// # Errors
+    /// Fails if that file cannot be removed.
+    pub async fn allow_founding(&self) -> io::Result<()> {
+        match self.inner.config.dir.clone() {
+            Some(dir) => rt::blocking(move || aside::allow_founding(&dir)).await,
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn peer_table(&self) -> &PeerTable {
@@ -501,26 +512,38 @@ impl Groups {
     /// Keeps the disk storage open. After a failure, reopens the storage, which verifies its
     /// contents.
     async fn keep_open(&self, dir: PathBuf) {
+        let mut keeper = DiskKeeper {
+            dir,
+            heals: self.inner.config.heal,
+            disk: self.inner.durable.clone(),
+            marker: self.inner.marker.clone(),
+            tasks: self.inner.tasks.clone(),
+            damage: None,
+        };
         while !lock(&self.inner.state).stopping {
-            match open(&dir, &self.inner.tasks).await {
-                Ok(storage) => {
-                    let mut failure = storage.failure();
-                    self.inner.durable.send_replace(Disk::Open(storage.clone()));
-                    let failed = match failure.wait_for(Option::is_some).await {
-                        Ok(failure) => failure.as_ref().map(ToString::to_string),
-                        Err(_) => return,
-                    };
-                    warn!(?failed, "the storage of groups failed; reopening it");
-                    self.inner.durable.send_replace(Disk::Opening);
-                    storage.close().await;
-                }
-                Err(error) => {
-                    warn!(%error, "the storage of groups cannot be opened");
-                    self.inner.durable.send_replace(Disk::OpenFailed(error));
-                }
+            if let Some(damage) = keeper.serve().await
+                && self.is_led_elsewhere().await
+                && !lock(&self.inner.state).stopping
+                && keeper.replace(damage).await
+            {
+                continue;
             }
             rt::sleep(rt::jitter(REOPEN)).await;
         }
+    }
+
+    /// Whether a group that waits for the disk has a leader with a quorum. This node runs no member of
+    /// such a group, so the quorum consists of other voters.
+    async fn is_led_elsewhere(&self) -> bool {
+        let joined: Vec<JoinedGroup> = lock(&self.inner.state).joined.values().cloned().collect();
+        let waiting = joined.iter().filter(|joined| {
+            let status = joined.shared.status().borrow();
+            matches!(status.unavailable, Some(Unavailable::Storage { .. }))
+        });
+        let names: Vec<String> = waiting.map(|joined| joined.shared.name().into()).collect();
+        let reports = join_all(names.into_iter().map(|name| self.report(name))).await;
+        let mut answers = reports.iter().flatten().flat_map(|report| report.answers());
+        answers.any(|member| member.leads() && member.online)
     }
 }
 
@@ -623,6 +646,7 @@ impl DriverHandle {
             storage,
             volatile: inner.volatile.clone(),
             dir: dir.filter(|_| self.resolved.durable),
+            marker: inner.marker.subscribe(),
             slots: inner.slots.clone(),
             tasks: inner.tasks.clone(),
             stop: self.stop.subscribe(),
@@ -719,19 +743,8 @@ pub(crate) fn explanation(shared: &GroupInner) -> GroupExplanation {
     }
 }
 
-/// Opens the storage in `dir`, and creates the directory if needed.
-async fn open(dir: &Path, tasks: &Tasks) -> Result<Storage, String> {
-    let snapshots = dir.join(SNAPSHOTS);
-    let made = rt::blocking(move || fs::create_dir_all(&snapshots)).await;
-    made.map_err(|error| OpenError::io(dir, &error).to_string())?;
-    let opened = Storage::open(dir, tasks).await;
-    opened.map_err(|error| error.to_string())
-}
-
 #[cfg(test)]
 mod tests {
-    use std::io;
-
     use super::*;
 
     /// A starting group must not stop permanently because another group has just found the disk

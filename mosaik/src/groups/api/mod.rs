@@ -6,6 +6,7 @@ pub(crate) mod call;
 pub(crate) mod caller;
 pub(crate) mod condition;
 pub(crate) mod declared;
+mod disk;
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod follow;

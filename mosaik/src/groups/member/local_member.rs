@@ -90,6 +90,8 @@ struct MemberState {
     me: MemberId,
     /// `None` for observers, which never found a charter.
     founding: Option<Founding>,
+    /// False after the node has lost its logs to damage.
+    may_found: bool,
     outputs: VecDeque<Output>,
     notices: VecDeque<Notice>,
     peer_sessions: BTreeMap<PeerId, PeerSession>,
@@ -212,6 +214,7 @@ impl LocalMember {
         let core = MemberState {
             me,
             founding: None,
+            may_found: true,
             outputs: VecDeque::new(),
             notices: VecDeque::new(),
             peer_sessions: BTreeMap::new(),
@@ -275,6 +278,9 @@ impl LocalMember {
             };
             core.founding = Some(founding);
             core.outputs.extend(out);
+            if !core.may_found {
+                core.send(Input::MayFound(false));
+            }
         }
         let connected: Vec<MemberId> = core
             .peer_sessions
@@ -287,6 +293,16 @@ impl LocalMember {
         core.replay_announcement(&self.resolved, kept);
         drop(core);
         self.news.notify_one();
+    }
+
+    /// Allows or forbids founding, also for later incarnations.
+    pub(crate) fn set_may_found(&self, may_found: bool) {
+        let mut core = self.core();
+        if std::mem::replace(&mut core.may_found, may_found) != may_found {
+            core.send(Input::MayFound(may_found));
+            drop(core);
+            self.news.notify_one();
+        }
     }
 
     pub(crate) fn group(&self) -> GroupId {

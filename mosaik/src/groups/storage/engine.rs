@@ -26,7 +26,7 @@ pub(crate) trait LogEngine: fmt::Debug + Send + Sync + 'static {
     /// Returns one result per change. A rejected change does not affect the other changes.
     fn commit(&self, changes: &[&Change]) -> Result<Vec<ChangeResult>, Failure>;
 
-    /// Records the latest commit, so that reopening fails if any commit up to that point is lost.
+    /// Syncs the record of the latest commit, so that a lost commit is also noticed after a power cut.
     fn mark(&self) -> Result<(), Failure>;
 
     /// Returns `None` if the group's log was never opened.

@@ -72,6 +72,11 @@ impl OpenError {
         }
     }
 
+    /// Whether the files have lost data, so that trying again is of no use.
+    pub(crate) fn is_damage(&self) -> bool {
+        !matches!(self, Self::Io { .. } | Self::Format { .. })
+    }
+
     pub(super) fn damaged(path: &Path, reason: impl ToString) -> Self {
         Self::Damaged {
             path: path.into(),

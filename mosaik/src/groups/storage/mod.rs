@@ -14,8 +14,8 @@
 //!
 //! # Files
 //! `groups.redb` holds the logs, and `groups.wal` holds the commits since the last checkpoint.
-//! `groups.mark` holds the sequence number of a durable commit. The mark is updated when the writer
-//! is idle, and also after a fixed number of commits.
+//! `groups.mark` holds the sequence number of the last commit. The mark is written before each
+//! acknowledgement, and synced by time. [`aside`] replaces damaged files.
 //!
 //! Recovery rolls back a last commit that fails verification. The mark distinguishes a commit that
 //! was torn by a crash from a commit that was damaged later.
@@ -34,6 +34,7 @@ mod tests;
 mod volatile;
 mod writer;
 
+pub(crate) use self::redb::aside;
 #[cfg(test)]
 pub(crate) use error::Refusal;
 pub(crate) use error::{Failure, OpenError, ReadError, WriteError, is_full};

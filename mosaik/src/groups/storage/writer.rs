@@ -31,10 +31,13 @@ const UNIT: usize = 1024;
 const BATCH: usize = 1024;
 /// Approximate size limit of a commit: 8 MiB.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
-/// Idle time after which non-urgent writes are committed and the mark is updated.
+/// Idle time after which non-urgent writes are committed and the mark is synced.
 const QUIET: Duration = Duration::from_millis(50);
-/// Number of commits after which the mark is updated even if the writer is busy.
-const MARK_EVERY: u64 = 256;
+/// The shortest and the longest time between two syncs of the mark while the writer is busy.
+const MARK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Within those limits, the pause is this multiple of the last sync. The mark then takes 1 % of the
+/// writer's time.
+const MARK_PAUSE: u32 = 100;
 
 /// The completion callback of a job. Receives the log's state if the job opened the log.
 pub(super) type OnComplete = Box<dyn FnOnce(Result<Option<GroupState>, WriteError>) + Send>;
@@ -98,7 +101,8 @@ impl Writer {
                 counters: writer.counters.clone(),
                 waiting: Vec::new(),
                 bytes: 0,
-                unmarked: 0,
+                is_mark_unsynced: false,
+                mark_at: rt::now(),
                 quiet_at: rt::now(),
             };
             writer.queue = Some(queue);
@@ -191,15 +195,17 @@ struct WriterTask {
     /// The jobs of the next commit.
     waiting: Vec<(Job, OwnedSemaphorePermit)>,
     bytes: usize,
-    /// Commits since the engine was last marked.
-    unmarked: u64,
+    /// Whether there were commits since the mark was synced.
+    is_mark_unsynced: bool,
+    /// When a busy writer syncs the mark next.
+    mark_at: Instant,
     quiet_at: Instant,
 }
 
 impl WriterTask {
     async fn run(mut self) {
         loop {
-            let has_idle_work = !self.waiting.is_empty() || self.unmarked > 0;
+            let has_idle_work = !self.waiting.is_empty() || self.is_mark_unsynced;
             let message = tokio::select! {
                 biased;
                 message = self.incoming.recv() => message,
@@ -222,7 +228,7 @@ impl WriterTask {
             if self.waiting.iter().any(|(job, _)| job.urgent) || self.is_full() {
                 self.commit().await;
             }
-            if self.unmarked >= MARK_EVERY {
+            if self.is_mark_unsynced && rt::now() >= self.mark_at {
                 self.mark().await;
             }
         }
@@ -274,7 +280,7 @@ impl WriterTask {
                 .await
             }
         };
-        self.unmarked += 1;
+        self.is_mark_unsynced = true;
         match outcomes {
             Ok(outcomes) => {
                 let mut outcomes = outcomes.into_iter();
@@ -293,12 +299,15 @@ impl WriterTask {
     }
 
     async fn mark(&mut self) {
-        self.unmarked = 0;
+        self.is_mark_unsynced = false;
         if self.failed.borrow().is_some() {
             return;
         }
         let engine = self.engine.clone();
+        let began = rt::now();
         let marked = rt::blocking(move || engine.mark()).await;
+        let pause = rt::now().duration_since(began).saturating_mul(MARK_PAUSE);
+        self.mark_at = rt::now() + pause.clamp(MARK_EVERY.0, MARK_EVERY.1);
         if let Err(failure) = marked {
             self.fail(&failure);
         }
@@ -314,7 +323,7 @@ impl WriterTask {
             };
             others.extend(self.take(message));
         }
-        if self.unmarked > 0 {
+        if self.is_mark_unsynced {
             self.mark().await;
         }
         let engine = self.engine.clone();

@@ -65,6 +65,25 @@ fn durable_groups_survive_bad_disks() {
     survive("durable, 3, bad disks", 3000, 20);
 }
 
+#[test]
+fn durable_group_survives_failing_disks_for_a_few_seeds() {
+    survive("durable, 3, failed syncs", 14_001, 2);
+    survive("durable, 3, damaged files", 15_001, 2);
+}
+
+#[test]
+#[ignore = "long"]
+fn durable_groups_survive_failed_syncs() {
+    survive("durable, 3, failed syncs", 14_003, 15);
+}
+
+#[test]
+#[ignore = "long"]
+fn durable_groups_survive_damaged_files() {
+    survive("durable, 3, damaged files", 15_003, 15);
+    survive("durable, 5, damaged files", 16_001, 5);
+}
+
 /// A leader that reopens its storage after a failure can lead again as the same member. A follower
 /// then sees no leader change, but must still abandon its stream to the stopped replica, which
 /// rejects every command.

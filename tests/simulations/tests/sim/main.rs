@@ -15,6 +15,7 @@ mod follow;
 mod foreign_types;
 mod forgotten;
 mod groups;
+mod healing;
 mod hidden_changes;
 mod history;
 mod import;

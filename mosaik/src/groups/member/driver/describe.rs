@@ -95,6 +95,7 @@ impl Driver {
             .chain(self.schema_notes())
             .chain(self.power_cut_note())
             .chain(self.loss_note())
+            .chain(self.parts.founding_ban())
             .collect()
     }
 
@@ -154,7 +155,10 @@ impl Driver {
         match self.local_member.status() {
             Some(Founding::Superseded { .. }) => return Phase::Superseded,
             Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
-            Some(status) => return Phase::Founding(status.to_string()),
+            Some(status) => {
+                let ban = self.parts.founding_ban();
+                return Phase::Founding(ban.unwrap_or_else(|| status.to_string()));
+            }
         }
         match &self.running {
             Some(running) if running.is_following(running.charter().charter_id) => {

@@ -70,6 +70,8 @@ pub(crate) struct DriverParts {
     pub(crate) volatile: Storage,
     /// Where snapshots are kept, if on disk.
     pub(crate) dir: Option<PathBuf>,
+    /// The marker that forbids founding durable groups, while it exists.
+    pub(crate) marker: watch::Receiver<Option<PathBuf>>,
     pub(crate) slots: Slots,
     pub(crate) tasks: Tasks,
     pub(crate) stop: watch::Receiver<Stop>,
@@ -88,6 +90,20 @@ impl DriverParts {
             DriverExit::Halted(why)
         })?;
         Ok((log, record))
+    }
+
+    /// Explains why this member must not found the group, if it must not.
+    pub(super) fn founding_ban(&self) -> Option<String> {
+        let marker = self
+            .marker
+            .borrow()
+            .clone()
+            .filter(|_| self.resolved.durable)?;
+        Some(format!(
+            "this node's damaged logs were moved aside, so it joins groups but founds none; once \
+             all its groups are online, remove {}",
+            marker.display()
+        ))
     }
 
     /// Switches to in-memory storage, even if the network has a disk.
@@ -228,6 +244,7 @@ impl Driver {
         let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
         let found = resolved.durable.then(|| found(&state));
         let local_member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
+        local_member.set_may_found(parts.founding_ban().is_none());
         parts.peer_table.add(&local_member);
         Ok(Self {
             awaited: parts.shared.awaited(),
@@ -304,6 +321,8 @@ impl Driver {
             self.notice(notice).await?;
         }
         self.agree_on_base().await?;
+        self.local_member
+            .set_may_found(self.parts.founding_ban().is_none());
         self.answer_awaited();
         self.upgrade();
         // This must run before the handles learn of the leader.

@@ -42,6 +42,8 @@ pub(crate) struct Founding {
     /// The charter that won over the established one.
     pub(super) superseded: Option<Charter>,
     pub(super) gathering: Gathering,
+    /// Whether this member may be a founder. Otherwise it only joins established charters.
+    may_found: bool,
     /// Refusals to send once they are persisted; only the latest per peer.
     pub(super) owed: BTreeMap<MemberId, Charter>,
     /// The abandoned charter whose Raft stops once the record is persisted.
@@ -110,6 +112,7 @@ impl Founding {
             established: record.established,
             superseded: record.superseded,
             gathering: Gathering::default(),
+            may_found: true,
             owed: BTreeMap::new(),
             stopping: None,
             changed: false,
@@ -158,6 +161,9 @@ impl Founding {
             Input::VerdictCommitted { winner, commands } => self.on_verdict(winner, commands, out),
             Input::Refounded(charter) => self.on_refounded(charter, out),
             Input::Persisted => self.unpersisted = self.unpersisted.saturating_sub(1),
+            Input::MayFound(may_found) => {
+                self.changed |= std::mem::replace(&mut self.may_found, may_found) != may_found;
+            }
             Input::Resumed => self.superseded = None,
             Input::Prefers { from, claim } => self.on_preferred(from, claim, out),
             Input::TimerFired {
@@ -202,9 +208,12 @@ impl Founding {
         }
     }
 
-    /// Whether this member knows no established charter and is bound to no charter.
+    /// Whether this member may found, knows no established charter and is bound to no charter.
     pub(super) fn is_free(&self) -> bool {
-        self.bound.is_none() && self.announced.is_none() && self.established.is_none()
+        self.may_found
+            && self.bound.is_none()
+            && self.announced.is_none()
+            && self.established.is_none()
     }
 
     /// The eligible members and their rounds, including this member if it is free.

@@ -120,6 +120,8 @@ pub(crate) enum Input {
     /// The incarnation is proven dead: a newer incarnation of its peer was admitted, or it signed
     /// its departure.
     Gone(MemberId),
+    /// Whether this member may be a founder; initially true. Forbid it before any peer is connected.
+    MayFound(bool),
     /// An awaited source has answered, or is known never to answer.
     Answered(Awaited),
     /// A member has sent a message.

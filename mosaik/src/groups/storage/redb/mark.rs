@@ -1,7 +1,11 @@
 //! The commit mark: the sequence number of a durable commit, stored outside the database.
 //!
-//! Two slots are written alternately, so that a crash tears at most one. The valid slot with the
-//! highest sequence number wins.
+//! The mark is written after each commit and before its acknowledgement, but synced only from time
+//! to time. It therefore covers every acknowledged commit after the death of a process, and all but
+//! the last commits after a power cut.
+//!
+//! Unsynced writes reuse one of two slots, and the slots change only after a sync. So a power cut
+//! tears at most one slot. The valid slot with the highest sequence number wins.
 
 use std::{
     io,
@@ -15,6 +19,9 @@ use crate::{
 
 /// The format of the file.
 const FORMAT: u64 = 1;
+/// The format while founding is forbidden. Only the number differs. Versions before 0.1.2 would
+/// ignore the ban, and this number makes them refuse the directory.
+const NO_FOUNDING_FORMAT: u64 = 2;
 /// Byte offsets of the slots, far enough apart to lie in separate sectors.
 const SLOTS: [u64; 2] = [0, 4096];
 const SLOT_LEN: usize = 40;
@@ -28,17 +35,15 @@ pub(super) struct CommitMark {
     sequence: u64,
     /// The slot that is written next.
     next: usize,
+    /// Whether the slot `next` was written since the last sync.
+    is_unsynced: bool,
+    format: u64,
 }
 
 impl CommitMark {
     /// Creates the mark file for a database that has not acknowledged any write.
-    pub(super) fn create(dir: &Path, path: &Path, id: u64) -> io::Result<()> {
-        let mut bytes = vec![0; 4096 + SLOT_LEN];
-        for at in SLOTS {
-            let at = usize::try_from(at).unwrap_or_default();
-            bytes[at..at + SLOT_LEN].copy_from_slice(&encode(id, 0));
-        }
-        fs::store(dir, path, &bytes)
+    pub(super) fn create(dir: &Path, path: &Path, id: u64, may_found: bool) -> io::Result<()> {
+        store(dir, path, &encode(format_for(may_found), id, 0))
     }
 
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
@@ -55,20 +60,20 @@ impl CommitMark {
             let Some((format, id, sequence)) = decode(&bytes) else {
                 continue;
             };
-            if format != FORMAT {
+            if ![FORMAT, NO_FOUNDING_FORMAT].contains(&format) {
                 other_format = Some(format);
-            } else if best.is_none_or(|(_, _, held)| held < sequence) {
-                best = Some((n, id, sequence));
+            } else if best.is_none_or(|(_, _, _, held)| held < sequence) {
+                best = Some((n, format, id, sequence));
             }
         }
         if let Some(found) = other_format {
             return Err(OpenError::Format {
                 path: path.into(),
                 found,
-                supported: FORMAT,
+                supported: NO_FOUNDING_FORMAT,
             });
         }
-        let (slot, id, sequence) =
+        let (slot, format, id, sequence) =
             best.ok_or_else(|| OpenError::damaged(path, "no slot verifies"))?;
         Ok(Self {
             path: path.into(),
@@ -76,6 +81,8 @@ impl CommitMark {
             id,
             sequence,
             next: 1 - slot,
+            is_unsynced: false,
+            format,
         })
     }
 
@@ -93,23 +100,58 @@ impl CommitMark {
         self.sequence
     }
 
-    /// Records that commit `sequence` is durable.
+    /// Records that commit `sequence` is durable, without a sync.
     pub(super) fn write(&mut self, sequence: u64) -> io::Result<()> {
-        if sequence <= self.sequence {
-            return Ok(());
+        if sequence > self.sequence {
+            let slot = encode(self.format, self.id, sequence);
+            self.file.write_at(SLOTS[self.next], &slot)?;
+            (self.sequence, self.is_unsynced) = (sequence, true);
         }
-        self.file
-            .write_at(SLOTS[self.next], &encode(self.id, sequence))?;
-        self.file.sync_data()?;
-        self.sequence = sequence;
-        self.next = 1 - self.next;
+        Ok(())
+    }
+
+    /// Makes the last write durable.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        if self.is_unsynced {
+            self.file.sync_data()?;
+            (self.next, self.is_unsynced) = (1 - self.next, false);
+        }
+        Ok(())
+    }
+
+    /// Replaces the file if its format does not match `may_found`.
+    pub(super) fn set_may_found(&mut self, dir: &Path, may_found: bool) -> io::Result<()> {
+        let format = format_for(may_found);
+        if format != self.format {
+            store(dir, &self.path, &encode(format, self.id, self.sequence))?;
+            self.file = File::open(&self.path)?;
+            (self.format, self.is_unsynced) = (format, false);
+        }
         Ok(())
     }
 }
 
-fn encode(id: u64, sequence: u64) -> [u8; SLOT_LEN] {
+fn format_for(may_found: bool) -> u64 {
+    if may_found {
+        FORMAT
+    } else {
+        NO_FOUNDING_FORMAT
+    }
+}
+
+/// Atomically writes a file with `slot` in both places.
+fn store(dir: &Path, path: &Path, slot: &[u8; SLOT_LEN]) -> io::Result<()> {
+    let mut bytes = vec![0; 4096 + SLOT_LEN];
+    for at in SLOTS {
+        let at = usize::try_from(at).unwrap_or_default();
+        bytes[at..at + SLOT_LEN].copy_from_slice(slot);
+    }
+    fs::store(dir, path, &bytes)
+}
+
+fn encode(format: u64, id: u64, sequence: u64) -> [u8; SLOT_LEN] {
     let mut slot = [0; SLOT_LEN];
-    slot[..8].copy_from_slice(&FORMAT.to_le_bytes());
+    slot[..8].copy_from_slice(&format.to_le_bytes());
     slot[8..16].copy_from_slice(&id.to_le_bytes());
     slot[16..24].copy_from_slice(&sequence.to_le_bytes());
     let check = check(&slot[..24]);

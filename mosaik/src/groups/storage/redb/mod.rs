@@ -8,6 +8,7 @@
 //! crash, redb uses the newer of its two headers whose pages verify. [`open`] adds checks for
 //! losses that redb cannot detect.
 
+pub(crate) mod aside;
 mod backend;
 mod mark;
 mod open;
@@ -100,7 +101,7 @@ impl Redb {
         };
         let recovered =
             engine.write(|commits, database| commits.checkpoint(database, Format::NeedsWal));
-        match recovered.and_then(|()| engine.mark()) {
+        match recovered.and_then(|()| engine.write(|commits, _| commits.sync_mark(Some(dir)))) {
             Ok(()) => Ok(engine),
             Err(Failure::Io { path, kind, reason }) => Err(OpenError::Io { path, kind, reason }),
             Err(Failure::Damaged { path, reason }) => Err(OpenError::Damaged { path, reason }),
@@ -201,8 +202,24 @@ impl Commits {
             if !appended.map_err(|error| Error::file(self.wal.path(), error))? {
                 self.checkpoint(database, Format::NeedsWal)?;
             }
+            let marked = self.mark.write(self.sequence);
+            marked.map_err(|error| Error::file(self.mark.path(), error))?;
         }
         Ok(results)
+    }
+
+    /// Syncs the mark. If `dir` is given, the mark's format also follows the marker there.
+    fn sync_mark(&mut self, dir: Option<&Path>) -> Result<(), Error> {
+        let mut synced = self
+            .mark
+            .write(self.sequence)
+            .and_then(|()| self.mark.sync());
+        if let (Ok(()), Some(dir)) = (&synced, dir) {
+            let is_forbidden = aside::forbids_founding(dir);
+            synced =
+                is_forbidden.and_then(|is_forbidden| self.mark.set_may_found(dir, !is_forbidden));
+        }
+        synced.map_err(|error| Error::file(self.mark.path(), error))
     }
 
     /// Applies a change in memory. An accepted change becomes pending.
@@ -266,10 +283,7 @@ impl LogEngine for Redb {
     }
 
     fn mark(&self) -> Result<(), Failure> {
-        self.write(|Commits { sequence, mark, .. }, _| {
-            mark.write(*sequence)
-                .map_err(|error| Error::file(mark.path(), error))
-        })
+        self.write(|commits, _| commits.sync_mark(None))
     }
 
     #[cfg(test)]
@@ -334,6 +348,8 @@ impl LogEngine for Redb {
         let mut commits = lock(&self.commits);
         if let Err(failure) = self.with(|database| commits.checkpoint(database, Format::Complete)) {
             tracing::warn!(%failure, "closed without a checkpoint; the next start replays the WAL");
+        } else if let Err(failure) = self.with(|_| commits.sync_mark(self.path.parent())) {
+            tracing::warn!(%failure, "closed without updating the commit mark");
         }
         let held = std::mem::replace(&mut *lock(&self.database), Err(Failure::Closed));
         // If reads are still in flight, the database is left as after a crash. No data is lost.

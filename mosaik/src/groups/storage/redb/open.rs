@@ -23,9 +23,9 @@ use crate::{
     },
 };
 
-const DATABASE: &str = "groups.redb";
-const WAL: &str = "groups.wal";
-const MARK: &str = "groups.mark";
+pub(super) const DATABASE: &str = "groups.redb";
+pub(super) const WAL: &str = "groups.wal";
+pub(super) const MARK: &str = "groups.mark";
 /// Size of the page cache: 32 MiB. Frequently read entries are already cached by `GroupLog`.
 const CACHE: usize = 32 * 1024 * 1024;
 
@@ -54,12 +54,22 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
         path: path.into(),
         other: other.into(),
     };
+    let wal = dir.join(WAL);
+    // An earlier sync may have failed, in any process. The page cache then holds data that the disk
+    // lacks, and nothing may be built on that data.
+    for path in [&database, &wal, &mark] {
+        if exists(path)? {
+            let dropped = File::open(path).and_then(|file| file.drop_cache());
+            dropped.map_err(|error| OpenError::io(path, &error))?;
+        }
+    }
     match (exists(&database)?, exists(&mark)?) {
+        (false, _) if exists(&wal)? => return Err(missing(&database, &wal)),
         (true, false) => return Err(missing(&mark, &database)),
         (true, true) => {}
         (false, has_mark) => {
             if !has_mark {
-                CommitMark::create(dir, &mark, rt::random_u64())
+                CommitMark::create(dir, &mark, rt::random_u64(), true)
                     .map_err(|error| OpenError::io(&mark, &error))?;
             }
             let held = CommitMark::open(&mark)?;

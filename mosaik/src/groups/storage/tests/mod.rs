@@ -3,6 +3,7 @@
 mod checkpoint;
 mod crash;
 mod damage;
+mod healing;
 mod length;
 mod service;
 

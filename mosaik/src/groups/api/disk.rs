@@ -1,0 +1,128 @@
+//! Keeps a node's disk storage open: reopens it after a failure, and replaces it after damage.
+//!
+//! Damaged logs stay in place until a group of the node has a leader elsewhere. Until then they may be
+//! the last copy, and an operator can still put a missing file back.
+
+use std::{future::pending, path::PathBuf, time::Duration};
+
+use tracing::{info, warn};
+
+use crate::{
+    groups::storage::{OpenError, Storage, aside},
+    metrics::{GROUP_LOGS_DAMAGED, GROUP_LOGS_REPLACED},
+    rt::{self, Tasks, watch},
+};
+
+/// Delay before failed storage is reopened, with ±50% jitter.
+pub(super) const REOPEN: Duration = Duration::from_secs(1);
+/// How often the node checks whether an operator has removed the marker.
+const MARKER_CHECK: Duration = Duration::from_secs(1);
+
+/// The state of the disk storage, which is reopened after any failure.
+#[derive(Clone, Debug)]
+pub(super) enum Disk {
+    /// The storage is being opened, or no group has needed it yet.
+    Opening,
+    Open(Storage),
+    /// Opening failed, for the given reason.
+    OpenFailed(String),
+}
+
+/// Opens the storage, and publishes its state to the groups.
+pub(super) struct DiskKeeper {
+    pub(super) dir: PathBuf,
+    /// Whether damaged logs are replaced.
+    pub(super) heals: bool,
+    pub(super) disk: watch::Sender<Disk>,
+    /// The marker that forbids founding, while it exists.
+    pub(super) marker: watch::Sender<Option<PathBuf>>,
+    pub(super) tasks: Tasks,
+    /// The damage that was found first since the storage was last open.
+    pub(super) damage: Option<OpenError>,
+}
+
+impl DiskKeeper {
+    /// Opens the storage and waits until it fails. Returns the error if the logs should be replaced.
+    pub(super) async fn serve(&mut self) -> Option<OpenError> {
+        let storage = match self.open().await {
+            Ok(storage) => storage,
+            Err(error) => return self.refuse(error),
+        };
+        self.damage = None;
+        let mut failure = storage.failure();
+        self.disk.send_replace(Disk::Open(storage.clone()));
+        let failed = async {
+            let failure = failure.wait_for(Option::is_some).await.ok()?;
+            failure.as_ref().map(ToString::to_string)
+        };
+        let failed = tokio::select! {
+            biased;
+            failed = failed => failed,
+            () = self.watch_marker() => None,
+        };
+        warn!(?failed, "the storage of groups failed; reopening it");
+        self.disk.send_replace(Disk::Opening);
+        storage.close().await;
+        None
+    }
+
+    /// Moves the damaged logs aside. Returns whether that succeeded.
+    pub(super) async fn replace(&self, damage: OpenError) -> bool {
+        let (dir, why) = (self.dir.clone(), self.damage.clone().unwrap_or(damage));
+        let damage = why.to_string();
+        match rt::blocking(move || aside::move_aside(&dir, &why)).await {
+            Ok(folder) => {
+                warn!(damage, kept_in = %folder.display(), "moved damaged logs aside; rejoining as a new member");
+                metrics::counter!(GROUP_LOGS_REPLACED).increment(1);
+                true
+            }
+            Err(error) => {
+                let why = format!("{damage}; the files cannot be moved aside: {error}");
+                warn!(why, "the storage of groups cannot be replaced");
+                self.disk.send_replace(Disk::OpenFailed(why));
+                false
+            }
+        }
+    }
+
+    async fn open(&self) -> Result<Storage, OpenError> {
+        let dir = self.dir.clone();
+        let is_forbidden = rt::blocking(move || aside::prepare(&dir)).await?;
+        self.marker
+            .send_replace(is_forbidden.then(|| self.dir.join(aside::MARKER)));
+        Storage::open(&self.dir, &self.tasks).await
+    }
+
+    /// Publishes why the storage does not open. Returns the error if the logs should be replaced.
+    fn refuse(&mut self, error: OpenError) -> Option<OpenError> {
+        warn!(%error, "the storage of groups cannot be opened");
+        if error.is_damage() && self.damage.is_none() {
+            metrics::counter!(GROUP_LOGS_DAMAGED).increment(1);
+            self.damage = Some(error.clone());
+        }
+        let heals = self.heals && error.is_damage();
+        let why = match heals {
+            true => format!("{error}; this node rejoins once the other voters have a leader"),
+            false => error.to_string(),
+        };
+        self.disk.send_replace(Disk::OpenFailed(why));
+        heals.then_some(error)
+    }
+
+    /// Lifts the ban on founding when the marker is gone. Never returns.
+    async fn watch_marker(&self) {
+        while self.marker.borrow().is_some() {
+            rt::sleep(MARKER_CHECK).await;
+            let dir = self.dir.clone();
+            match rt::blocking(move || aside::forbids_founding(&dir)).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    info!("the marker was removed, so this node may found groups again");
+                    self.marker.send_replace(None);
+                }
+                Err(error) => warn!(%error, "cannot check the marker that forbids founding"),
+            }
+        }
+        pending().await
+    }
+}
