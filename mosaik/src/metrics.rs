@@ -68,6 +68,10 @@ pub const GROUP_VOTERS_UNFENCED: &str = "mosaik_group_voters_unfenced_total";
 pub const GROUP_SUPERSEDED: &str = "mosaik_group_superseded_total";
 /// Counter: replicas that failed and were rebuilt from their logs.
 pub const GROUP_REBUILDS: &str = "mosaik_group_rebuilds_total";
+/// Counter: differences that a local replica found, from other replicas or from itself before a restart.
+pub const GROUP_DIFFERENCES: &str = "mosaik_group_differences_total";
+/// Counter: local states that were replaced with the snapshot of a peer.
+pub const GROUP_REPAIRS: &str = "mosaik_group_repairs_total";
 /// Counter: times that a local disk was found rolled back to an older image.
 pub const GROUP_ROLLBACKS: &str = "mosaik_group_rollbacks_total";
 /// Counter: times that this node's logs were found damaged.

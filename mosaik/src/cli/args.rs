@@ -226,6 +226,12 @@ pub(super) enum Group {
     /// Switch a group to the newer types of its members, or hold the switch back
     #[command(after_help = GROUP_EXAMPLES)]
     Upgrade(Upgrade),
+    /// Compare the states of all members of a group, and fail if they differ
+    #[command(after_help = GROUP_EXAMPLES)]
+    Verify(Verify),
+    /// Copy the state of one member to all other members, after they have come to differ
+    #[command(after_help = GROUP_EXAMPLES)]
+    Repair(Repair),
 }
 
 #[derive(Debug, Args)]
@@ -406,6 +412,33 @@ pub(super) struct Wait {
     /// Print a JSON object once all have caught up
     #[arg(long)]
     pub(super) json: bool,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Verify {
+    /// Name of the group or store
+    pub(super) group: String,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
+    pub(super) network: NetworkName,
+    #[command(flatten)]
+    pub(super) node: Node,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Repair {
+    /// Name of the group or store
+    pub(super) group: String,
+    /// Full id of the member whose state is right, as `mosaik group verify` prints it
+    #[arg(long, value_name = "PEER")]
+    pub(super) from: PeerId,
+    #[command(flatten)]
+    pub(super) key: GroupKey,
     #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
@@ -673,6 +706,8 @@ impl Command {
             Self::Group(Group::Export(args)) => args.node.verbose,
             Self::Group(Group::Import(args)) => args.node.verbose,
             Self::Group(Group::Upgrade(args)) => args.node.verbose,
+            Self::Group(Group::Verify(args)) => args.node.verbose,
+            Self::Group(Group::Repair(args)) => args.node.verbose,
             Self::Schema(args) => args.node.verbose,
             Self::Completions(_) => 0,
         }

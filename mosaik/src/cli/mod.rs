@@ -38,6 +38,7 @@ mod schema;
 mod signal;
 mod state_file;
 mod subscribe;
+mod verify;
 mod wait;
 
 pub use run::main;

@@ -93,6 +93,11 @@ async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow:
     loop {
         // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
+            let mut answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
+            if let Some((peer, why)) = answers.find_map(|it| Some((it.peer, it.repaired()?))) {
+                bars.clear();
+                bail!("{} was {why}", peer.short());
+            }
             catch_up.update(&report);
             bars.show(catch_up)?;
             if let Some(version) = catch_up.reached() {

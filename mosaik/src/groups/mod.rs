@@ -39,8 +39,8 @@ mod storage;
 pub use admin::{
     CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, ExportRefused,
     Exporting, GroupReport, ImportError, ImportRefused, ImportStep, Importing, MemberReport,
-    MemberRole, Part, Place, RecoverAtError, ReportError, SchemaReport, Unanswered, Upgrade,
-    UpgradeError,
+    MemberRole, Part, Place, RecoverAtError, RepairError, ReportError, SchemaReport, Unanswered,
+    Upgrade, UpgradeError, Verification,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};

@@ -10,12 +10,14 @@
 //!
 //! [postcard]: https://postcard.jamesmunns.com/wire-format
 
+mod digest;
 mod encoder;
 mod read_back;
 mod rules;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use digest::{digest, mix};
 pub(crate) use encoder::{SampleParts, Written, write, write_compared, write_released, write_to};
 pub(crate) use read_back::{ReadBack, read_back};
 pub(crate) use rules::{Field, Numbering, Rules, Tuple, Unwritable};

@@ -15,10 +15,10 @@ use crate::{
     groups::{
         api::error::{CharterError, RecoverError, Refusal},
         client::remote::End,
-        member::peers::PeerConnection,
+        member::{comparison::Verified, peers::PeerConnection},
         snapshot::format::CHUNK,
     },
-    id::GroupId,
+    id::{GroupId, PeerId},
     wire,
 };
 
@@ -79,6 +79,10 @@ pub(super) enum AdminAction {
     ResumeCharter([u8; 16]),
     /// Switch to newer types, or hold the switch back.
     Upgrade(Upgrade),
+    /// Compare the states of all connected members.
+    Verify,
+    /// Take the state of this member.
+    Repair(PeerId),
     /// Like `Export`, for an operator that knows [`AdminResponse::Floor`].
     ExportWithFloor,
 }
@@ -87,8 +91,8 @@ impl AdminAction {
     /// The role for which the operator must prove the key.
     pub(super) fn end(self) -> End {
         match self {
-            Self::Recover => End::Recovery,
-            Self::Export | Self::ExportWithFloor => End::Export,
+            Self::Recover | Self::Repair(_) => End::Recovery,
+            Self::Export | Self::ExportWithFloor | Self::Verify => End::Export,
             Self::Import => End::Import,
             Self::EndCharter(_) | Self::ResumeCharter(_) => End::Charter,
             Self::Upgrade(_) => End::Upgrade,
@@ -128,6 +132,8 @@ pub(super) enum AdminResponse {
     Charter(Result<(), CharterError>),
     /// The number of the schema after an upgrade request, or the reason for its failure.
     Upgraded(Result<u32, String>),
+    Verified(Result<Verified, String>),
+    Repaired(Result<(), String>),
     /// The floor of the header in the `Exporting` that follows, if it has one.
     Floor(u64),
 }

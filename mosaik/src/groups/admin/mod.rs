@@ -20,6 +20,7 @@ mod report;
 mod schema;
 mod serve;
 mod upgrade_order;
+mod verify;
 
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
@@ -32,3 +33,4 @@ pub(super) use serve::{report, serve_request, serve_stopped};
 
 pub use schema::{SchemaReport, UpgradeError};
 pub use upgrade_order::Upgrade;
+pub use verify::{RepairError, Verification};

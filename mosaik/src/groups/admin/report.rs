@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
+use crate::groups::api::status::REPAIRED;
 use crate::id::{GroupId, PeerId};
 
 /// The status of a group as its members report it, returned by
@@ -67,6 +68,14 @@ pub struct MemberReport {
     pub members: Vec<Place>,
     /// Human-readable notes on faults, waits and other notable facts; at most 32.
     pub notes: Vec<String>,
+}
+
+impl MemberReport {
+    /// If a majority has outvoted this member since its start, returns the note that says why.
+    pub fn repaired(&self) -> Option<&str> {
+        let mut notes = self.notes.iter().map(String::as_str);
+        notes.find(|note| note.starts_with(REPAIRED))
+    }
 }
 
 /// One entry in a reported membership.

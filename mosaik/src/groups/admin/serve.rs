@@ -12,6 +12,7 @@ use super::{
         ReportResponse,
     },
     report::{MemberReport, MemberRole, Place},
+    verify,
 };
 use crate::{
     groups::{
@@ -107,6 +108,9 @@ pub(in crate::groups) async fn serve_request(
             }
             AdminAction::Upgrade(order) => {
                 AdminResponse::Upgraded(order.execute(local_member).await)
+            }
+            AdminAction::Verify | AdminAction::Repair(_) => {
+                Box::pin(verify::execute(local_member, order.what)).await
             }
             AdminAction::Export | AdminAction::ExportWithFloor => {
                 let (operator, with_floor) =

@@ -211,6 +211,9 @@ pub enum Unavailable {
     /// This node knows no other node, and a peer refuses its connections: the shared secrets or the networks differ, for
     /// example. The text names the peer and the cause. The error is transient, because that peer may be the wrong one.
     NotAdmitted(String),
+    /// The local state differs from the state of a majority, or a switch has failed here. The member
+    /// answers again once it is repaired. Other members serve meanwhile.
+    Differs(String),
     /// The group continues without acknowledged commands that this member had applied. The member saves
     /// its state as an export, which the text names. The leader then admits it as a new, empty member.
     CommandsLost(String),
@@ -229,7 +232,7 @@ impl fmt::Display for Unavailable {
             Self::NotFounded => write!(f, "it is not founded yet, or not joined yet"),
             Self::NoLeader => write!(f, "no leader is known"),
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
-            Self::NotAdmitted(why) => write!(f, "{why}"),
+            Self::NotAdmitted(why) | Self::Differs(why) => write!(f, "{why}"),
             Self::Restoring => write!(f, "the state is being restored"),
             Self::CommandsLost(why) => write!(f, "{why}; the node then rejoins without them"),
             Self::RolledBack(why) => write!(

@@ -13,8 +13,8 @@ use super::status::{GroupStatus, OtherCharter, Phase};
 use crate::{
     id::PeerId,
     metrics::{
-        GROUP_LEADER_CHANGES, GROUP_REBUILDS, GROUP_REFOUNDED, GROUP_ROLLBACKS, GROUP_SUPERSEDED,
-        GROUP_VOTERS_UNFENCED, GROUPS_LED, GROUPS_ONLINE,
+        GROUP_DIFFERENCES, GROUP_LEADER_CHANGES, GROUP_REBUILDS, GROUP_REFOUNDED, GROUP_REPAIRS,
+        GROUP_ROLLBACKS, GROUP_SUPERSEDED, GROUP_VOTERS_UNFENCED, GROUPS_LED, GROUPS_ONLINE,
     },
     rt::watch,
 };
@@ -59,6 +59,11 @@ pub enum Event {
     Rebuilt,
     /// This node no longer takes part, for the given reason.
     Ended(String),
+    /// This replica differs from other replicas, or from itself before a restart. The text names the
+    /// entries and their commands.
+    Differs(String),
+    /// This member has replaced its state with the snapshot of a peer.
+    Repaired,
     /// The group continues without acknowledged commands that this node had applied, because the disks
     /// of other members lost them. The text names the export in which this node has saved its state.
     /// The node then rejoins as a new, empty member.
@@ -117,6 +122,12 @@ fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     if before.rebuilds < now.rebuilds {
         events.push(Event::Rebuilt);
     }
+    if before.differences.0 < now.differences.0 {
+        events.push(Event::Differs(now.differences.1.clone()));
+    }
+    if before.repairs < now.repairs {
+        events.push(Event::Repaired);
+    }
     if before.rollbacks.0 < now.rollbacks.0 {
         events.push(Event::RolledBack(now.rollbacks.1.clone()));
     }
@@ -170,6 +181,12 @@ pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
     }
     if before.rebuilds < now.rebuilds {
         metrics::counter!(GROUP_REBUILDS).increment(1);
+    }
+    if before.differences.0 < now.differences.0 {
+        metrics::counter!(GROUP_DIFFERENCES).increment(1);
+    }
+    if before.repairs < now.repairs {
+        metrics::counter!(GROUP_REPAIRS).increment(1);
     }
     if before.rollbacks.0 < now.rollbacks.0 {
         metrics::counter!(GROUP_ROLLBACKS).increment(1);

@@ -8,6 +8,9 @@ use crate::{
     id::{GroupId, MemberId, PeerId},
 };
 
+/// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
+pub(crate) const REPAIRED: &str = "repaired since its start";
+
 /// This node's view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupStatus {
@@ -51,6 +54,10 @@ pub(crate) struct GroupStatus {
     pub(crate) full: Option<String>,
     /// The heartbeat and election timeouts, once there is a charter.
     pub(crate) timing: Option<Timing>,
+    /// The number of differences between replicas, and a description of the latest.
+    pub(crate) differences: (u32, String),
+    /// The number of times that the state was replaced with the snapshot of a peer.
+    pub(crate) repairs: u32,
     /// The number of times that the replica was rebuilt.
     pub(crate) rebuilds: u32,
     /// The number of detected disk rollbacks, and a description of the latest.

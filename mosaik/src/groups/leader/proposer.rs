@@ -152,7 +152,6 @@ impl Proposer {
             clock,
             supported,
             stamped: None,
-            checked: None,
         };
         tasks.spawn(run_batches(proposing));
         Self { queue }
@@ -282,8 +281,6 @@ struct ProposerTask {
     supported: Arc<SupportedCommands>,
     /// The term and instant of the last entry. The next entry's uptime counts from that instant.
     stamped: Option<(u64, Instant)>,
-    /// The log index of the last digest that was included in an entry.
-    checked: Option<u64>,
 }
 
 impl BatchSource for ProposerTask {
@@ -374,15 +371,10 @@ impl ProposerTask {
         // Carry fractions of a millisecond over to the next entry, so that no uptime is lost at
         // high entry rates.
         self.stamped = Some((term, since + Duration::from_millis(uptime)));
-        let check = self.applied.check();
-        let check = check.filter(|check| self.checked.is_none_or(|at| at < check.at));
-        if let Some(check) = &check {
-            self.checked = Some(check.at);
-        }
         Entry {
             now: self.clock.stamp(self.applied.time()),
             uptime,
-            check,
+            check: None,
             items,
         }
     }

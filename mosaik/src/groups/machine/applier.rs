@@ -14,9 +14,10 @@ use super::{
     application::Released,
     ctx::MAX_TIME,
     emitter::EventType,
-    entry::{Batch, Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
+    entry::{Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_ITEMS, Outputs},
     erased_machine::{CheckError, CommandError, Encode, IndependentCalls, Machine, SwitchError},
     import::{ImportContext, ImportReply, Step},
+    recorder::{Position, Recorded, Recorder},
     state::{Digest, MAX_INDEX, State, Superseded},
     used_commands::UsedCommands,
 };
@@ -24,6 +25,7 @@ use crate::{
     groups::{
         proto::{
             blob::Blob,
+            comparison::{FailedSwitch, Typed},
             cursor::Cursor,
             fencing,
             founding::{
@@ -34,13 +36,13 @@ use crate::{
             log_id::LogId,
             session::{Request, Verdict},
         },
-        schema::{SchemaTag, Switch},
+        schema::Switch,
         snapshot::image::Image,
         storage::{Kind, Record},
     },
     id::PeerId,
     rt::lock,
-    wire::EncodeError,
+    wire::{self, EncodeError},
 };
 
 /// Replies larger than this many bytes are moved out of the scratch buffer instead of copied.
@@ -61,9 +63,9 @@ pub(crate) struct Applier {
     panicked: BTreeMap<(u64, u32), (u32, String)>,
     /// The metadata that belongs to the in-memory checkpoint of the user's state.
     kept: Option<State>,
-
-    /// The tag that the last failed switch would have set.
-    failed_switch: Option<SchemaTag>,
+    recorder: Arc<Recorder>,
+    /// A digest of the schema of the program's events.
+    event_schema: u64,
     broken: bool,
     /// Whether the state is hidden from readers.
     hidden: bool,
@@ -111,21 +113,38 @@ impl Applier {
         charter_id: CharterId,
         known: Option<LogId>,
     ) -> Result<Self, FatalError> {
-        let mut applier = Self {
+        let mut applier = Self::unreset(machine, charter_id, known);
+        applier.reset()?;
+        applier.settle();
+        Ok(applier)
+    }
+
+    /// Creates an applier that is about to restore a peer's snapshot. Readers see the old state until
+    /// then. Followers of events reset, because the old events may be wrong.
+    pub(crate) fn replacing(machine: Box<dyn Machine>, charter_id: CharterId) -> Self {
+        let applier = Self::unreset(machine, charter_id, None);
+        if let Some(mut journal) = applier.journal() {
+            *journal = Journal::default();
+            journal.lose();
+        }
+        applier
+    }
+
+    fn unreset(machine: Box<dyn Machine>, charter_id: CharterId, known: Option<LogId>) -> Self {
+        let events = machine.emitter().map(|it| wire::digest(&it.of.schema, &[]));
+        Self {
+            event_schema: events.and_then(Result::ok).unwrap_or_default(),
             machine,
             charter_id,
             state: State::default(),
             panicked: BTreeMap::new(),
             kept: None,
-            failed_switch: None,
+            recorder: Arc::default(),
             broken: false,
             hidden: true,
             hidden_until: known,
             scratch: Vec::new(),
-        };
-        applier.reset()?;
-        applier.settle();
-        Ok(applier)
+        }
     }
 
     /// Applies the next entry and returns one reply per item.
@@ -141,6 +160,7 @@ impl Applier {
         }
         // Cleared once the whole entry is applied.
         self.broken = true;
+        self.recorder.begin();
         self.set_settled(None);
         let mut answers = EntryReplies {
             replies: Vec::new(),
@@ -156,14 +176,37 @@ impl Applier {
                 self.apply_entry(record.id, format, &record.payload, &mut answers)?;
             }
         }
-        if let Some(mut journal) = self.journal() {
+        let events = self.journal().map(|mut journal| {
             journal.commit(self.charter_id, record.id.index);
             journal.set_import(record.id.index, self.import_tag());
-        }
+            Typed {
+                schema: self.event_schema,
+                digest: journal.take_digest(),
+            }
+        });
         self.state.digests.end(answers.digest);
         self.state.last = Some(record.id);
         self.broken = false;
+        self.recorder.applied(self.recorded(events), &*self.machine);
         Ok(answers.replies)
+    }
+
+    fn recorded(&self, events: Option<Typed>) -> Recorded {
+        let (index, schema) = (self.state.last.map(|last| last.index), &self.state.schema);
+        Recorded {
+            position: Position {
+                index,
+                schema: schema.tag.number,
+                has_history: self.state.commands || schema.switched_at.is_some(),
+            },
+            replies: self.state.digests.short(),
+            events,
+            is_switch: schema.switched_at == index,
+        }
+    }
+
+    pub(crate) fn recorder(&self) -> &Arc<Recorder> {
+        &self.recorder
     }
 
     fn apply_entry(
@@ -182,7 +225,7 @@ impl Applier {
         if let Some(check) = &entry.check
             && self.state.digests.contradict(check)
         {
-            return Err(FatalError::Diverged { at: check.at }.into());
+            self.recorder.contradicts_check(check.at);
         }
         self.state.now = self.state.now.max(entry.now.min(MAX_TIME));
         for session in self.state.sessions.elapse(entry.uptime) {
@@ -250,13 +293,12 @@ impl Applier {
                 ..
             }) => match self.begin(id.index, request)? {
                 Some(reply) => reply,
-                // Only a replica that has switched issues this tag.
-                None if self.missed_switch(schema) => {
-                    let (index, reason) =
-                        (id.index, "the switch failed only on this replica".into());
-                    return Err(FatalError::Switch { index, reason }.into());
+                None if schema != self.state.schema.tag => {
+                    if schema.number > self.state.schema.tag.number {
+                        self.recorder.schema_is_used(schema.number);
+                    }
+                    ItemReply::OtherSchema
                 }
-                None if schema != self.state.schema.tag => ItemReply::OtherSchema,
                 None if self.state.sessions.is_full(request.session) => ItemReply::Ahead,
                 None => {
                     let batch = (count, commands);
@@ -304,8 +346,12 @@ impl Applier {
             Ok(()) => {}
             Err(SwitchError::Unfit(reason)) => return Err(FatalError::Switch { index, reason }),
             Err(SwitchError::Failed(why)) => {
-                tracing::error!(index, why, "the switch to new types failed, and is undone");
-                self.failed_switch = Some(state.schema.after(switch).tag);
+                tracing::error!(index, why, "the switch to new types failed on this member");
+                self.recorder.switch_failed(FailedSwitch {
+                    index,
+                    schema: state.schema.tag.number,
+                    is_used: false,
+                });
                 return Ok(false);
             }
         }
@@ -321,11 +367,6 @@ impl Applier {
         );
         self.forget();
         Ok(true)
-    }
-
-    /// Whether the switch to this schema has failed here, and no snapshot has made up for it.
-    fn missed_switch(&self, schema: SchemaTag) -> bool {
-        self.failed_switch == Some(schema) && schema.number > self.state.schema.tag.number
     }
 
     /// The index of the last attempt to switch the schema.
@@ -496,9 +537,9 @@ impl Applier {
         self.hidden
     }
 
-    /// Returns the latest digest, which the leader adds to an entry so that diverged replicas
-    /// notice. Each digest needs to be sent only once.
-    pub(crate) fn check(&self) -> Option<Check> {
+    /// Returns the latest digest, which a leader before 0.1.2 adds to an entry.
+    #[cfg(test)]
+    pub(crate) fn check(&self) -> Option<super::Check> {
         self.state.digests.latest()
     }
 
@@ -538,6 +579,7 @@ impl Applier {
         &mut self,
     ) -> impl FnOnce(&[u8]) -> Result<State, FatalError> + Send + 'static + use<> {
         self.set_settled(None);
+        self.recorder.begin();
         let restore = self.machine.restore_in();
         move |content| State::restore(content, restore)
     }
@@ -563,6 +605,7 @@ impl Applier {
             journal.restored(self.charter_id, last.index, events);
             journal.set_import(last.index, self.import_tag());
         }
+        self.recorder.restored(self.recorded(None));
         self.broken = false;
         self.forget();
         self.prune();

@@ -115,7 +115,11 @@ impl Emitter {
             lock(&self.journal).lose();
             return Err(format!("its event of type `{event}` is lost: {error}"));
         }
-        lock(&self.journal).emit(&of.schema, &bytes);
+        // The event was just encoded, so it has a digest.
+        let digest = wire::digest(event, &[]).unwrap_or_default();
+        let mut journal = lock(&self.journal);
+        journal.emit(&of.schema, &bytes);
+        journal.add_digest(digest);
         Ok(())
     }
 }

@@ -37,7 +37,8 @@ pub(crate) struct Entry<B = Bytes> {
     pub(crate) now: u64,
     /// Milliseconds of leadership since the leader last reported its uptime.
     pub(crate) uptime: u64,
-    /// The digest of the leader's replies up to an earlier entry.
+    /// The digest of the leader's replies up to an earlier entry. Only versions before 0.1.2 write it,
+    /// because their members stop at a different digest.
     pub(crate) check: Option<Check>,
     /// At most [`MAX_ITEMS`], applied in this order.
     #[serde(deserialize_with = "items")]

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     declare::{Losses, Transcoder},
     groups::{
-        proto::{cursor::Cursor, group_time::Source},
+        proto::{comparison::Typed, cursor::Cursor, group_time::Source},
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
@@ -48,6 +48,37 @@ pub(crate) struct IndependentCalls {
     pub(crate) most: u32,
     /// The end offset of each applied command's output.
     pub(crate) ends: Vec<usize>,
+}
+
+/// Digests a clone of a state, without the given fields. If the flag is set, digests the copy that
+/// encoding and decoding makes of the clone.
+type Digest = Box<dyn Fn(&[String], bool) -> Result<u64, String> + Send>;
+
+/// A clone of a state, to be compared with the states of other replicas.
+pub(crate) struct FrozenState {
+    /// Identifies the state's type and the ignored fields.
+    pub(super) schema: u64,
+    /// The fields that the group's schema lacks. A restored replica has no values in these fields.
+    pub(super) ignored: Vec<String>,
+    digest: Digest,
+}
+
+impl FrozenState {
+    pub(crate) fn digest(&self) -> Result<Typed, String> {
+        self.typed(false)
+    }
+
+    /// The digest of the state after it was encoded and decoded.
+    pub(crate) fn digest_of_copy(&self) -> Result<Typed, String> {
+        self.typed(true)
+    }
+
+    fn typed(&self, is_copied: bool) -> Result<Typed, String> {
+        Ok(Typed {
+            schema: self.schema,
+            digest: guarded(|| (self.digest)(&self.ignored, is_copied)).flatten()?,
+        })
+    }
 }
 
 /// A type-erased state machine.
@@ -88,6 +119,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Adapts an exported state to this group's time and uptime. Returns `None` if the state can be
     /// imported as it is.
     fn rebase(&self, bytes: &[u8], now: (u64, u64)) -> Result<Option<Encode>, RestoreError>;
+
+    /// Clones the state for a digest. Commands are blocked during the clone.
+    fn freeze(&self) -> FrozenState;
 
     /// Returns a closure that restores the state. The closure is slow and may run on another
     /// thread.
@@ -498,6 +532,28 @@ impl<M: Application> Machine for ErasedMachine<M> {
         let mut image = image.map_err(|message| RestoreError::Panicked { message })??;
         rebase(&mut image, now);
         Ok(Some(self.encoder(Ok(image))))
+    }
+
+    fn freeze(&self) -> FrozenState {
+        let taken = guarded(|| self.shared.read().state.image());
+        let rules = self.rules.clone();
+        let digest = move |ignored: &[String], is_copied: bool| {
+            let mut image = taken.as_ref().map_err(String::clone)?;
+            let copy;
+            if is_copied {
+                let mut bytes = Vec::new();
+                wire::write(image, &rules, &mut bytes).map_err(|error| error.to_string())?;
+                let state = state_of::<M>(&bytes).map_err(|error| error.to_string())?;
+                copy = state.image();
+                image = &copy;
+            }
+            wire::digest(image, ignored).map_err(|error| error.to_string())
+        };
+        FrozenState {
+            schema: 0,
+            ignored: Vec::new(),
+            digest: Box::new(digest),
+        }
     }
 
     fn restore(&mut self) -> Restore {

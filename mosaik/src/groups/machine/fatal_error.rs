@@ -21,11 +21,6 @@ pub(crate) enum FatalError {
     /// The group has switched to types that this program cannot read. Update this member.
     #[error("this program cannot follow the switch in entry {index}; update this member: {reason}")]
     Switch { index: u64, reason: String },
-    /// A command is not deterministic. For example, it depends on a clock, randomness, `HashMap`
-    /// order or the program version. Fix the command, delete this member's data for the group, and
-    /// let the member rejoin.
-    #[error("this member's state gave other answers than the leader's up to entry {at}")]
-    Diverged { at: u64 },
     /// An entry arrived out of order. This is a bug and should be reported.
     #[error("entry {got} cannot be applied behind {last:?}")]
     Order {

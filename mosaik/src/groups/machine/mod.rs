@@ -28,6 +28,7 @@ pub(crate) mod local_results;
 pub(crate) mod lost_event;
 mod previous;
 mod program;
+pub(crate) mod recorder;
 pub(crate) mod replay;
 pub(crate) mod state;
 mod state_machine;
@@ -43,7 +44,7 @@ pub use application::{AskError, Rebase, Reply, Unencodable, Unknown};
 pub(crate) use applier::{Applier, StateImage};
 pub use ctx::Ctx;
 pub(crate) use entry::{
-    Batch, Check, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
+    Batch, ENTRY_FORMAT, Entry, Item, ItemReply, MAX_CALLS_OUTPUT, MAX_COMMANDS, Outputs,
 };
 #[doc(hidden)]
 pub use erased_machine::Here;
@@ -62,4 +63,4 @@ pub use state_machine::StateMachine;
 pub(crate) use translating::host;
 pub(crate) use used_commands::UsedCommands;
 #[cfg(test)]
-pub(crate) use {applier::ApplyError, entry::MAX_ITEMS, state::DIGEST_EVERY};
+pub(crate) use {applier::ApplyError, entry::Check, entry::MAX_ITEMS, state::DIGEST_EVERY};

@@ -156,6 +156,13 @@ impl Digests {
         }
     }
 
+    /// The first bytes of the running digest.
+    pub(super) fn short(&self) -> u64 {
+        let [a, b, c, d, e, f, g, h, ..] = self.running;
+        u64::from_le_bytes([a, b, c, d, e, f, g, h])
+    }
+
+    #[cfg(test)]
     pub(super) fn latest(&self) -> Option<Check> {
         self.remembered.back().copied()
     }

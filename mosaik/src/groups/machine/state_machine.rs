@@ -9,7 +9,7 @@ use super::Ctx;
 /// Every member starts from the [`Default`] state and applies the same commands in the same order.
 /// The states stay identical if [`apply`](Self::apply) depends only on the state, the command and
 /// the [`Ctx`]. It must not use clocks, randomness, files or `HashMap` iteration order. Members
-/// compare digests of their outputs, and a member that diverges stops with an error.
+/// compare digests of their outputs, and a member that a majority outvotes is repaired.
 ///
 /// # Panics
 /// If a command panics, it is undone on every member and the caller gets the panic message as an

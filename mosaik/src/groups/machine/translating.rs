@@ -7,8 +7,8 @@ use super::{
     application::{Released, Unencodable},
     emitter::Emitter,
     erased_machine::{
-        CheckError, CommandError, Encode, ErasedMachine, IndependentCalls, Local, Machine, Numbers,
-        QueryError, Restore, RestoreError, RestoreIn, SwitchError,
+        CheckError, CommandError, Encode, ErasedMachine, FrozenState, IndependentCalls, Local,
+        Machine, Numbers, QueryError, Restore, RestoreError, RestoreIn, SwitchError,
     },
     previous::PreviousState,
 };
@@ -19,6 +19,7 @@ use crate::{
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
+    wire,
 };
 
 const UNFIT_STATE: &str = "the state does not fit the group's schema";
@@ -308,6 +309,24 @@ impl Machine for Translating {
         let bytes = read_state(&selection, bytes).map_err(RestoreError::Schema)?;
         let rebased = self.machine(&selection).rebase(&bytes, now)?;
         Ok(rebased.map(|encode| write_state(selection, encode)))
+    }
+
+    fn freeze(&self) -> FrozenState {
+        let selection = self.schemas.get();
+        let mut frozen = self.machine(&selection).freeze();
+        let Some(running) = selection.running.schema.state() else {
+            return frozen;
+        };
+        let written = selection.written.state();
+        if let Some(written) = written.filter(|written| written.schema != running.schema) {
+            let known = written.members();
+            frozen.ignored = running.members();
+            frozen.ignored.retain(|path| !known.contains(path));
+        }
+        // Strings and bytes always have a digest.
+        let schema = wire::digest(&(running.schema.encode(), &frozen.ignored), &[]);
+        frozen.schema = schema.unwrap_or_default();
+        frozen
     }
 
     fn restore(&mut self) -> Restore {

@@ -84,7 +84,7 @@ impl Gateway {
         // Until the stored log is applied, the replica may be in an earlier schema.
         let is_replaying = local_member.shared().progress().get().is_none()
             && !selection.translation.is_identity();
-        if is_replaying || schemas.upgrade().is_imminent {
+        if is_replaying || replica.is_withheld() || schemas.upgrade().is_imminent {
             return None;
         }
         Some(Self {

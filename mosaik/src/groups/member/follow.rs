@@ -275,6 +275,14 @@ pub(crate) async fn run(
     mut machine: RaftMachine,
     reported: watch::Sender<FollowStatus>,
 ) {
+    // A repaired follower starts from the snapshot of a peer.
+    if replica.store().current().is_some() {
+        let end = LogId::behind(replica.log().committed());
+        if let Err(error) = Box::pin(machine.replay(end)).await {
+            // The machine status or the storage holds the reason.
+            return debug!(%error, "cannot replay the followed log");
+        }
+    }
     let mut tried = None;
     let mut compaction = Compaction::new(Limits::default());
     loop {
@@ -474,6 +482,9 @@ async fn compact(
     machine: &mut RaftMachine,
     compaction: &mut Compaction,
 ) -> io::Result<()> {
+    if !machine.allows_snapshot() {
+        return Ok(());
+    }
     compaction.drop_through(machine.last_switch());
     compaction.set_stored(store.bytes_on_disk());
     let covered = || LogId::behind(store.current().map(|snapshot| snapshot.header().last));

@@ -23,6 +23,7 @@ use super::{
     follow,
     peers::{Control, GroupHeader, Kind, LastMembership, PeerConnection, Presence, Report},
     replica::Replica,
+    snapshot_copy,
 };
 use crate::{
     discovery::Entry,
@@ -30,6 +31,7 @@ use crate::{
         api::{error::Refusal, options::ResolvedOptions},
         client::group_inner::GroupInner,
         leader::request_server,
+        machine::recorder::Gates,
         proto::{
             founding::{
                 Founding,
@@ -676,6 +678,11 @@ impl LocalMember {
                 let served = follow::serve(&self.shared, &replica, applied, halves);
                 self.while_served(&replica, served).await
             }
+            (Kind::Digests, _) => replica.comparison().serve(from, halves).await,
+            (Kind::Snapshot { least }, _) => {
+                let served = Box::pin(snapshot_copy::serve(&replica, least, halves));
+                self.while_served(&replica, served).await
+            }
             (Kind::Raft(_) | Kind::Forward, None) => {
                 halves.0.reset(CloseCode::NotFound);
                 Ok(())
@@ -683,7 +690,7 @@ impl LocalMember {
         }
     }
 
-    /// Serves a stream until `replica` is stopped or replaced. The peer then opens a new stream.
+    /// Serves a stream until `replica` is stopped, replaced or withheld. The peer then opens a new stream.
     /// Otherwise, a stopped replica would keep returning errors on the old stream forever.
     pub(crate) async fn while_served(
         &self,
@@ -699,6 +706,7 @@ impl LocalMember {
         tokio::select! {
             biased;
             _ = serving.wait_for(other) => Ok(()),
+            () = replica.comparison().recorder().until(Gates::withholds) => Ok(()),
             served = served => served,
         }
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod charter_requests;
 pub(crate) mod client_server;
+pub(crate) mod comparison;
 pub(crate) mod driver;
 pub(crate) mod early_values;
 pub(crate) mod follow;
@@ -11,4 +12,5 @@ pub(crate) mod local_member;
 pub(crate) mod peers;
 pub(crate) mod replica;
 pub(crate) mod schema_status;
+mod snapshot_copy;
 pub(crate) mod stopped;

@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use futures::FutureExt as _;
 
-use super::peers::Clocks;
+use super::{comparison::Comparison, peers::Clocks};
 use crate::{
     groups::{
         leader::{
@@ -22,7 +22,7 @@ use crate::{
         proto::{fencing, founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Switch},
-        snapshot::store::SnapshotStore,
+        snapshot::{image::Image, store::SnapshotStore},
         storage::GroupLog,
     },
     id::MemberId,
@@ -46,6 +46,7 @@ pub(crate) struct Replica {
     applied: Applied,
     /// Answers queries from other nodes.
     checker: Arc<dyn Machine>,
+    comparison: Arc<Comparison>,
     gate: Arc<SupportedCommands>,
     raft: Option<Raft>,
 }
@@ -59,6 +60,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) applied: Applied,
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) comparison: Arc<Comparison>,
     pub(crate) clocks: Clocks,
 }
 
@@ -102,6 +104,7 @@ impl Replica {
             progress,
             checker,
             applied,
+            comparison,
             ..
         } = parts;
         Arc::new(Self {
@@ -113,6 +116,7 @@ impl Replica {
             progress,
             applied,
             checker,
+            comparison,
             gate,
             raft,
         })
@@ -155,6 +159,26 @@ impl Replica {
 
     pub(crate) fn progress(&self) -> &Arc<AppliedIndex> {
         &self.progress
+    }
+
+    pub(crate) fn comparison(&self) -> &Arc<Comparison> {
+        &self.comparison
+    }
+
+    /// Whether the state is in doubt or odd, so that the replica must answer nothing.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.comparison.recorder().gates().withholds()
+    }
+
+    /// Returns an image of the state, which may already hold some entries after its last entry. Returns
+    /// `None` before the first entry.
+    pub(crate) fn image(&self) -> Option<Image> {
+        let index = self.comparison.recorder().position().index?;
+        // An export names no term.
+        Some(Image::new(
+            LogId { term: 0, index },
+            self.checker.snapshot(),
+        ))
     }
 
     /// Raft, if it runs.

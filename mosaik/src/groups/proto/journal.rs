@@ -123,6 +123,8 @@ pub(crate) struct Journal {
     pending: (Vec<u8>, Bytes),
     /// Whether that entry changes the state without complete events.
     is_incomplete: bool,
+    /// The digest of that entry's events.
+    digest: u64,
     /// Identifies the last import up to `last`.
     import: u64,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
@@ -143,6 +145,16 @@ impl Journal {
             || wire::encode_onto(event, events).is_err();
     }
 
+    /// Adds the digest of an event of the entry that is being applied.
+    pub(crate) fn add_digest(&mut self, digest: u64) {
+        self.digest = wire::mix(self.digest, digest);
+    }
+
+    /// Takes the digest of the events of the entry that is being applied.
+    pub(crate) fn take_digest(&mut self) -> u64 {
+        std::mem::take(&mut self.digest)
+    }
+
     /// Makes followers reset at the entry that is being applied.
     pub(crate) fn lose(&mut self) {
         self.is_incomplete = true;
@@ -150,6 +162,7 @@ impl Journal {
 
     /// Drops the events of an entry that will be applied again.
     pub(crate) fn abort(&mut self) {
+        self.digest = 0;
         (self.pending, self.is_incomplete) = Default::default();
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod blob;
 pub(crate) mod clock;
 pub(crate) mod compaction;
+pub(crate) mod comparison;
 pub(crate) mod cursor;
 pub(crate) mod fencing;
 pub(crate) mod founding;

@@ -22,8 +22,11 @@ use super::{
 use crate::{
     groups::{
         machine::{
-            Applier, Check, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
-            UsedCommands, applied_index, local_results::LocalResult, replay,
+            Applier, FatalError, ItemReply, Machine, StateImage, Superseded, Unencodable,
+            UsedCommands, applied_index,
+            local_results::LocalResult,
+            recorder::{Gates, Recorder},
+            replay,
         },
         proto::membership::Membership,
         snapshot::{
@@ -93,7 +96,7 @@ pub(crate) struct Applied {
 #[derive(Debug)]
 struct AppliedInner {
     index: Arc<applied_index::AppliedIndex>,
-    check: Mutex<Option<Check>>,
+    recorder: Arc<Recorder>,
     /// The group time that commands last saw, and the local time at which it was published.
     time: Mutex<Option<(u64, Instant)>>,
     progress: watch::Sender<Progress>,
@@ -152,10 +155,8 @@ impl Applied {
         self.shared.progress.subscribe()
     }
 
-    /// The latest state digest. A leader adds each digest to an entry once, so that replicas can
-    /// detect divergence.
-    pub(crate) fn check(&self) -> Option<Check> {
-        *lock(&self.shared.check)
+    pub(crate) fn recorder(&self) -> &Arc<Recorder> {
+        &self.shared.recorder
     }
 
     /// The group time that commands last saw, and the local time at which they had been applied.
@@ -175,24 +176,46 @@ impl RaftMachine {
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
     ) -> Result<(Self, Applied), FatalError> {
+        let applier = Applier::new(machine, store.charter_id(), log.committed())?;
+        Ok(Self::with(applier, store, log, index))
+    }
+
+    /// Like `new`, after a peer's snapshot was put into `store`. Readers see the old state until that
+    /// snapshot is restored.
+    pub(crate) fn replacing(
+        machine: Box<dyn Machine>,
+        store: SnapshotStore,
+        log: GroupLog,
+        index: Arc<applied_index::AppliedIndex>,
+    ) -> (Self, Applied) {
+        let applier = Applier::replacing(machine, store.charter_id());
+        Self::with(applier, store, log, index)
+    }
+
+    fn with(
+        applier: Applier,
+        store: SnapshotStore,
+        log: GroupLog,
+        index: Arc<applied_index::AppliedIndex>,
+    ) -> (Self, Applied) {
         index.reset();
         let applied = Applied {
             shared: Arc::new(AppliedInner {
                 index,
-                check: Mutex::new(None),
+                recorder: applier.recorder().clone(),
                 time: Mutex::new(None),
                 progress: watch::Sender::default(),
             }),
         };
         let machine = Self {
-            applier: Applier::new(machine, store.charter_id(), log.committed())?,
+            applier,
             store,
             log,
             applied: applied.clone(),
             unpublished_results: UnpublishedResults::default(),
             halted: false,
         };
-        Ok((machine, applied))
+        (machine, applied)
     }
 
     async fn apply_entry(&mut self, (entry, responder): EntryResponder<Types>) -> io::Result<()> {
@@ -277,7 +300,15 @@ impl RaftMachine {
             return;
         }
         self.applier.settle();
-        self.applied.advance(&self.applier);
+        let visible = self.applier.last().filter(|_| !self.applier.is_hidden());
+        let visible = visible.map(|last| last.index);
+        if self.applier.recorder().withhold(visible) {
+            // The callers retry, and their sessions give them the results of a sound replica.
+            return;
+        }
+        if let Some(index) = visible {
+            self.applied.shared.index.advance(index);
+        }
         for (responder, reply) in unpublished_results.answers {
             responder.send(reply);
         }
@@ -318,6 +349,35 @@ impl RaftMachine {
         applied
     }
 
+    /// Restores the stored snapshot, and applies the entries of the log before `end`. Notifies no
+    /// waiting caller.
+    ///
+    /// # Errors
+    /// Fails if the snapshot or an entry cannot be read or applied.
+    pub(crate) async fn replay(&mut self, end: u64) -> io::Result<()> {
+        if let Some(snapshot) = self.store.current() {
+            let restored = replay::restore(&mut self.applier, &snapshot).await;
+            restored.map_err(|halt| self.halt(halt))?;
+        }
+        loop {
+            self.publish();
+            let next = self.applier.next();
+            let records = self.log.read(next..end.max(next), READ_BYTES).await;
+            let records = records.map_err(io::Error::other)?;
+            if records.is_empty() {
+                return Ok(());
+            }
+            for record in &records {
+                self.follow_one(record).await.map_err(io::Error::other)?;
+            }
+        }
+    }
+
+    /// Whether a snapshot may replace the log now.
+    pub(crate) fn allows_snapshot(&self) -> bool {
+        self.applier.recorder().gates().allows_snapshot()
+    }
+
     /// Installs a snapshot, for a member that follows without Raft.
     ///
     /// # Errors
@@ -340,23 +400,8 @@ impl RaftMachine {
         store: &SnapshotStore,
         also: Vec<Op>,
     ) -> io::Result<()> {
-        if let Some(snapshot) = self.store.current() {
-            let restored = replay::restore(&mut self.applier, &snapshot).await;
-            restored.map_err(io::Error::other)?;
-        }
-        loop {
-            let next = self.applier.next();
-            let records = self.log.read(next..u64::MAX, READ_BYTES).await;
-            let records = records.map_err(io::Error::other)?;
-            if records.is_empty() {
-                break;
-            }
-            for record in &records {
-                // Do not notify waiting callers: no result is final until this method completes.
-                self.follow_one(record).await.map_err(io::Error::other)?;
-            }
-            self.publish();
-        }
+        // No result is final until this method completes.
+        self.replay(u64::MAX).await?;
         let founders = types::founders(founders).map_err(io::Error::other)?;
         self.applier.found(store.charter_id(), founders);
         let frozen = self.applier.freeze().ok_or(io::ErrorKind::NotFound)?;
@@ -389,6 +434,11 @@ impl RaftMachine {
             .last()
             .is_none_or(|held| held.index < last.index)
         {
+            // At the start, openraft installs the member's own snapshot.
+            let current = self.store.current();
+            if current.is_none_or(|own| own.header() != snapshot.header()) {
+                self.applier.recorder().copying();
+            }
             let restored = replay::restore(&mut self.applier, &snapshot).await;
             restored.map_err(|halt| self.halt(halt))?;
         }
@@ -532,6 +582,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     /// because the log keeps all entries until a snapshot covers them.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
         let [mut pause, longest] = DISK_FULL_BACKOFF;
+        let recorder = self.applied.recorder().clone();
+        recorder.until(Gates::allows_snapshot).await;
         loop {
             match self.build().await {
                 Ok(snapshot) => {
@@ -566,16 +618,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 impl Applied {
-    /// Advances the applied index, unless the state is still hidden from readers.
-    fn advance(&self, applier: &Applier) {
-        if let Some(last) = applier.last().filter(|_| !applier.is_hidden()) {
-            self.shared.index.advance(last.index);
-        }
-    }
-
     /// Publishes the replica's progress to watchers.
     fn publish(&self, applier: &Applier) {
-        *lock(&self.shared.check) = applier.check();
         *lock(&self.shared.time) = Some((applier.now(), rt::now()));
         self.shared.progress.send_if_modified(|progress| {
             let (membership, at) = applier.membership();

@@ -416,6 +416,12 @@ impl Node {
         image.map_err(|_| ReadError::Stopped)
     }
 
+    /// Starts a snapshot, unless one is being written.
+    pub(crate) async fn snapshot(&self) -> Result<(), ReadError> {
+        let started = self.core().snapshot().await;
+        started.map_err(|_| ReadError::Stopped)
+    }
+
     /// Verifies the snapshot. If it is damaged, waits until a new snapshot has replaced it.
     pub(crate) async fn secure_snapshot(&self) {
         self.server().store.verify().await;

@@ -22,6 +22,8 @@ pub(crate) const VERSIONS_KEY: u8 = 4;
 /// Set when a member without a quorum yields to another charter. Holds the member's own charter id,
 /// then the other charter id.
 pub(crate) const YIELD_KEY: u8 = 5;
+/// The member's last digests: see [`comparison`](crate::groups::proto::comparison).
+pub(crate) const DIGESTS_KEY: u8 = 9;
 /// The boot id of the kernel under which the member runs. A clean stop removes it.
 pub(crate) const KERNEL_KEY: u8 = 16;
 /// A copy of the group's `.types` file, once the log holds values.
@@ -60,6 +62,7 @@ mod tests {
             CHARTER_KEY,
             VERSIONS_KEY,
             YIELD_KEY,
+            DIGESTS_KEY,
             KERNEL_KEY,
             TYPES_KEY,
         ];

@@ -6,6 +6,7 @@ mod charters;
 mod clocks;
 mod delivery;
 mod deployment;
+mod differences;
 mod discovery;
 mod distance;
 mod elections;

@@ -331,7 +331,7 @@ fn entries_are_applied_in_order() {
 }
 
 #[test]
-fn diverged_replica_is_detected() {
+fn recorded_digest_is_reported_and_stops_nobody() {
     let journal = Journal::default();
     let (mut leader, mut same, mut other) = (fresh(), fresh(), Replica::<1>::new());
     let check = |journal: &Journal, check| {
@@ -356,8 +356,10 @@ fn diverged_replica_is_detected() {
     let record = check(&journal, Some(stamped));
     leader.apply(&record).unwrap();
     same.apply(&record).unwrap();
-    let fatal = other.apply(&record).unwrap_err();
-    assert_eq!(fatal, FatalError::Diverged { at: DIGEST_EVERY });
+    other.apply(&record).unwrap();
+    let contradicted = |applier: &Applier| applier.recorder().take().contradicted_check;
+    assert_eq!(contradicted(&other.applier), Some(DIGEST_EVERY));
+    assert_eq!(contradicted(&same.applier), None);
     // A check for an entry without a saved digest is ignored.
     let unknown = Check {
         at: 1,

@@ -67,6 +67,8 @@ impl Driver {
                 .or_else(|| self.waits_for_charter()),
             refounded: self.recovery.refounded(),
             unfenced: peers(self.recovery.unfenced()),
+            differences: self.repair.alarms.clone(),
+            repairs: self.repair.repairs,
             rebuilds: self.all_rebuilds,
             rollbacks: self.rollbacks.clone(),
             lost_commands: self.lost_commands.clone(),
@@ -89,8 +91,8 @@ impl Driver {
 
     fn notes(&self) -> Vec<String> {
         let reasons = self.membership_changes.reasons.iter();
-        reasons
-            .map(ToString::to_string)
+        (self.repair.notes())
+            .chain(reasons.map(ToString::to_string))
             .chain(self.version_trouble())
             .chain(self.schema_notes())
             .chain(self.power_cut_note())
@@ -166,7 +168,7 @@ impl Driver {
                 return Phase::Following { source };
             }
             None if self.rolled_back.is_some() => return Phase::RolledBack,
-            None if !self.recovery.is_bound() => {
+            None if !self.recovery.is_bound() && !self.repair.is_needed() => {
                 let waits = "no member that holds the state was heard of yet";
                 return Phase::Founding(waits.into());
             }
@@ -187,6 +189,9 @@ impl Driver {
         if let Some(why) = &self.rolled_back {
             let rolled_back = || Unavailable::RolledBack(why.clone());
             return Some(self.waits_after_loss().unwrap_or_else(rolled_back));
+        }
+        if let Some(why) = self.why_withheld() {
+            return Some(why);
         }
         let running = self.running.as_ref();
         if running.is_none() && !self.recovery.is_bound() {

@@ -239,7 +239,10 @@ impl Driver {
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
                 leaving: left,
-                preference: session.map_or(Preference::Neutral, |session| session.preference),
+                preference: match self.repair.finding.out.contains(member) {
+                    true => Preference::Avoid,
+                    false => session.map_or(Preference::Neutral, |session| session.preference),
+                },
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
             };
             facts.insert(*member, known);
@@ -253,7 +256,7 @@ impl Driver {
                 matched: status.last.map(|last| last.index),
                 silent_for: Duration::ZERO,
                 superseded: false,
-                departed: stop != super::run::Stop::No,
+                departed: stop != super::run::Stop::No || self.repair.is_needed(),
                 leaving: stop == super::run::Stop::Leave,
                 preference: self.parts.resolved.preference(),
                 program: Program::Current,

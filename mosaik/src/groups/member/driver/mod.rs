@@ -18,6 +18,7 @@ mod power_cut;
 mod quiesce;
 mod quorum_contact;
 mod recover;
+mod repair;
 mod replica_events;
 mod run;
 mod running;

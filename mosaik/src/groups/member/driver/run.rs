@@ -11,8 +11,8 @@ use tracing::{info, warn};
 
 use super::{
     catch_up::CatchUp, membership::MembershipChanges, quiesce::QuiesceState, recover::Recovery,
-    running::Running, schema_survey::Survey, split_brain::SplitBrain, timing::Measured, types,
-    upgrade_state::Upgrading, versions::Versions,
+    repair::Repair, running::Running, schema_survey::Survey, split_brain::SplitBrain,
+    timing::Measured, types, upgrade_state::Upgrading, versions::Versions,
 };
 use crate::{
     groups::{
@@ -155,6 +155,11 @@ impl InMemory {
         store
     }
 
+    /// Replaces the store, after a repair. A store on disk is opened again instead.
+    pub(super) fn replace(&self, store: SnapshotStore) {
+        *lock(&self.0) = Some(store).filter(|store| store.shared.dir.is_none());
+    }
+
     /// Drops the snapshots. Called when the log is erased.
     pub(super) fn clear(&self) {
         *lock(&self.0) = None;
@@ -182,6 +187,7 @@ pub(crate) struct Driver {
     /// charter is gone.
     pub(super) kept: Option<CharterId>,
     pub(super) recovery: Recovery,
+    pub(super) repair: Repair,
     pub(super) measured: Measured,
     pub(super) asked: watch::Receiver<RecoveryRequests>,
     timers: BTreeMap<(Instant, u64), Timer>,
@@ -262,6 +268,7 @@ impl Driver {
             conflicts: SplitBrain::default(),
             kept: None,
             recovery: Recovery::restore(&state),
+            repair: Repair::default(),
             measured: Measured::new(),
             timers: BTreeMap::new(),
             timers_set: 0,
@@ -327,6 +334,8 @@ impl Driver {
         self.upgrade();
         // This must run before the handles learn of the leader.
         self.compare_versions().await?;
+        // This must run before the route is set.
+        Box::pin(self.repair()).await?;
         self.refresh().await?;
         self.note_compared_log().await?;
         self.update_rivals().await?;
@@ -370,6 +379,7 @@ impl Driver {
             asked,
             strangers,
             upgrading,
+            repair,
             ..
         } = self;
         tokio::select! {
@@ -386,6 +396,7 @@ impl Driver {
             () = strangers.answered() => {}
             () = upgrading.news() => {}
             () = catch_up.changed() => {}
+            () = repair.news() => {}
             () = local_member.news() => {}
             () = parts.shared.charter_requests().news() => {}
             // The sender lives as long as the group's handles.

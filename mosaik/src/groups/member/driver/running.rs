@@ -16,6 +16,7 @@ use crate::{
         leader::clock::Clock,
         machine::{FatalError, Superseded},
         member::{
+            comparison::{Informers, Review, ReviewParts},
             follow::{self, FollowStatus},
             local_member::LocalMember,
             peers::{GroupHeader, Kind},
@@ -41,7 +42,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant, Tasks, watch},
-    transport::{RecvHalf, SendHalf},
+    transport::{Connection, RecvHalf, SendHalf},
 };
 
 /// How long the leader stays in an empty charter that has ended, so that the other members learn of
@@ -54,6 +55,7 @@ pub(in crate::groups) struct Running {
     replica: Arc<Replica>,
     news: ReplicaEvents,
     tasks: Tasks,
+    informers: Informers,
     committed: bool,
     verdict: bool,
     /// When the driver first saw that the charter had ended.
@@ -75,6 +77,12 @@ impl Running {
 
     pub(super) fn replica(&self) -> &Arc<Replica> {
         &self.replica
+    }
+
+    /// Sets the peers with which the replica is compared.
+    pub(super) fn inform(&mut self, peers: Vec<(GroupHeader, u64, Connection)>) {
+        let comparison = self.replica.comparison();
+        self.informers.set(comparison, peers, &self.tasks);
     }
 
     /// Whether the replica follows this charter's log without running Raft.
@@ -182,8 +190,11 @@ impl Driver {
             self.descend(&charter, Vec::new()).await?;
         }
         self.name_log(charter.charter_id).await?;
+        let Some(store) = self.open_sound_store(&charter).await? else {
+            return Ok(());
+        };
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(&charter).await?;
+        let (machine, parts, review) = self.open_machine(&charter, store)?;
         let is_new = self.log.ends() == (None, None);
         let node = self
             .start_node(self.measured.timing(&charter), machine, &parts, &tasks)
@@ -195,6 +206,7 @@ impl Driver {
             }
         }
         let (_, followed) = watch::channel(FollowStatus::default());
+        tasks.spawn(review.run());
         self.runs(charter, parts, Some(node), followed, tasks);
         Ok(())
     }
@@ -205,7 +217,9 @@ impl Driver {
         self.stop_running().await;
         self.name_log(charter.charter_id).await?;
         let tasks = self.parts.tasks.nested();
-        let (machine, parts) = self.open_machine(&charter).await?;
+        let store = self.open_store(charter.charter_id).await?;
+        let (machine, parts, review) = self.open_machine(&charter, store)?;
+        tasks.spawn(review.run());
         let (status_tx, followed) = watch::channel(FollowStatus::default());
         let spawning = tasks.clone();
         let replica = self.runs(charter, parts, None, followed, tasks);
@@ -227,6 +241,7 @@ impl Driver {
     /// Stops the replica and waits for all its tasks to finish.
     pub(super) async fn stop_running(&mut self) {
         self.recovery.release();
+        self.repair.reset(None);
         self.local_member.serving().send_replace(None);
         self.parts.shared.set_route(None);
         // Wake the quiesced members, which may have to elect another leader.
@@ -302,16 +317,30 @@ impl Driver {
         }
     }
 
-    async fn open_machine(
+    fn open_machine(
         &mut self,
         charter: &Charter,
-    ) -> Result<(RaftMachine, replica::ReplicaParts), DriverExit> {
+        store: SnapshotStore,
+    ) -> Result<(RaftMachine, replica::ReplicaParts, Box<Review>), DriverExit> {
         let charter_id = charter.charter_id;
-        let store = self.open_store(charter_id).await?;
         let progress = self.parts.shared.progress().clone();
-        let machine = (self.parts.machine)();
-        let opened = RaftMachine::new(machine, store.clone(), self.log.clone(), progress.clone());
-        let (machine, applied) = opened.map_err(|halt| DriverExit::Halted(halt.to_string()))?;
+        let (machine, log) = ((self.parts.machine)(), self.log.clone());
+        let (machine, applied) = match std::mem::take(&mut self.repair.is_replacing) {
+            true => RaftMachine::replacing(machine, store.clone(), log, progress.clone()),
+            false => RaftMachine::new(machine, store.clone(), log, progress.clone())
+                .map_err(|halt| DriverExit::Halted(halt.to_string()))?,
+        };
+        let shared = self.parts.shared.clone();
+        let review = ReviewParts {
+            me: self.local_member.me(),
+            recorder: applied.recorder().clone(),
+            checker: (self.parts.machine)().into(),
+            log: self.log.clone(),
+            progress: progress.clone(),
+            names: Box::new(move |number| shared.program().name(number)),
+        };
+        let first = store.current().map_or(0, |it| it.header().last.index + 1);
+        let review = Review::new(review, charter, first);
         let parts = replica::ReplicaParts {
             charter_id,
             epoch: fencing::epoch(charter),
@@ -321,9 +350,10 @@ impl Driver {
             applied,
             progress,
             checker: (self.parts.machine)().into(),
+            comparison: review.comparison().clone(),
             clocks: self.parts.peer_table.clocks().clone(),
         };
-        Ok((machine, parts))
+        Ok((machine, parts, review))
     }
 
     async fn start_node(
@@ -368,6 +398,7 @@ impl Driver {
             replica: replica.clone(),
             news,
             tasks,
+            informers: Informers::default(),
             committed: false,
             verdict: false,
             ended: None,
@@ -380,6 +411,7 @@ impl Driver {
         let joined = (replica.charter_id(), replica.me());
         self.catch_up
             .begin(joined, &self.parts.shared, &self.parts.tasks);
+        self.repair.reset(Some(replica.comparison().finding()));
         self.membership_changes.reset();
         self.versions.reset();
         // Set the supported commands before anything can be proposed.
@@ -442,7 +474,9 @@ impl Driver {
             .superseded
             .as_ref()
             .is_some_and(Superseded::moves_on);
-        let leader = running.leader().filter(|_| !moves_on);
+        let leader = running
+            .leader()
+            .filter(|_| !moves_on && !running.replica.is_withheld());
         let replica = running.replica.clone();
         self.announce(claim);
         self.route(replica, leader);

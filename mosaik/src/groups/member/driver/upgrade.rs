@@ -21,6 +21,8 @@ use crate::{
 
 /// How long calls wait for a switch that has no delay, from the time that a leader is known.
 const MAX_IMMINENT: Duration = Duration::from_secs(5);
+/// How long a switch waits for the comparison of the members' states.
+const MAX_COMPARISON: Duration = Duration::from_secs(2);
 
 impl Driver {
     /// Publishes what the switch waits for. If it is due and this member leads, proposes it.
@@ -197,6 +199,16 @@ async fn try_switch(
         return Ok(());
     }
     checked?;
+    // The trial speaks for the group only if this state is the majority's.
+    if rt::timeout(MAX_COMPARISON, replica.comparison().verify())
+        .await
+        .is_err()
+    {
+        debug!("the states were not compared in time; a member whose switch fails is repaired");
+    }
+    if replica.is_withheld() {
+        return Ok(());
+    }
     let sessions = local_member.peer_sessions().into_iter();
     if !sessions
         .map(|one| (one.member.peer, one.serial))
@@ -217,6 +229,10 @@ async fn try_switch(
         .allows(&switch);
     match result {
         Ok((_, ItemReply::Schema(false))) if was_allowed => {
+            Err("the replicas could not convert the state; see their logs".into())
+        }
+        // A replica whose switch has failed withholds its reply.
+        Err(_) if was_allowed && replica.comparison().recorder().has_failed_switch() => {
             Err("the replicas could not convert the state; see their logs".into())
         }
         _ => Ok(()),

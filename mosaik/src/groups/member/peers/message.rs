@@ -68,6 +68,12 @@ pub(crate) enum Kind {
         /// The follower's last applied entry.
         applied: Option<LogId>,
     },
+    /// An exchange of digests.
+    Digests,
+    /// A snapshot that covers the entry at `least`, for a member that repairs its state.
+    Snapshot {
+        least: u64,
+    },
 }
 
 /// A message of the control stream.

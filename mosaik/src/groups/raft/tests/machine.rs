@@ -624,17 +624,18 @@ async fn snapshot_has_state_at_builder_creation() {
 }
 
 #[tokio::test]
-async fn check_returns_latest_digest() {
+async fn reply_digest_survives_snapshot_transfer() {
     let (mut one, mut other) = (BareReplica::new().await, BareReplica::new().await);
-    one.apply_to(DIGEST_EVERY - 1).await;
-    assert_eq!(one.applied.check().unwrap().at, 0);
-    one.apply_to(3 * DIGEST_EVERY - 1).await;
-    let check = one.applied.check().unwrap();
-    assert_eq!(check.at, 2 * DIGEST_EVERY);
-    // The digest also survives a snapshot transfer.
+    one.apply_to(DIGEST_EVERY + 1).await;
     build(one.machine.get_snapshot_builder().await).await;
     other.install(&one).await.unwrap();
-    assert_eq!(other.applied.check(), Some(check));
+    let taken = [&one, &other].map(|replica| {
+        let recorder = replica.applied.recorder();
+        recorder.capture(recorder.position().index.unwrap(), None);
+        let taken = recorder.take();
+        (taken.captures.last().unwrap().point, taken.is_copied)
+    });
+    assert_eq!(taken, [(taken[0].0, false), (taken[0].0, true)]);
 }
 
 #[tokio::test]

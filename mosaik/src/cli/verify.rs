@@ -1,0 +1,60 @@
+//! `mosaik group verify` and `mosaik group repair`: compare the members of a group, and make them equal.
+
+use anyhow::bail;
+
+use super::{
+    args::{Repair, Verify},
+    node,
+    output::{Output, note, printable},
+    peers::settled,
+    signal::{End, Interrupt},
+};
+
+pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let builder = node::builder(&args.network.name, &args.node, 0)?;
+    node::with(builder, interrupt, |network| async move {
+        settled(&network).await;
+        let groups = network.groups();
+        let found = groups.verify(&args.group, args.key.key.as_deref()).await?;
+        let mut out = Output::new();
+        for (peer, digest) in &found.members {
+            let line = match digest {
+                Ok(digest) => format!("{peer}  {digest:016x}"),
+                Err(why) => format!("{peer}  {}", printable(why)),
+            };
+            let _ = out.line(line.as_bytes())?;
+        }
+        let _ = out.flush()?;
+        let (group, version) = (printable(&args.group), found.version);
+        if !found.has_states {
+            note(format_args!(
+                "the state has no stable encoding, so only the results of commands were compared"
+            ));
+        }
+        if !found.is_equal() {
+            bail!("the members of `{group}` differ at version {version}, or were not all compared");
+        }
+        note(format_args!(
+            "all members of `{group}` are equal at version {version}"
+        ));
+        Ok(End::Done)
+    })
+    .await
+}
+
+pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Result<End> {
+    let builder = node::builder(&args.network.name, &args.node, 0)?;
+    node::with(builder, interrupt, |network| async move {
+        settled(&network).await;
+        let groups = network.groups();
+        let repaired = groups.repair(&args.group, args.from, args.key.key.as_deref());
+        let count = repaired.await?.len();
+        note(format_args!(
+            "{count} other members of `{}` now have the state of {}",
+            printable(&args.group),
+            args.from.short()
+        ));
+        Ok(End::Done)
+    })
+    .await
+}

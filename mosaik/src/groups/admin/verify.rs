@@ -1,0 +1,186 @@
+//! Compares the members of a group on request, and repairs them from one member.
+
+use std::time::Duration;
+
+use super::{
+    ask::{self, Unanswered},
+    message::{AdminAction, AdminResponse},
+    report::{MemberRole, ReportError},
+};
+use crate::{
+    groups::{
+        api::{error::Refusal, handle::Groups, options},
+        member::local_member::LocalMember,
+    },
+    id::{GroupId, PeerId},
+    rt,
+};
+
+/// Time limit for one member to compare the states, or to copy a state.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The result of [`Groups::verify`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verification {
+    /// The index of the entry after which the members were compared.
+    pub version: u64,
+    /// Whether the digests cover the states. If the state has no stable encoding, they cover only the
+    /// results of the commands.
+    pub has_states: bool,
+    /// The voters and all connected members, each with its digest or with the reason why it has none.
+    pub members: Vec<(PeerId, Result<u64, String>)>,
+}
+
+impl Verification {
+    /// Whether all members have sent a digest, and all digests are equal.
+    pub fn is_equal(&self) -> bool {
+        let first = self.members.first().map(|(_, digest)| digest);
+        let mut digests = self.members.iter().map(|(_, digest)| digest);
+        digests.all(|digest| digest.is_ok() && Some(digest) == first)
+    }
+}
+
+/// Why the members of a group were not compared or repaired.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RepairError {
+    /// No node is known to take part in the group.
+    #[error(transparent)]
+    NotFound(#[from] ReportError),
+    /// The chosen member, or every member, has no state or does not answer.
+    #[error("no such member with a state answers; `mosaik group show` lists the members")]
+    NoMember,
+    /// A member refuses the request. Check the group's key.
+    #[error("the request is refused: {0}")]
+    Refused(Refusal),
+    /// A member has failed. Earlier members may have been repaired, and the call can be repeated.
+    #[error("{} failed: {why}", peer.short())]
+    Failed {
+        /// The member that has failed.
+        peer: PeerId,
+        /// The cause.
+        why: String,
+    },
+}
+
+impl Groups {
+    /// Compares the states and the results of all members of the named group, at one entry. The group
+    /// continues to serve meanwhile.
+    ///
+    /// Members also compare themselves without this call. A member that a majority outvotes begins its
+    /// repair.
+    ///
+    /// # Errors
+    /// See [`RepairError`]. A difference is no error: see [`Verification::is_equal`].
+    pub async fn verify(
+        &self,
+        name: impl Into<String>,
+        key: Option<&str>,
+    ) -> Result<Verification, RepairError> {
+        let report = self.report(name).await?;
+        let best = report.best().ok_or(RepairError::NoMember)?;
+        let failed = |why| RepairError::Failed {
+            peer: best.peer,
+            why,
+        };
+        let ordered = self.send_order(report.id, best.peer, AdminAction::Verify, key);
+        let AdminResponse::Verified(verified) = ordered.await? else {
+            return Err(failed("it answers something else".into()));
+        };
+        let verified = verified.map_err(failed)?;
+        let mut members = verified.members;
+        for place in best.members.iter().filter(|place| place.voter) {
+            if members.iter().all(|(peer, _)| *peer != place.peer) {
+                members.push((place.peer, Err("is not connected".into())));
+            }
+        }
+        members.sort();
+        Ok(Verification {
+            version: verified.index,
+            has_states: verified.has_states,
+            members,
+        })
+    }
+
+    /// Accepts the state of the member `from` as right, and copies it to the other members, one after
+    /// another. Returns the members that have copied it.
+    ///
+    /// Use this if the members differ and no majority agrees. Each durable member first saves its own
+    /// state as an export. A member that is away is compared when it returns.
+    ///
+    /// # Errors
+    /// See [`RepairError`].
+    pub async fn repair(
+        &self,
+        name: impl Into<String>,
+        from: PeerId,
+        key: Option<&str>,
+    ) -> Result<Vec<PeerId>, RepairError> {
+        let report = self.report(name).await?;
+        let answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
+        let members: Vec<_> = answers.filter(|it| it.role != MemberRole::Ended).collect();
+        let source = members.iter().find(|member| member.peer == from);
+        let charter = source.and_then(|source| source.charter);
+        let charter = charter.ok_or(RepairError::NoMember)?;
+        let others = members.iter().filter(|it| it.charter == Some(charter));
+        let others: Vec<_> = others.map(|it| it.peer).filter(|it| *it != from).collect();
+        for peer in [from].into_iter().chain(others.clone()) {
+            let ordered = self.send_order(report.id, peer, AdminAction::Repair(from), key);
+            let result = match ordered.await? {
+                AdminResponse::Repaired(result) => result,
+                _ => Err("it answers something else".into()),
+            };
+            result.map_err(|why| RepairError::Failed { peer, why })?;
+        }
+        Ok(others)
+    }
+
+    async fn send_order(
+        &self,
+        group: GroupId,
+        peer: PeerId,
+        what: AdminAction,
+        key: Option<&str>,
+    ) -> Result<AdminResponse, RepairError> {
+        let key = options::derived(key);
+        let local = self.peer_table().local_member(&group);
+        let response = match local.filter(|local| local.me().peer == peer) {
+            Some(local) if *local.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
+            Some(local) => Ok(execute(&local, what).await),
+            None => {
+                let sent = ask::order(self.peer_table(), peer, what, &key, group);
+                let sent = rt::timeout(ask::TIMEOUT, sent).await;
+                match sent.unwrap_or(Err(Unanswered::TimedOut)) {
+                    Ok((_connection, mut link)) => ask::answer(&mut link, ORDER_TIMEOUT).await,
+                    Err(why) => Err(why),
+                }
+            }
+        };
+        let why = match response {
+            Ok(AdminResponse::Refused(why)) => return Err(RepairError::Refused(why)),
+            Ok(AdminResponse::Busy) => "it is busy; try again".into(),
+            Ok(response) => return Ok(response),
+            Err(why) => format!("it does not answer, or runs a version before 0.1.2: {why}"),
+        };
+        Err(RepairError::Failed { peer, why })
+    }
+}
+
+/// Executes an order to repair, or else an order to verify.
+pub(super) async fn execute(local_member: &LocalMember, what: AdminAction) -> AdminResponse {
+    let replica = local_member.serving().borrow().clone();
+    let comparison = replica.map(|replica| replica.comparison().clone());
+    let stopped = || "its replica does not run; try again".to_owned();
+    match (what, comparison) {
+        (AdminAction::Repair(from), Some(comparison)) => {
+            let result = comparison.repair(from);
+            // The order must fail if the replica stops, so this task must not keep the order alive.
+            drop(comparison);
+            AdminResponse::Repaired(result.await.unwrap_or_else(|_| Err(stopped())))
+        }
+        (AdminAction::Repair(_), None) => AdminResponse::Repaired(Err(stopped())),
+        (_, Some(comparison)) => AdminResponse::Verified(Ok(comparison.verify().await)),
+        (_, None) => AdminResponse::Verified(Err(stopped())),
+    }
+}

@@ -1,0 +1,350 @@
+//! Records the digests of a replica as it applies entries, and withholds a replica that is in doubt.
+//!
+//! The applier writes here, and the [comparison](crate::groups::member::comparison) reads. Under load,
+//! all members record at multiples of [`DIGEST_EVERY`]. A digest of the state needs a clone, so a
+//! large state is recorded only at multiples of a greater power of two. Members that choose different
+//! powers still share the multiples of the greatest.
+
+use std::{collections::BTreeMap, fmt, sync::Mutex, time::Duration};
+
+use tokio::sync::Notify;
+
+use super::{
+    erased_machine::{FrozenState, Machine},
+    state::DIGEST_EVERY,
+};
+use crate::{
+    groups::proto::comparison::{FailedSwitch, Point, Typed},
+    rt::{self, Instant, lock, watch},
+    wire,
+};
+
+/// After a digest of the state, the next one waits this many times as long as that digest took. So
+/// the digests take at most 2 % of a core.
+pub(crate) const REST: u32 = 50;
+/// Maximum number of points that wait for the comparison.
+const MAX_CAPTURES: usize = 32;
+/// Maximum number of future indices at which a point is wanted.
+const MAX_WANTED: usize = 16;
+
+/// The digests and the standing of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    inner: Mutex<Inner>,
+    gates: watch::Sender<Gates>,
+    news: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    position: Position,
+    /// The digests at `position`, without the state.
+    point: Option<Point>,
+    /// The number of changes to the state that have begun, and whether the last is still in progress.
+    changes: (u64, bool),
+    captures: Vec<Capture>,
+    /// The future indices at which to record a point, each with whether the state is wanted.
+    wanted: BTreeMap<u64, bool>,
+    /// The time that the last digest of the state took. `Duration::MAX` stops these digests.
+    cost: Duration,
+    /// When the last multiple of `DIGEST_EVERY` was applied.
+    last_multiple: Option<Instant>,
+    is_copied: bool,
+    has_failed_switch: bool,
+    contradicted_check: Option<u64>,
+}
+
+/// How far a replica is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// The last applied entry.
+    pub(crate) index: Option<u64>,
+    /// The number of switches that have succeeded.
+    pub(crate) schema: u32,
+    /// Whether the log has had a command or a switch. Until then, replicas cannot differ.
+    pub(crate) has_history: bool,
+}
+
+/// The facts about an entry that the applier has just applied or restored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recorded {
+    pub(super) position: Position,
+    pub(super) replies: u64,
+    /// The events of this entry, if the program declares events.
+    pub(super) events: Option<Typed>,
+    pub(super) is_switch: bool,
+}
+
+/// A point whose state has yet to be digested.
+pub(crate) struct Capture {
+    pub(crate) point: Point,
+    /// The clone of the state, and the time that cloning took.
+    pub(crate) state: Option<(FrozenState, Duration)>,
+}
+
+/// Everything that was recorded since the last [`take`](Recorder::take).
+#[derive(Debug)]
+pub(crate) struct Taken {
+    pub(crate) position: Position,
+    /// Whether another member's snapshot has replaced the state. All captures are from later entries.
+    pub(crate) is_copied: bool,
+    pub(crate) captures: Vec<Capture>,
+    /// The index of a digest in the log that this replica contradicts. Only versions before 0.1.2
+    /// write such digests.
+    pub(crate) contradicted_check: Option<u64>,
+}
+
+/// The reasons to withhold a replica or to keep its log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Gates {
+    /// A switch that has failed here, until it is known to have failed everywhere.
+    pub(crate) failed_switch: Option<FailedSwitch>,
+    /// Whether the replica is out of service until it is repaired.
+    pub(crate) is_out: bool,
+    /// Whether the log is needed to restore results that a replay has changed.
+    pub(crate) keeps_log: bool,
+    /// The applied index that was not published because the replica is withheld.
+    unpublished: Option<u64>,
+}
+
+impl Gates {
+    /// Whether the replica must answer nothing.
+    pub(crate) fn withholds(&self) -> bool {
+        self.is_out || self.failed_switch.is_some()
+    }
+
+    /// Whether a snapshot may replace the log.
+    pub(crate) fn allows_snapshot(&self) -> bool {
+        !self.withholds() && !self.keeps_log
+    }
+}
+
+impl Recorder {
+    /// Records that the state is about to change.
+    pub(super) fn begin(&self) {
+        let mut inner = lock(&self.inner);
+        inner.changes = (inner.changes.0 + 1, true);
+    }
+
+    /// Records that an entry was applied. An entry that is applied again, after a panic, adds nothing.
+    pub(super) fn applied(&self, recorded: Recorded, machine: &dyn Machine) {
+        let mut inner = lock(&self.inner);
+        let Some(point) = inner.advance(recorded, true) else {
+            return;
+        };
+        let wanted = inner.wanted_at(point.index);
+        let is_multiple = point.index.is_multiple_of(DIGEST_EVERY) && inner.position.has_history;
+        let is_affordable = is_multiple && inner.is_affordable(point.index);
+        if wanted.is_none() && !is_multiple && !recorded.is_switch {
+            return;
+        }
+        let has_state = wanted == Some(true) || is_affordable;
+        inner.push(point, has_state.then(|| freeze(machine)));
+        self.news.notify_one();
+    }
+
+    /// Records that a snapshot was restored.
+    pub(super) fn restored(&self, recorded: Recorded) {
+        lock(&self.inner).advance(recorded, false);
+    }
+
+    /// Records that another member's snapshot is about to replace the state.
+    pub(crate) fn copying(&self) {
+        let mut inner = lock(&self.inner);
+        (inner.is_copied, inner.point) = (true, None);
+        inner.captures.clear();
+        self.news.notify_one();
+    }
+
+    pub(super) fn contradicts_check(&self, at: u64) {
+        lock(&self.inner).contradicted_check.get_or_insert(at);
+        self.news.notify_one();
+    }
+
+    /// Records a point at the current position, which must be `index`. Does nothing if an entry is
+    /// applied meanwhile. `machine` must share the replica's state.
+    pub(crate) fn capture(&self, index: u64, machine: Option<&dyn Machine>) {
+        let (changes, point) = {
+            let inner = lock(&self.inner);
+            (inner.changes, inner.point)
+        };
+        let Some(point) = point.filter(|point| point.index == index && !changes.1) else {
+            return;
+        };
+        let state = machine.map(freeze);
+        let mut inner = lock(&self.inner);
+        if inner.changes == changes && inner.point == Some(point) {
+            inner.push(point, state);
+            self.news.notify_one();
+        }
+    }
+
+    /// Asks for a point at a future index.
+    pub(crate) fn want(&self, index: u64, has_state: bool) {
+        let mut inner = lock(&self.inner);
+        if inner.position.index < Some(index) {
+            *inner.wanted.entry(index).or_default() |= has_state;
+            if inner.wanted.len() > MAX_WANTED {
+                inner.wanted.pop_last();
+            }
+        }
+    }
+
+    pub(crate) fn take(&self) -> Taken {
+        let mut inner = lock(&self.inner);
+        Taken {
+            position: inner.position,
+            is_copied: std::mem::take(&mut inner.is_copied),
+            captures: std::mem::take(&mut inner.captures),
+            contradicted_check: inner.contradicted_check.take(),
+        }
+    }
+
+    /// Whether a switch has ever failed on this replica.
+    pub(crate) fn has_failed_switch(&self) -> bool {
+        lock(&self.inner).has_failed_switch
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        lock(&self.inner).position
+    }
+
+    /// The time that the last digest of the state took.
+    pub(crate) fn cost(&self) -> Duration {
+        lock(&self.inner).cost
+    }
+
+    pub(crate) fn set_cost(&self, cost: Duration) {
+        lock(&self.inner).cost = cost;
+    }
+
+    /// Waits until there may be something to [take](Self::take), or until [`wake`](Self::wake).
+    pub(crate) async fn news(&self) {
+        self.news.notified().await;
+    }
+
+    pub(crate) fn wake(&self) {
+        self.news.notify_one();
+    }
+
+    pub(crate) fn gates(&self) -> Gates {
+        *self.gates.borrow()
+    }
+
+    /// Waits until the gates meet a condition.
+    pub(crate) async fn until(&self, condition: fn(&Gates) -> bool) {
+        // `self` owns the sender, so the channel stays open.
+        drop(self.gates.subscribe().wait_for(condition).await);
+    }
+
+    /// Changes the gates. If that ends the withholding, returns the applied index to publish.
+    pub(crate) fn change_gates(&self, change: impl FnOnce(&mut Gates)) -> Option<u64> {
+        let mut unpublished = None;
+        self.gates.send_if_modified(|gates| {
+            let before = *gates;
+            change(gates);
+            if !gates.withholds() {
+                unpublished = gates.unpublished.take();
+            }
+            before != *gates
+        });
+        unpublished
+    }
+
+    /// Returns whether the replica is withheld. If so, keeps the applied index for later.
+    pub(crate) fn withhold(&self, applied: Option<u64>) -> bool {
+        let mut withholds = false;
+        self.gates.send_if_modified(|gates| {
+            withholds = gates.withholds();
+            gates.unpublished = applied.filter(|_| withholds);
+            false
+        });
+        withholds
+    }
+
+    /// Withholds the replica, unless the entry is only applied again after a panic.
+    pub(super) fn switch_failed(&self, failed: FailedSwitch) {
+        if self.position().index < Some(failed.index) {
+            lock(&self.inner).has_failed_switch = true;
+            self.change_gates(|gates| gates.failed_switch = gates.failed_switch.or(Some(failed)));
+        }
+    }
+
+    /// Records that the log holds a command in the schema with this number, which the replica lacks.
+    pub(super) fn schema_is_used(&self, number: u32) {
+        self.change_gates(|gates| {
+            if let Some(failed) = &mut gates.failed_switch {
+                failed.is_used |= number > failed.schema;
+            }
+        });
+        self.news.notify_one();
+    }
+}
+
+impl Inner {
+    /// Moves to a later position, and returns its point. `has_events` is false if entries were skipped.
+    fn advance(&mut self, recorded: Recorded, has_events: bool) -> Option<Point> {
+        let index = recorded.position.index?;
+        // While a panic is undone, the state is behind the position.
+        self.changes.1 = Some(index) < self.position.index;
+        if Some(index) <= self.position.index {
+            return None;
+        }
+        let is_first = index == 0 || index % DIGEST_EVERY == 1;
+        let before = self.point.and_then(|point| point.events);
+        let before = is_first.then_some(0).or(before.map(|events| events.digest));
+        let events = recorded.events.filter(|_| has_events).zip(before);
+        let point = Point {
+            index,
+            replies: recorded.replies,
+            events: events.map(|(events, before)| Typed {
+                digest: wire::mix(before, events.digest),
+                ..events
+            }),
+            state: None,
+        };
+        (self.position, self.point) = (recorded.position, Some(point));
+        Some(point)
+    }
+
+    /// Drops the wishes up to `index`. If there were any, returns whether the state is wanted at `index`.
+    fn wanted_at(&mut self, index: u64) -> Option<bool> {
+        let mut wanted = None;
+        while let Some(first) = self.wanted.first_entry()
+            && *first.key() <= index
+        {
+            let (at, has_state) = first.remove_entry();
+            wanted = Some(has_state && at == index);
+        }
+        wanted
+    }
+
+    /// Whether a digest of the state at this multiple of `DIGEST_EVERY` stays within the budget.
+    fn is_affordable(&mut self, index: u64) -> bool {
+        let now = rt::now();
+        let since = self.last_multiple.replace(now);
+        let between = since.map_or(Duration::ZERO, |since| now.duration_since(since));
+        let multiples = 1 << (index / DIGEST_EVERY).trailing_zeros().min(u32::BITS - 1);
+        let is_idle = self.captures.iter().all(|held| held.state.is_none());
+        is_idle && between.saturating_mul(multiples) >= self.cost.saturating_mul(REST)
+    }
+
+    fn push(&mut self, point: Point, state: Option<(FrozenState, Duration)>) {
+        if self.captures.len() >= MAX_CAPTURES {
+            let spare = self.captures.iter().rposition(|held| held.state.is_none());
+            self.captures.remove(spare.unwrap_or(0));
+        }
+        self.captures.push(Capture { point, state });
+    }
+}
+
+fn freeze(machine: &dyn Machine) -> (FrozenState, Duration) {
+    let began = rt::now();
+    (machine.freeze(), rt::now().duration_since(began))
+}
+
+impl fmt::Debug for Capture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Capture").field(&self.point).finish()
+    }
+}

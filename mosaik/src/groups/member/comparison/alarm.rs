@@ -1,0 +1,119 @@
+//! Describes differences, and reports each of them once.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use tracing::{debug, warn};
+
+use crate::{
+    groups::{
+        machine::{Entry, Machine},
+        proto::comparison::Difference,
+        storage::{GroupLog, Kind},
+    },
+    rt::{self, Instant},
+};
+
+/// Minimum time between two alarms that take no member out of service. States that store a clock
+/// value may differ and agree in turn.
+const QUIET: Duration = Duration::from_secs(60);
+/// Maximum number of entries, and of their bytes, that are searched for the names of commands.
+const MAX_SEARCHED: (u64, usize) = (4096, 16 * 1024 * 1024);
+/// Maximum number of commands that a text names.
+const MAX_NAMED: usize = 8;
+
+/// Returns the name of a command's number.
+pub(crate) type Names = Box<dyn Fn(u64) -> String + Send + Sync>;
+
+/// The alarms of one replica.
+#[derive(Debug, Default)]
+pub(super) struct Alarms {
+    /// The number of alarms, and the text of the last alarm.
+    pub(super) raised: (u32, String),
+    last_mild: Option<Instant>,
+}
+
+impl Alarms {
+    pub(super) fn raise(&mut self, text: &str) {
+        warn!("{text}");
+        self.raised = (self.raised.0.saturating_add(1), text.into());
+    }
+
+    /// Raises an alarm for a difference that takes no member out of service.
+    pub(super) fn raise_mild(&mut self, text: &str) {
+        if self.last_mild.is_none_or(|at| at.elapsed() >= QUIET) {
+            self.last_mild = Some(rt::now());
+            self.raise(text);
+        }
+    }
+}
+
+/// Describes a difference from other members. `commands` are the commands in its entries.
+pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
+    let (aspect, first, last) = (difference.aspect, difference.first, difference.last);
+    let peers: Vec<_> = difference.peers.iter().map(|it| it.peer.short()).collect();
+    let commands = match commands {
+        [] => String::new(),
+        commands => format!(" (commands: `{}`)", commands.join("`, `")),
+    };
+    let consequence = match difference.is_outvoted {
+        true => {
+            "These members are a majority, so this member is out of service until it has their state"
+        }
+        false => {
+            "A member that a majority outvotes repairs itself. If no majority agrees, all members \
+             continue to serve: make the command deterministic, then run `mosaik group repair`"
+        }
+    };
+    format!(
+        "the {aspect} of this member and of {} differ, because of an entry from {first} to {last}{commands}. \
+         {consequence}",
+        peers.join(", ")
+    )
+}
+
+/// Describes a difference from the member's own stored digests.
+pub(super) fn describe_replay(difference: &Difference, keeps_log: bool) -> String {
+    let Difference { aspect, last, .. } = difference;
+    let consequence = match keeps_log {
+        true => {
+            "This member counts towards no majority, and keeps its log for the earlier build. Start \
+             that build again, or accept the new results with `mosaik group repair`"
+        }
+        false => "This member counts towards no majority until other members confirm its state",
+    };
+    format!(
+        "the {aspect} up to entry {last} differ from those before the restart: this build behaves \
+         differently, or a command is not deterministic. {consequence}"
+    )
+}
+
+/// Returns the names of the commands in the last entries of a difference, as far as the log has them.
+pub(super) async fn commands(
+    difference: &Difference,
+    log: &GroupLog,
+    checker: &Arc<dyn Machine>,
+    names: &Names,
+) -> Vec<String> {
+    let end = difference.last + 1;
+    let oldest = log.ends().0.map_or(0, |purged| purged.index + 1);
+    let first = (difference.first.max(oldest)).max(end.saturating_sub(MAX_SEARCHED.0));
+    let records = log.read(first..end.max(first), MAX_SEARCHED.1).await;
+    let records = records.inspect_err(|error| debug!(%error, "cannot name the commands"));
+    let (records, checker) = (records.unwrap_or_default(), checker.clone());
+    let numbers = rt::blocking(move || {
+        let mut numbers = BTreeSet::new();
+        let records = records.iter();
+        let records = records.filter(|record| matches!(record.kind, Kind::Commands { .. }));
+        for entry in records.filter_map(|record| Entry::decode(&record.payload).ok()) {
+            for batch in entry.items.iter().filter_map(|item| item.batch()) {
+                let add = &mut |number| numbers.extend([number]);
+                if let Err(error) = checker.check(batch.count, batch.commands, add) {
+                    debug!(%error, "cannot name a command");
+                }
+            }
+        }
+        numbers
+    });
+    let numbers = numbers.await.into_iter().take(MAX_NAMED);
+    numbers.map(names).collect()
+}

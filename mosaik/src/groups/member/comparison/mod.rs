@@ -1,0 +1,17 @@
+//! Compares a replica with the other replicas, beside the log.
+//!
+//! `review` digests what the replica's recorder has captured, and lets the
+//! [judge](crate::groups::proto::comparison) decide. `exchange` trades the resulting reports with the
+//! peers, on streams that versions before 0.1.2 drop unread. `verify` compares on request. The driver
+//! reads the [`Finding`], and repairs the replica.
+
+mod alarm;
+mod exchange;
+mod review;
+mod shared;
+mod verify;
+
+pub(crate) use exchange::Informers;
+pub(crate) use review::{Review, ReviewParts, forget_digests};
+pub(crate) use shared::{Comparison, Finding, RepairOrder};
+pub(crate) use verify::Verified;

@@ -1,0 +1,459 @@
+//! The task that digests the captured states, judges the replica, and stores its digests.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::{debug, info, warn};
+
+use super::{
+    alarm::{self, Alarms, Names},
+    shared::{Comparison, Finding},
+};
+use crate::{
+    groups::{
+        machine::{
+            Machine,
+            applied_index::AppliedIndex,
+            recorder::{Capture, Gates, Position, REST, Recorder},
+            state::DIGEST_EVERY,
+        },
+        proto::{
+            comparison::{
+                Difference, Judge, Memory, Point, Report, Reports, Stability, SwitchOutcome,
+            },
+            founding::charter::{Charter, CharterId},
+            membership::Membership,
+        },
+        storage::{GroupLog, Op, log_metadata::DIGESTS_KEY},
+    },
+    id::MemberId,
+    rt::{self, Instant, lock},
+    wire,
+};
+
+/// How long the log must rest before a burst counts as ended.
+const IDLE: Duration = Duration::from_millis(250);
+/// Maximum time between the points of a group whose bursts follow each other closely.
+const MAX_GAP: Duration = Duration::from_secs(16);
+/// How long a member whose switch failed waits for all voters, before a majority decides.
+const ALL_VOTERS: Duration = Duration::from_secs(10);
+/// The size at which a log is compacted although a replay has contradicted it: 1 GiB. A full disk
+/// would stop all groups of the node.
+const MAX_KEPT_LOG: u64 = 1 << 30;
+/// Maximum number of round trips in the check of a state's encoding, and the time after which no
+/// further round begins. A small hash set keeps its order by chance.
+const STABILITY_ROUNDS: (u32, Duration) = (16, Duration::from_millis(100));
+
+/// The dependencies of a [`Review`].
+pub(crate) struct ReviewParts {
+    pub(crate) me: MemberId,
+    pub(crate) recorder: Arc<Recorder>,
+    /// Shares the replica's state.
+    pub(crate) checker: Arc<dyn Machine>,
+    pub(crate) log: GroupLog,
+    pub(crate) progress: Arc<AppliedIndex>,
+    pub(crate) names: Names,
+}
+
+/// Judges one running replica.
+pub(crate) struct Review {
+    parts: ReviewParts,
+    comparison: Arc<Comparison>,
+    charter_id: CharterId,
+    judge: Judge,
+    /// The memory as the log metadata has it.
+    stored: Memory,
+    pace: Pace,
+    alarms: Alarms,
+    /// The current difference from other members, with its description.
+    difference: Option<(Difference, String)>,
+    /// The description of a contradicted replay.
+    contradiction: Option<String>,
+    /// The description of a contradicted digest in the log.
+    recorded: Option<String>,
+    /// Why the replica is out of service.
+    out: Option<String>,
+    /// When the review learned of a failed switch.
+    doubted: Option<Instant>,
+}
+
+/// Decides when an idle replica records a point.
+#[derive(Debug)]
+struct Pace {
+    /// The last applied index, and when the review first saw it.
+    seen: (Option<u64>, Instant),
+    /// The indices of the last point and of the last attempt to digest the state.
+    done: (Option<u64>, Option<u64>),
+    /// The earliest times of the next point and of the next digest of the state.
+    due: (Instant, Instant),
+    /// The time between points. It grows while bursts follow each other closely.
+    gap: Duration,
+}
+
+/// Returns the write that makes a member forget its digests, because it takes another member's state.
+pub(crate) fn forget_digests(charter_id: CharterId) -> Op {
+    store(charter_id, &Memory::new(true))
+}
+
+fn store(charter_id: CharterId, memory: &Memory) -> Op {
+    // Numbers and options always encode.
+    let bytes = wire::encode(&(charter_id, memory)).ok();
+    Op::SetMetadata(DIGESTS_KEY, bytes.map(Into::into))
+}
+
+impl Review {
+    /// Prepares the review of a replica that is about to replay its log from the entry at `first`.
+    pub(crate) fn new(parts: ReviewParts, charter: &Charter, first: u64) -> Box<Self> {
+        let charter_id = charter.charter_id;
+        let stored = parts.log.state().metadata.get(&DIGESTS_KEY).cloned();
+        let stored = stored.and_then(|bytes| {
+            let decoded = wire::decode_first::<(CharterId, Memory)>(&bytes);
+            let decoded = decoded.inspect_err(|error| warn!(%error, "cannot read stored digests"));
+            decoded.ok().map(|(stored, _)| stored)
+        });
+        let memory = match stored {
+            Some((of, memory)) if of == charter_id => memory,
+            _ => Memory::new(!charter.founders.contains(&parts.me)),
+        };
+        let judge = Judge::new(parts.me, memory.clone(), first);
+        for point in judge.expected() {
+            parts.recorder.want(point.index, point.state.is_some());
+        }
+        let keeps_log = judge.keeps_log();
+        parts.recorder.change_gates(|it| it.keeps_log = keeps_log);
+        let now = rt::now();
+        Box::new(Self {
+            comparison: Arc::new(Comparison::new(parts.me, parts.recorder.clone())),
+            parts,
+            charter_id,
+            judge,
+            stored: memory,
+            pace: Pace {
+                seen: (None, now),
+                done: (None, None),
+                due: (now, now),
+                gap: IDLE,
+            },
+            alarms: Alarms::default(),
+            difference: None,
+            contradiction: None,
+            recorded: None,
+            out: None,
+            doubted: None,
+        })
+    }
+
+    pub(crate) fn comparison(&self) -> &Arc<Comparison> {
+        &self.comparison
+    }
+
+    /// Runs until the task is cancelled.
+    pub(crate) async fn run(mut self: Box<Self>) {
+        loop {
+            let deadline = Box::pin(self.turn()).await;
+            let next = self.pace.seen.0.map_or(0, |index| index + 1);
+            let is_resting = self.pace.seen.1.elapsed() >= IDLE;
+            tokio::select! {
+                biased;
+                () = self.parts.recorder.news() => {}
+                () = rt::sleep_until(deadline.unwrap_or_else(rt::now)), if deadline.is_some() => {}
+                () = self.parts.progress.wait_for(next), if is_resting || deadline.is_none() => {}
+            }
+        }
+    }
+
+    /// Returns the time of the next turn, or `None` if only a new entry or a peer gives it work.
+    async fn turn(&mut self) -> Option<Instant> {
+        let (membership, is_online, wanted) = {
+            let inbox = lock(&self.comparison.inbox);
+            (inbox.membership.clone(), inbox.is_online, inbox.wanted)
+        };
+        let position = self.digest_captures().await;
+        if is_online && !position.has_history && self.judge.memory().is_copy {
+            // A member that joins before the first command has as much of a voice as a founder.
+            self.judge.accept();
+        }
+        let peers = self.comparison.reports();
+        let mut sources = None;
+        if let Some(membership) = &membership {
+            self.review(&peers, membership).await;
+            sources = self.judge_switch(&peers, membership);
+        }
+        self.answer_choices();
+        self.publish(&peers, sources, position, wanted);
+        if position.has_history {
+            self.persist().await;
+        }
+        let deadline = self.pace(position, &peers, wanted).await;
+        let late = self.doubted.map(|since| since + ALL_VOTERS);
+        let late = late.filter(|late| *late > rt::now());
+        deadline.into_iter().chain(late).min()
+    }
+
+    /// Passes the captured points to the judge, and returns the replica's position at that time.
+    async fn digest_captures(&mut self) -> Position {
+        let taken = self.parts.recorder.take();
+        if taken.is_copied {
+            self.judge.copied();
+            (self.contradiction, self.recorded) = (None, None);
+        }
+        if let (Some(at), None) = (taken.contradicted_check, &self.recorded) {
+            let text = format!(
+                "the results of this member up to entry {at} differ from the results that a leader of an \
+                 earlier version has recorded: a command is not deterministic, or the builds behave differently"
+            );
+            self.alarms.raise(&text);
+            self.recorded = Some(text);
+        }
+        for Capture { point, state } in taken.captures {
+            self.pace.recorded(point.index);
+            let Some((state, cloning)) = state else {
+                self.judge.add(point);
+                continue;
+            };
+            let (state, took) = rt::blocking(move || {
+                let began = rt::now();
+                (state.digest(), began.elapsed())
+            })
+            .await;
+            let cost = cloning + took;
+            if self.judge.stability() != Stability::Unstable {
+                self.parts.recorder.set_cost(cost);
+            }
+            (self.pace.done.1, self.pace.due.1) = (Some(point.index), rt::now() + cost * REST);
+            // A snapshot of such a state fails too, and reports the cause.
+            let state = state.inspect_err(|why| debug!(%why, "the state has no digest"));
+            let state = state.ok();
+            self.judge.add(Point { state, ..point });
+        }
+        taken.position
+    }
+
+    async fn review(&mut self, peers: &Reports, membership: &Membership) {
+        let mut verdict = self.judge.review(peers, membership);
+        let mut contradiction = verdict.contradiction.take();
+        if verdict.needs_stability {
+            self.check_stability().await;
+            verdict = self.judge.review(peers, membership);
+            contradiction = verdict.contradiction.take().or(contradiction);
+        }
+        let text = contradiction.map(|it| alarm::describe_replay(&it, self.judge.keeps_log()));
+        if let (Some(text), None) = (&text, &self.contradiction) {
+            self.alarms.raise(text);
+        }
+        self.contradiction = text;
+        let Some(difference) = verdict.difference else {
+            self.difference = None;
+            return;
+        };
+        let is_known = self.difference.as_ref().is_some_and(|(known, _)| {
+            (&known.peers, known.is_outvoted) == (&difference.peers, difference.is_outvoted)
+        });
+        if is_known {
+            return;
+        }
+        let parts = &self.parts;
+        if difference.is_outvoted {
+            parts.recorder.change_gates(|gates| gates.is_out = true);
+        }
+        let commands = alarm::commands(&difference, &parts.log, &parts.checker, &parts.names).await;
+        let text = alarm::describe(&difference, &commands);
+        match (self.out.is_some(), difference.is_outvoted) {
+            (false, true) => self.alarms.raise(self.out.insert(text.clone())),
+            (false, false) if self.difference.is_none() => self.alarms.raise_mild(&text),
+            _ => {}
+        }
+        self.difference = Some((difference, text));
+    }
+
+    /// Checks that the state keeps its digest when it is encoded and decoded.
+    async fn check_stability(&mut self) {
+        let checker = self.parts.checker.clone();
+        let is_stable = rt::blocking(move || {
+            let (state, began) = (checker.freeze(), rt::now());
+            let digest = state.digest();
+            let (rounds, limit) = STABILITY_ROUNDS;
+            let mut rounds = (0..rounds).take_while(|n| *n == 0 || began.elapsed() < limit);
+            rounds.all(|_| state.digest_of_copy() == digest)
+        });
+        if is_stable.await {
+            return self.judge.set_stability(Stability::Stable);
+        }
+        warn!(
+            "the state has no stable encoding: it changes when it is encoded and decoded. Members \
+             compare only the results and events of its commands"
+        );
+        self.judge.set_stability(Stability::Unstable);
+        self.parts.recorder.set_cost(Duration::MAX);
+    }
+
+    /// Decides a failed switch. If the replica has missed the switch, returns the members that have not.
+    fn judge_switch(&mut self, peers: &Reports, membership: &Membership) -> Option<Vec<MemberId>> {
+        let failed = self.parts.recorder.gates().failed_switch?;
+        let is_late = self.doubted.get_or_insert_with(rt::now).elapsed() >= ALL_VOTERS;
+        let index = failed.index;
+        match failed.outcome(self.parts.me, peers, membership, is_late)? {
+            SwitchOutcome::Undone if self.out.is_none() => {
+                info!(index, "the switch failed on the peers too, and is undone");
+                self.doubted = None;
+                self.change_gates(|gates| gates.failed_switch = None);
+                None
+            }
+            SwitchOutcome::Undone => None,
+            SwitchOutcome::Missed(sources) => {
+                if self.out.is_none() {
+                    self.alarms.raise(self.out.insert(format!(
+                        "the states differ: the switch in entry {index} failed on this member, and succeeded on \
+                         others. This member is out of service until it has their state"
+                    )));
+                }
+                Some(sources)
+            }
+        }
+    }
+
+    /// Answers the operators who have chosen this replica as the right one.
+    fn answer_choices(&mut self) {
+        let choices = std::mem::take(&mut lock(&self.comparison.inbox).choices);
+        for done in choices {
+            let is_outvoted = self.difference.as_ref().is_some_and(|it| it.0.is_outvoted);
+            let result = if is_outvoted || self.parts.recorder.gates().failed_switch.is_some() {
+                Err("it is out of service, and repairs itself from the other members".into())
+            } else {
+                self.judge.accept();
+                (self.out, self.contradiction, self.recorded) = (None, None, None);
+                Ok(())
+            };
+            // The operator may have given up.
+            drop(done.send(result));
+        }
+    }
+
+    fn change_gates(&self, change: impl FnOnce(&mut Gates)) {
+        if let Some(index) = self.parts.recorder.change_gates(change) {
+            self.parts.progress.advance(index);
+        }
+    }
+
+    /// Publishes the gates, the report and the finding.
+    fn publish(
+        &mut self,
+        peers: &Reports,
+        switched: Option<Vec<MemberId>>,
+        position: Position,
+        wanted: Option<u64>,
+    ) {
+        let is_long = || self.parts.log.sizes(|log| log.bytes(0..u64::MAX)) > MAX_KEPT_LOG;
+        let keeps_log = self.judge.keeps_log() && !is_long();
+        let is_out = self.out.is_some();
+        self.change_gates(|gates| (gates.is_out, gates.keeps_log) = (is_out, keeps_log));
+        let report = self.judge.report();
+        let report = Report {
+            has_voice: report.has_voice && !is_out,
+            is_out,
+            schema: position.schema,
+            wanted,
+            ..report
+        };
+        self.comparison.report.send_if_modified(|(stamp, held)| {
+            let is_new = *held != report;
+            (stamp.1, *held) = (stamp.1 + u64::from(is_new), report);
+            is_new
+        });
+        let differing = self.difference.iter().flat_map(|(it, _)| &it.peers);
+        let is_sound = |member: &&MemberId| peers.get(*member).is_some_and(|it| it.has_voice);
+        let sources = switched.unwrap_or_else(|| differing.filter(is_sound).copied().collect());
+        let doubt = self.parts.recorder.gates().failed_switch.map(|failed| {
+            let index = failed.index;
+            format!("the switch in entry {index} failed on this member, which waits for the results of its peers")
+        });
+        let difference = self.difference.as_ref().filter(|_| !is_out);
+        let notes = [
+            difference.map(|(_, text)| text),
+            self.contradiction.as_ref(),
+            self.recorded.as_ref(),
+        ];
+        let out = peers.iter().filter(|(_, report)| report.is_out);
+        let finding = Finding {
+            withheld: self.out.clone().or(doubt),
+            sources: is_out.then_some(sources),
+            notes: notes.into_iter().flatten().cloned().collect(),
+            alarms: self.alarms.raised.clone(),
+            out: out.map(|(member, _)| *member).collect(),
+        };
+        let replace = |held: &mut Finding| std::mem::replace(held, finding.clone()) != finding;
+        self.comparison.finding.send_if_modified(replace);
+    }
+
+    async fn persist(&mut self) {
+        if *self.judge.memory() == self.stored {
+            return;
+        }
+        self.stored = self.judge.memory().clone();
+        let ops = vec![store(self.charter_id, &self.stored)];
+        if let Err(error) = self.parts.log.write(ops).await {
+            // The storage reports its failure, and the driver restarts.
+            debug!(%error, "the digests were not stored");
+        }
+    }
+
+    /// Records the points that peers have or want, and a point at the end of a burst. Returns the time
+    /// at which a point may be due.
+    async fn pace(
+        &mut self,
+        position: Position,
+        peers: &Reports,
+        wanted: Option<u64>,
+    ) -> Option<Instant> {
+        let has_states = self.judge.stability() != Stability::Unstable;
+        let mut wishes: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
+        for report in peers.values() {
+            let states = report.last_state().map(|point| point.index);
+            wishes.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
+            wishes.extend(report.points.last().map(|point| (point.index, false)));
+        }
+        let mut wish = None;
+        for (index, has_state) in wishes {
+            self.parts.recorder.want(index, has_state && has_states);
+            wish = wish.max((Some(index) == position.index).then_some(has_state));
+        }
+        let now = rt::now();
+        if self.pace.seen.0 != position.index {
+            self.pace.seen = (position.index, now);
+        }
+        let index = position.index?;
+        let lacks_point = self.pace.done.0 != Some(index);
+        let lacks_state = self.pace.done.1 != Some(index) && has_states;
+        let rested = self.pace.seen.1 + IDLE;
+        let state_due = rested.max(self.pace.due.1);
+        let due = match (position.has_history, lacks_point, lacks_state) {
+            (true, true, _) => Some(rested.max(self.pace.due.0)),
+            (true, false, true) => Some(state_due),
+            _ => None,
+        };
+        let is_due = due.is_some_and(|due| due <= now);
+        let has_state = lacks_state && (wish == Some(true) || is_due && state_due <= now);
+        if has_state || lacks_point && (is_due || wish.is_some()) {
+            let (recorder, checker) = (self.parts.recorder.clone(), self.parts.checker.clone());
+            rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
+            // If an entry came between, the capture wakes nobody.
+            self.pace.seen.1 = rt::now();
+            return Some(self.pace.seen.1 + IDLE);
+        }
+        (rested > now).then_some(rested).or(due)
+    }
+}
+
+impl Pace {
+    fn recorded(&mut self, index: u64) {
+        // The points under load have their own limit, and must not delay the point after a burst.
+        if self.done.0.replace(index) == Some(index) || index.is_multiple_of(DIGEST_EVERY) {
+            return;
+        }
+        let now = rt::now();
+        self.gap = match now < self.due.0 + self.gap {
+            true => (self.gap * 2).min(MAX_GAP),
+            false => IDLE,
+        };
+        self.due.0 = now + self.gap;
+    }
+}

@@ -1,0 +1,138 @@
+//! The state that a replica's comparison shares with the driver, the peers and operators.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+};
+
+use tokio::sync::oneshot;
+
+use crate::{
+    groups::{
+        machine::recorder::Recorder,
+        proto::{
+            comparison::{Report, Reports},
+            membership::Membership,
+        },
+    },
+    id::{MemberId, PeerId},
+    rt::{self, lock, watch},
+};
+
+/// The comparison of one running replica.
+#[derive(Debug)]
+pub(crate) struct Comparison {
+    pub(super) me: MemberId,
+    pub(super) recorder: Arc<Recorder>,
+    /// The local report.
+    pub(super) report: watch::Sender<(Stamp, Report)>,
+    /// The peers that take part. A peer has no report before its first exchange.
+    pub(super) peers: watch::Sender<BTreeMap<MemberId, Peer>>,
+    pub(super) finding: watch::Sender<Finding>,
+    pub(super) inbox: Mutex<Inbox>,
+    /// Held during a comparison on request.
+    pub(super) verifying: tokio::sync::Mutex<()>,
+}
+
+/// Orders the reports of one replica, which may arrive on different streams: the time at which the
+/// replica started, and a count.
+pub(super) type Stamp = (u64, u64);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    pub(super) report: Option<(Stamp, Report)>,
+    /// Whether the last exchange has failed, as it does with a version before 0.1.2.
+    pub(super) is_mute: bool,
+}
+
+/// The facts and requests for the review.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pub(super) membership: Option<Membership>,
+    pub(super) is_online: bool,
+    /// The index at which an operator needs all states compared.
+    pub(super) wanted: Option<u64>,
+    /// The operators who have chosen this replica as the right one.
+    pub(super) choices: Vec<oneshot::Sender<Result<(), String>>>,
+    /// The orders for the driver. The admin permits limit their number.
+    orders: Vec<RepairOrder>,
+}
+
+/// An operator's order to replace the local state with the state of a peer.
+#[derive(Debug)]
+pub(crate) struct RepairOrder {
+    pub(crate) from: PeerId,
+    pub(crate) done: oneshot::Sender<Result<(), String>>,
+}
+
+/// The result of the comparison.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// Why the replica answers nothing.
+    pub(crate) withheld: Option<String>,
+    /// If the replica needs a repair, the members whose snapshots are right.
+    pub(crate) sources: Option<Vec<MemberId>>,
+    /// Lines for `explain()`.
+    pub(crate) notes: Vec<String>,
+    /// The number of alarms, and the text of the last alarm.
+    pub(crate) alarms: (u32, String),
+    /// The peers that are out of service.
+    pub(crate) out: BTreeSet<MemberId>,
+}
+
+impl Comparison {
+    pub(super) fn new(me: MemberId, recorder: Arc<Recorder>) -> Self {
+        Self {
+            me,
+            recorder,
+            report: watch::Sender::new(((rt::unix_millis(), 0), Report::default())),
+            peers: watch::Sender::default(),
+            finding: watch::Sender::default(),
+            inbox: Mutex::default(),
+            verifying: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    pub(crate) fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    pub(crate) fn finding(&self) -> watch::Receiver<Finding> {
+        self.finding.subscribe()
+    }
+
+    pub(crate) fn set_status(&self, membership: Option<&Membership>, is_online: bool) {
+        let mut inbox = lock(&self.inbox);
+        if (inbox.membership.as_ref(), inbox.is_online) != (membership, is_online) {
+            (inbox.membership, inbox.is_online) = (membership.cloned(), is_online);
+            self.recorder.wake();
+        }
+    }
+
+    /// Makes the local state a copy of the state of `from`. If `from` is this member, accepts the
+    /// local state as right. The receiver fails if the replica stops first.
+    pub(crate) fn repair(&self, from: PeerId) -> oneshot::Receiver<Result<(), String>> {
+        let (done, result) = oneshot::channel();
+        if from == self.me.peer {
+            lock(&self.inbox).choices.push(done);
+            self.recorder.wake();
+        } else {
+            lock(&self.inbox).orders.push(RepairOrder { from, done });
+            // This wakes the driver.
+            self.finding.send_modify(|_| {});
+        }
+        result
+    }
+
+    pub(crate) fn next_order(&self) -> Option<RepairOrder> {
+        lock(&self.inbox).orders.pop()
+    }
+
+    pub(super) fn reports(&self) -> Reports {
+        let peers = self.peers.borrow();
+        let reports = peers
+            .iter()
+            .filter_map(|(member, peer)| Some((*member, peer.report.clone()?.1)));
+        reports.collect()
+    }
+}

@@ -1,0 +1,120 @@
+//! Compares all connected replicas on request.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::shared::Comparison;
+use crate::{
+    groups::proto::comparison::{Aspect, Report, Stability},
+    id::PeerId,
+    rt::{self, lock},
+    wire,
+};
+
+/// The number of indices that are tried. Under load, a member may pass an index before it learns of it.
+const ATTEMPTS: u32 = 6;
+/// How long the rate of entries is measured.
+const SAMPLE: Duration = Duration::from_millis(50);
+/// How long the first attempt waits for the peers, besides the time for the digests.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum number of members in a result.
+const MAX_MEMBERS: usize = 1024;
+
+/// The result of a comparison on request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verified {
+    pub(crate) index: u64,
+    /// Whether the digests cover the states. They always cover the replies.
+    pub(crate) has_states: bool,
+    /// Each connected member with its digest, or with the reason why there is none.
+    pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
+}
+
+impl Comparison {
+    /// Asks all connected members for their digests at one index.
+    pub(crate) async fn verify(&self) -> Verified {
+        let _turn = self.verifying.lock().await;
+        let position = || self.recorder.position().index.unwrap_or(0);
+        let mut attempt = 1;
+        let verified = loop {
+            let before = position();
+            rt::sleep(SAMPLE).await;
+            // Under load, choose an index that no member has reached by the time it is asked.
+            let index = position() + (position() - before) * u64::from(4 * attempt);
+            self.ask_for(Some(index));
+            let cost = self.recorder.cost();
+            let cost = if cost == Duration::MAX {
+                PATIENCE
+            } else {
+                cost
+            };
+            let limit = (PATIENCE + cost * 4) * attempt;
+            let is_complete = rt::timeout(limit, self.completed(index)).await.is_ok();
+            if is_complete || attempt == ATTEMPTS {
+                break self.verified(index).0;
+            }
+            attempt += 1;
+        };
+        self.ask_for(None);
+        verified
+    }
+
+    fn ask_for(&self, index: Option<u64>) {
+        lock(&self.inbox).wanted = index;
+        self.recorder.wake();
+    }
+
+    async fn completed(&self, index: u64) {
+        let (mut own, mut peers) = (self.report.subscribe(), self.peers.subscribe());
+        while !self.verified(index).1 {
+            // `self` owns both senders, so the channels stay open.
+            tokio::select! {
+                biased;
+                _ = own.changed() => {}
+                _ = peers.changed() => {}
+            }
+        }
+    }
+
+    /// Returns the digests at `index` that are known now, and whether no more can be expected.
+    fn verified(&self, index: u64) -> (Verified, bool) {
+        let own = self.report.borrow().1.clone();
+        let peers = self.peers.borrow().clone();
+        let empty = Report::default();
+        let mut all = vec![(self.me.peer, Some(&own))];
+        for (member, peer) in peers.iter().take(MAX_MEMBERS) {
+            let report = peer.report.as_ref().map_or(&empty, |(_, report)| report);
+            all.push((member.peer, (!peer.is_mute).then_some(report)));
+        }
+        let reports = || all.iter().filter_map(|(_, report)| *report);
+        let has_states = reports().all(|report| report.stability != Stability::Unstable);
+        let point = |report: &Report| {
+            let point = report.at(index).copied();
+            point.filter(|point| point.state.is_some() || !has_states)
+        };
+        let is_equal = |report: &Report| Aspect::State.is_equal(&point(&own)?, &point(report)?);
+        let digest = |report: Option<&Report>| -> Result<u64, &'static str> {
+            let report = report.ok_or("does not answer, or runs a version before 0.1.2")?;
+            let theirs = point(report).ok_or("sent no digest in time")?;
+            match theirs.state.filter(|_| has_states) {
+                Some(_) if point(&own).is_some() && is_equal(report).is_none() => {
+                    Err("runs a program with another type of state")
+                }
+                Some(state) => Ok(wire::mix(theirs.replies, state.digest)),
+                None => Ok(theirs.replies),
+            }
+        };
+        let is_suspect = has_states && reports().any(|report| is_equal(report) == Some(false));
+        let is_complete = reports().all(|report| point(report).is_some())
+            && !(is_suspect && own.stability == Stability::Unchecked);
+        let members = all.iter();
+        let members = members.map(|(peer, report)| (*peer, digest(*report).map_err(String::from)));
+        let verified = Verified {
+            index,
+            has_states,
+            members: members.collect(),
+        };
+        (verified, is_complete)
+    }
+}

@@ -1,0 +1,94 @@
+//! Copies a snapshot to a member whose log is sound, but whose own state is odd or damaged.
+
+use std::{io, time::Duration};
+
+use bytes::Bytes;
+
+use super::{
+    peers::{GroupHeader, Header},
+    replica::Replica,
+};
+use crate::{
+    groups::snapshot::{
+        format::{Header as SnapshotHeader, Snapshot},
+        store::SnapshotStore,
+    },
+    rt,
+    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    wire::MAX_FRAME,
+};
+
+/// How long the source may take to write a new snapshot.
+const WRITING: Duration = Duration::from_secs(300);
+/// How long the source waits until it has applied the entries that the snapshot must cover.
+const CATCHING_UP: Duration = Duration::from_secs(5);
+/// How long the transfer of one chunk may take.
+const STALL: Duration = Duration::from_secs(10);
+/// The interval at which the source repeats its request for a snapshot. Raft ignores a request while it
+/// writes an earlier snapshot.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+
+/// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
+pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
+    let timed_out = |_| LinkError::Stream(CloseCode::TimedOut);
+    let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
+    let snapshot = snapshot.map_err(timed_out)?;
+    let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
+    let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
+    link.tx.send(snapshot.header()).await?;
+    let mut link = Link::<Bytes, ()>::resume(link.into_halves(), MAX_FRAME);
+    for number in 0..snapshot.header().chunks {
+        let Ok(Some(chunk)) = snapshot.chunk(number).await else {
+            replica.store().report_damage();
+            return Err(LinkError::Stream(CloseCode::NotFound));
+        };
+        let sent = rt::timeout(STALL, link.tx.send(&chunk)).await;
+        sent.map_err(timed_out)??;
+    }
+    link.tx.finish().await
+}
+
+async fn covering(replica: &Replica, least: u64) -> Option<Snapshot> {
+    let node = replica.node()?;
+    let applied = replica.progress().wait_for(least);
+    rt::timeout(CATCHING_UP, applied).await.ok()?;
+    let mut status = node.status();
+    loop {
+        let before = status.borrow_and_update().snapshot;
+        let current = replica.store().current();
+        if let Some(current) = current.filter(|it| it.header().last.index >= least) {
+            return Some(current);
+        }
+        if !replica.comparison().recorder().gates().allows_snapshot() {
+            return None;
+        }
+        node.snapshot().await.ok()?;
+        // The next round checks the result.
+        drop(rt::timeout(ASK_AGAIN, status.wait_for(|now| now.snapshot != before)).await);
+    }
+}
+
+/// Receives a member's snapshot into `store`, without making it current.
+pub(super) async fn fetch(
+    connection: &Connection,
+    header: GroupHeader,
+    store: &SnapshotStore,
+) -> io::Result<Snapshot> {
+    let broken = |error: LinkError| io::Error::other(error.to_string());
+    let link = Link::<Header, SnapshotHeader>::open(connection, MAX_FRAME).await;
+    let mut link = link.map_err(broken)?;
+    link.tx.send(&Header::Group(header)).await.map_err(broken)?;
+    let header = rt::timeout(WRITING + STALL, link.rx.recv()).await;
+    let header = header.map_err(|_| io::ErrorKind::TimedOut)?;
+    let header = header.map_err(broken)?.ok_or(io::ErrorKind::NotFound)?;
+    let mut link = Link::<(), Bytes>::resume(link.into_halves(), MAX_FRAME);
+    let chunks = header.chunks;
+    let mut receiving = store.receive(header).await?;
+    for _ in 0..chunks {
+        let chunk = rt::timeout(STALL, link.rx.recv()).await;
+        let chunk = chunk.map_err(|_| io::ErrorKind::TimedOut)?;
+        let chunk = chunk.map_err(broken)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        receiving.push(chunk).await?;
+    }
+    receiving.finish().await
+}

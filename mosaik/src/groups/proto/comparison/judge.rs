@@ -1,0 +1,348 @@
+//! Compares the local digests with the stored digests and with the reports of other members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::report::{Aspect, Point, Report, Reports, Stability};
+use crate::{
+    groups::proto::membership::{Membership, quorum},
+    id::MemberId,
+};
+
+/// Maximum number of points in a report.
+const MAX_POINTS: usize = 24;
+/// The number of points with a state that stay in a report regardless of their age. A large state
+/// has few such points.
+const KEPT_STATES: usize = 4;
+
+/// The local member's digests, and its standing among the members.
+#[derive(Clone, Debug)]
+pub(crate) struct Judge {
+    me: MemberId,
+    report: Report,
+    memory: Memory,
+    /// The stored points that the replay has yet to reach.
+    expected: Vec<StoredPoint>,
+    /// The stored points that the replay has contradicted.
+    contradicted: Vec<(StoredPoint, Aspect)>,
+}
+
+/// The values that a member stores beside its log. The encoding is part of the disk format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Memory {
+    /// Whether the state is a copy or a late replay that no other member has confirmed yet.
+    pub(crate) is_copy: bool,
+    /// The last point with a state that a majority has confirmed.
+    confirmed_state: Option<Point>,
+    /// The last point that a majority has confirmed.
+    confirmed: Option<Point>,
+    latest: Option<Point>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StoredPoint {
+    point: Point,
+    is_confirmed: bool,
+}
+
+/// The result of a [review](Judge::review).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    /// Whether states mismatch, and the local [`Stability`] must be checked before any alarm.
+    pub(crate) needs_stability: bool,
+    /// A difference from other members.
+    pub(crate) difference: Option<Difference>,
+    /// A difference from the member's own stored digests. It names no peers.
+    pub(crate) contradiction: Option<Difference>,
+}
+
+/// A difference that arose in the entries from `first` to `last`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Difference {
+    pub(crate) aspect: Aspect,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    /// The members that differ from the local member.
+    pub(crate) peers: BTreeSet<MemberId>,
+    /// Whether `peers` agree with each other, and are a majority of the voters.
+    pub(crate) is_outvoted: bool,
+}
+
+impl Memory {
+    /// The memory of a member without digests.
+    pub(crate) fn new(is_copy: bool) -> Self {
+        Self {
+            is_copy,
+            ..Self::default()
+        }
+    }
+}
+
+impl Judge {
+    /// Creates the judge of a replica that replays its log from the entry at `first`.
+    pub(crate) fn new(me: MemberId, memory: Memory, first: u64) -> Self {
+        let stored = [
+            (memory.confirmed_state, true),
+            (memory.confirmed, true),
+            (memory.latest, false),
+        ];
+        let expected = stored.into_iter().filter_map(|(point, is_confirmed)| {
+            Some(StoredPoint {
+                point: point.filter(|point| point.index >= first)?,
+                is_confirmed,
+            })
+        });
+        Self {
+            me,
+            report: Report::default(),
+            expected: expected.collect(),
+            contradicted: Vec::new(),
+            memory,
+        }
+    }
+
+    /// The stored points that the replay must repeat.
+    pub(crate) fn expected(&self) -> impl Iterator<Item = &Point> {
+        self.expected.iter().map(|stored| &stored.point)
+    }
+
+    /// The report, without the fields that the caller knows.
+    pub(crate) fn report(&self) -> Report {
+        Report {
+            has_voice: self.has_voice(),
+            ..self.report.clone()
+        }
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    pub(crate) fn stability(&self) -> Stability {
+        self.report.stability
+    }
+
+    /// Whether the log must be kept, because an earlier build may be needed to replay it.
+    pub(crate) fn keeps_log(&self) -> bool {
+        let contradicted = self.contradicted.iter().map(|(stored, _)| stored);
+        let mut stored = self.expected.iter().chain(contradicted);
+        stored.any(|stored| stored.is_confirmed)
+    }
+
+    /// Adds the digests after an entry. A point replaces an earlier point with the same index.
+    pub(crate) fn add(&mut self, point: Point) {
+        let index = point.index;
+        for stored in (self.expected).extract_if(.., |stored| stored.point.index <= index) {
+            let differs = |aspect: &Aspect| aspect.is_equal(&stored.point, &point) == Some(false);
+            let aspect = Aspect::ALL.into_iter().find(differs);
+            let aspect = aspect.filter(|_| stored.point.index == index);
+            self.contradicted.extend(aspect.map(|it| (stored, it)));
+        }
+        let points = &mut self.report.points;
+        let state = point.state.or_else(|| {
+            let same = points.iter().find(|held| held.index == index);
+            same?.state
+        });
+        points.retain(|held| held.index != index);
+        points.push(Point { state, ..point });
+        points.sort_by_key(|held| held.index);
+        if points.len() > MAX_POINTS {
+            let states = points.iter().filter(|held| held.state.is_some()).count();
+            let is_spare = |held: &Point| held.state.is_none() || states > KEPT_STATES;
+            let spare = points.iter().position(is_spare);
+            points.remove(spare.unwrap_or(0));
+        }
+    }
+
+    /// Records that the state was replaced by another member's snapshot.
+    pub(crate) fn copied(&mut self) {
+        *self = Self::new(self.me, Memory::new(true), 0);
+    }
+
+    /// Gives the member a voice, whatever its past is.
+    pub(crate) fn accept(&mut self) {
+        self.memory = Memory::new(false);
+        self.expected.clear();
+        self.contradicted.clear();
+    }
+
+    pub(crate) fn set_stability(&mut self, stability: Stability) {
+        self.report.stability = stability;
+        if stability == Stability::Unstable {
+            self.contradicted
+                .retain(|(_, aspect)| *aspect != Aspect::State);
+        }
+    }
+
+    /// Compares the digests, and updates the member's voice and its memory.
+    pub(crate) fn review(&mut self, peers: &Reports, membership: &Membership) -> Verdict {
+        let mut reports = peers.values().chain([&self.report]);
+        let has_states = reports.all(|report| report.stability != Stability::Unstable);
+        let contradiction = self.contradiction();
+        self.confirm(peers, membership, has_states);
+
+        let mismatches = |report| self.mismatch(report, Aspect::State).is_some();
+        let mut contradicted = self.contradicted.iter();
+        let is_suspect = has_states && peers.values().any(mismatches)
+            || contradicted.any(|(_, aspect)| *aspect == Aspect::State);
+        if !is_suspect && self.stability() == Stability::Stable {
+            // A later state may have parts that this state lacks.
+            self.report.stability = Stability::Unchecked;
+        }
+        let differences = Aspect::ALL
+            .into_iter()
+            .filter(|aspect| *aspect != Aspect::State || has_states)
+            .filter_map(|aspect| self.difference(aspect, peers, membership));
+        Verdict {
+            needs_stability: is_suspect && self.stability() == Stability::Unchecked,
+            difference: differences.min_by_key(|difference| !difference.is_outvoted),
+            contradiction,
+        }
+    }
+
+    fn has_voice(&self) -> bool {
+        !self.memory.is_copy && self.expected.is_empty() && self.contradicted.is_empty()
+    }
+
+    /// Returns the first contradiction. If no majority had confirmed the stored digests, they are
+    /// not worth keeping the log for, and the member continues as a copy.
+    fn contradiction(&mut self) -> Option<Difference> {
+        let is_stable = self.stability() == Stability::Stable;
+        let mut contradicted = self.contradicted.iter();
+        let (stored, aspect) = *contradicted.find(|(_, it)| *it != Aspect::State || is_stable)?;
+        if !self.keeps_log() {
+            self.contradicted.clear();
+            self.memory.is_copy = true;
+        }
+        Some(Difference {
+            aspect,
+            first: 0,
+            last: stored.point.index,
+            peers: BTreeSet::new(),
+            is_outvoted: false,
+        })
+    }
+
+    /// Finds the last points that a majority shares. Such a point with a state gives the member a voice.
+    fn confirm(&mut self, peers: &Reports, membership: &Membership, has_states: bool) {
+        if !self.expected.is_empty() {
+            return;
+        }
+        let support = |point: &Point, aspect| self.support(point, aspect, peers, membership);
+        let last = |aspect| {
+            let mut points = self.report.points.iter().rev();
+            points.find_map(|point| Some((*point, support(point, aspect)?)))
+        };
+        let replies = last(Aspect::Replies);
+        let state = has_states.then(|| last(Aspect::State)).flatten();
+        if let Some((point, support)) = if has_states { state } else { replies } {
+            self.memory.is_copy = false;
+            let is_overruled = |(stored, _): &(StoredPoint, _)| {
+                support == Support::Voices && stored.point.index <= point.index
+            };
+            self.contradicted.retain(|one| !is_overruled(one));
+        }
+        if self.contradicted.is_empty() {
+            let memory = &mut self.memory;
+            let replies = replies.map(|(point, _)| Point {
+                state: None,
+                ..point
+            });
+            memory.confirmed = replies.or(memory.confirmed);
+            memory.confirmed_state = state.map(|(point, _)| point).or(memory.confirmed_state);
+            memory.latest = self.report.points.last().copied().or(memory.latest);
+        }
+    }
+
+    /// Returns which members share the replies and the `aspect` of a local point, if they suffice.
+    fn support(
+        &self,
+        point: &Point,
+        aspect: Aspect,
+        peers: &Reports,
+        membership: &Membership,
+    ) -> Option<Support> {
+        aspect.of(point)?;
+        let mut all = BTreeSet::from([self.me]);
+        let mut voices: BTreeSet<_> = self.has_voice().then_some(self.me).into_iter().collect();
+        for (member, report) in peers {
+            let is_shared = report.at(point.index).is_some_and(|theirs| {
+                theirs.replies == point.replies
+                    && aspect.is_equal(point, theirs) == Some(true)
+                    && Aspect::Events.is_equal(point, theirs) != Some(false)
+            });
+            if is_shared {
+                all.insert(*member);
+                voices.extend(report.has_voice.then_some(*member));
+            }
+        }
+        if quorum(membership, &voices).reached() {
+            return Some(Support::Voices);
+        }
+        membership.voters.is_subset(&all).then_some(Support::All)
+    }
+
+    /// Returns the first and the last entry in which a lasting mismatch with a peer may have arisen.
+    fn mismatch(&self, peer: &Report, aspect: Aspect) -> Option<(u64, u64)> {
+        let (mut first, mut mismatch) = (0, None);
+        for point in &self.report.points {
+            let theirs = peer.at(point.index);
+            match theirs.and_then(|theirs| aspect.is_equal(point, theirs)) {
+                // Later equal events say nothing about earlier events.
+                Some(true) if aspect == Aspect::Events && mismatch.is_some() => break,
+                Some(true) => (first, mismatch) = (point.index + 1, None),
+                Some(false) => mismatch = mismatch.or(Some((first, point.index))),
+                None => {}
+            }
+        }
+        mismatch
+    }
+
+    fn difference(
+        &self,
+        aspect: Aspect,
+        peers: &Reports,
+        membership: &Membership,
+    ) -> Option<Difference> {
+        let counts = |it: &Report| aspect != Aspect::State || it.stability == Stability::Stable;
+        let differing: BTreeMap<_, _> = peers
+            .iter()
+            .filter(|(_, report)| counts(&self.report) && counts(report))
+            .filter_map(|(member, report)| {
+                Some((*member, (report, self.mismatch(report, aspect)?)))
+            })
+            .collect();
+        let ranges = differing.values().map(|(_, range)| *range);
+        let (first, last) = ranges.min_by_key(|(first, last)| (*last, last - first))?;
+        let majority = self.report.points.iter().rev().find_map(|point| {
+            let mut camps = BTreeMap::<_, BTreeSet<_>>::new();
+            for (member, (report, _)) in differing.iter().filter(|(_, it)| it.0.has_voice) {
+                if let Some(theirs) = report.at(point.index)
+                    && aspect.is_equal(point, theirs) == Some(false)
+                {
+                    camps.entry(aspect.of(theirs)).or_default().insert(*member);
+                }
+            }
+            let mut camps = camps.into_values();
+            // A single voter is no witness: a program that stores a clock value would lose all readers.
+            camps.find(|camp| camp.len() > 1 && quorum(membership, camp).reached())
+        });
+        Some(Difference {
+            aspect,
+            first,
+            last,
+            is_outvoted: majority.is_some(),
+            peers: majority.unwrap_or_else(|| differing.into_keys().collect()),
+        })
+    }
+}
+
+/// The members that confirm a point.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Support {
+    /// A majority of the voters, each with a voice.
+    Voices,
+    /// All voters, but too few of them have a voice.
+    All,
+}

@@ -1,0 +1,130 @@
+//! Tables of reports, and the verdicts that follow from them.
+
+use super::*;
+use crate::{
+    groups::proto::{log_id::LogId, membership::Membership},
+    id::{MemberId, PeerId},
+};
+
+fn member(n: u8) -> MemberId {
+    let peer = PeerId::from_bytes([n; 32]);
+    MemberId { peer, boot: 1 }
+}
+
+fn voters(count: u8) -> Membership {
+    Membership {
+        log_id: LogId { term: 0, index: 0 },
+        committed: true,
+        leaving: None,
+        voters: (0..count).map(member).collect(),
+        learners: [].into(),
+    }
+}
+
+fn point(index: u64, replies: u64, digest: u64) -> Point {
+    Point {
+        index,
+        replies,
+        events: None,
+        state: Some(Typed { schema: 1, digest }),
+    }
+}
+
+/// The reports of the members from 1 on, each with its point and its voice.
+fn reports(peers: &[(Point, bool)]) -> Reports {
+    let report = |(point, has_voice): &(Point, bool)| Report {
+        points: vec![*point],
+        has_voice: *has_voice,
+        stability: Stability::Stable,
+        ..Report::default()
+    };
+    (1..).map(member).zip(peers.iter().map(report)).collect()
+}
+
+fn judge(memory: Memory, own: Point) -> Judge {
+    let mut judge = Judge::new(member(0), memory, 0);
+    judge.add(own);
+    judge
+}
+
+#[test]
+fn only_a_majority_of_voices_outvotes() {
+    let [own, other, third] = [1, 2, 3].map(|replies| point(9, replies, 0));
+    for (count, peers, expected) in [
+        (3, vec![(own, true), (own, true)], None),
+        (3, vec![(other, true), (other, true)], Some(true)),
+        (3, vec![(other, true), (other, false)], Some(false)),
+        (3, vec![(other, true), (third, true)], Some(false)),
+        (3, vec![(other, true), (own, true)], Some(false)),
+        (3, vec![(other, true)], Some(false)),
+        (5, vec![(other, true), (other, true)], Some(false)),
+        (3, vec![(point(8, 2, 0), true); 2], None),
+    ] {
+        let verdict = judge(Memory::new(false), own).review(&reports(&peers), &voters(count));
+        let is_outvoted = verdict.difference.map(|it| it.is_outvoted);
+        assert_eq!(is_outvoted, expected, "{count} voters, {peers:?}");
+    }
+}
+
+#[test]
+fn state_mismatch_counts_only_with_stable_encoding() {
+    let peers = reports(&[(point(9, 1, 2), true); 2]);
+    for (stability, expected) in [(Stability::Stable, true), (Stability::Unstable, false)] {
+        let mut judge = judge(Memory::new(false), point(9, 1, 1));
+        let verdict = judge.review(&peers, &voters(3));
+        assert!(verdict.needs_stability && verdict.difference.is_none());
+        judge.set_stability(stability);
+        let verdict = judge.review(&peers, &voters(3));
+        assert_eq!(verdict.difference.is_some(), expected);
+    }
+}
+
+#[test]
+fn copy_gets_a_voice_once_it_is_confirmed() {
+    let (own, other) = (point(9, 1, 1), point(9, 2, 2));
+    for (peers, expected) in [
+        ([(own, true), (other, true)], false),
+        ([(own, true), (own, true)], true),
+        ([(own, true), (own, false)], true),
+    ] {
+        let mut judge = judge(Memory::new(true), own);
+        judge.review(&reports(&peers), &voters(3));
+        assert_eq!(judge.report().has_voice, expected, "{peers:?}");
+    }
+}
+
+#[test]
+fn contradicted_replay_keeps_its_log_and_has_no_voice() {
+    let (old, new) = (point(9, 1, 1), point(9, 2, 2));
+    let mut before = judge(Memory::new(false), old);
+    before.review(&reports(&[(old, true)]), &voters(3));
+    for (replayed, is_sound) in [(old, true), (new, false)] {
+        let mut judge = judge(before.memory().clone(), replayed);
+        // Agreement among replays does not make the new results right.
+        let verdict = judge.review(&reports(&[(replayed, false); 2]), &voters(3));
+        assert_eq!(verdict.contradiction.is_none(), is_sound);
+        assert_eq!(judge.report().has_voice, is_sound);
+        assert_eq!(judge.keeps_log(), !is_sound);
+        assert_eq!(judge.memory(), before.memory());
+    }
+}
+
+#[test]
+fn failed_switch_is_undone_only_if_no_peer_has_switched() {
+    let failed = FailedSwitch {
+        index: 9,
+        schema: 0,
+        is_used: false,
+    };
+    let (past, behind) = ((point(9, 0, 0), true), (point(8, 0, 0), true));
+    let outcome = |peers: &Reports, is_late| failed.outcome(member(0), peers, &voters(3), is_late);
+    let undone = Some(SwitchOutcome::Undone);
+    assert_eq!(outcome(&reports(&[past, past]), false), undone);
+    assert_eq!(outcome(&reports(&[past, behind]), false), None);
+    assert_eq!(outcome(&reports(&[past, behind]), true), undone);
+    assert_eq!(outcome(&reports(&[behind, behind]), true), None);
+    let mut peers = reports(&[past, past]);
+    peers.get_mut(&member(2)).unwrap().schema = 1;
+    let missed = SwitchOutcome::Missed(vec![member(2)]);
+    assert_eq!(outcome(&peers, true), Some(missed));
+}

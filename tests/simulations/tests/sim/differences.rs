@@ -1,0 +1,164 @@
+//! Members whose builds behave differently.
+
+use std::time::Duration;
+
+use mosaik::{
+    Ctx, Group, Network,
+    groups::{Durability, StateMachine},
+    sim::{Host, World},
+};
+use mosaik_tests::within;
+use serde::{Deserialize, Serialize};
+
+/// Each command adds its amount and the build's `SKEW`. No result shows the sum.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Ledger<const SKEW: u64>(u64);
+
+impl<const SKEW: u64> StateMachine for Ledger<SKEW> {
+    type Command = u64;
+    type Output = ();
+    type Query = ();
+    type Answer = u64;
+    type Snapshot = u64;
+
+    fn apply(&mut self, _: &Ctx, amount: u64) {
+        self.0 += amount + SKEW;
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+
+    fn snapshot(&self) -> u64 {
+        self.0
+    }
+
+    fn restore(sum: u64) -> Self {
+        Self(sum)
+    }
+}
+
+struct Member<const SKEW: u64> {
+    host: Host,
+    network: Network,
+    group: Group<Ledger<SKEW>>,
+}
+
+impl<const SKEW: u64> Member<SKEW> {
+    async fn start(world: &World, host: &Host) -> Self {
+        let builder = host.builder("differences", &world.hosts()).data_dir("data");
+        let started = host.run(async move {
+            let network = builder.build().await.unwrap();
+            let options = network.groups().builder("ledger").founders(3);
+            let group = options.durable(Durability::Required).join();
+            (network, group)
+        });
+        let (network, group) = started.await.unwrap();
+        let host = host.clone();
+        Self {
+            host,
+            network,
+            group,
+        }
+    }
+
+    async fn add(&self, amount: u64) {
+        let group = self.group.clone();
+        let added = self.host.run(async move { group.execute(amount).await });
+        within(added).await.unwrap().unwrap();
+    }
+
+    async fn sum(&self) -> u64 {
+        let group = self.group.clone();
+        let asked = self.host.run(async move { group.query(()).await });
+        within(asked).await.unwrap().unwrap()
+    }
+
+    async fn explains(&self, world: &World, words: &str) {
+        let explained = async {
+            while !self.group.explain().to_string().contains(words) {
+                world.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        within(explained).await;
+    }
+
+    async fn is_verified(&self) -> bool {
+        let groups = self.network.groups().clone();
+        let verified = (self.host).run(async move { groups.verify("ledger", None).await });
+        within(verified).await.unwrap().unwrap().is_equal()
+    }
+}
+
+async fn founded<const A: u64, const B: u64, const C: u64>(
+    world: &World,
+    hosts: &[Host],
+) -> (Member<A>, Member<B>, Member<C>) {
+    let a = Member::start(world, &hosts[0]).await;
+    let b = Member::start(world, &hosts[1]).await;
+    let c = Member::start(world, &hosts[2]).await;
+    within(a.group.when().online()).await;
+    within(b.group.when().online()).await;
+    within(c.group.when().online()).await;
+    (a, b, c)
+}
+
+#[test]
+fn odd_member_is_repaired_from_the_majority() {
+    for seed in 0..3 {
+        let world = World::new(seed);
+        world.run(async {
+            let mut hosts = world.make_hosts(3);
+            hosts.rotate_left(seed as usize);
+            let (odd, b, c) = founded::<1, 0, 0>(&world, &hosts).await;
+            b.add(10).await;
+            odd.explains(&world, "repaired since its start").await;
+            assert_eq!([odd.sum().await, b.sum().await, c.sum().await], [10; 3]);
+            assert!(b.is_verified().await);
+            assert!(!b.group.explain().to_string().contains("repaired since"));
+        });
+    }
+}
+
+#[test]
+fn members_without_majority_serve_until_an_operator_repairs() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let (a, b, c) = founded::<0, 1, 2>(&world, &hosts).await;
+        a.add(10).await;
+        a.explains(&world, "differ").await;
+        assert!(!a.is_verified().await);
+        assert_eq!([a.sum().await, b.sum().await, c.sum().await], [10, 11, 12]);
+        let (groups, from) = (a.network.groups().clone(), b.host.peer());
+        let repaired = (a.host).run(async move { groups.repair("ledger", from, None).await });
+        assert_eq!(within(repaired).await.unwrap().unwrap().len(), 2);
+        assert_eq!([a.sum().await, b.sum().await, c.sum().await], [11; 3]);
+        assert!(a.is_verified().await);
+    });
+}
+
+#[test]
+fn replays_of_a_new_build_outvote_nobody() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let (a, _, sound) = founded::<0, 0, 0>(&world, &hosts).await;
+        a.add(10).await;
+        assert!(a.is_verified().await);
+        // The members store their digests after the comparison.
+        world.sleep(Duration::from_secs(1)).await;
+        hosts[0].crash().await;
+        hosts[1].crash().await;
+        let a = Member::<1>::start(&world, &hosts[0]).await;
+        let b = Member::<1>::start(&world, &hosts[1]).await;
+        a.explains(&world, "before the restart").await;
+        b.explains(&world, "before the restart").await;
+        sound.explains(&world, "differ").await;
+        assert_eq!(sound.sum().await, 10);
+        hosts[0].crash().await;
+        let a = Member::<0>::start(&world, &hosts[0]).await;
+        b.explains(&world, "repaired since its start").await;
+        assert_eq!([a.sum().await, b.sum().await], [10; 2]);
+    });
+}
