@@ -17,6 +17,7 @@ use futures::StreamExt as _;
 use mosaik::{
     Network,
     collections::{Cell, CellChange, Map, Vec, VecChange},
+    groups::Cursor,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -76,7 +77,10 @@ async fn main() -> anyhow::Result<()> {
 
 /// Prints messages and topic changes, in the order in which all participants see them.
 async fn show(chat: &ChatReader) {
-    let (mut messages, mut topics) = (chat.messages.changes(), chat.topic.changes());
+    let (mut messages, mut topics) = (
+        chat.messages.changes_from(Cursor::START),
+        chat.topic.changes_from(Cursor::START),
+    );
     loop {
         tokio::select! {
             Some((_, change)) = messages.next() => match change {

@@ -21,6 +21,7 @@ use futures::StreamExt as _;
 use mosaik::{
     Network,
     collections::{Cell, PriorityQueue, Set, Vec},
+    groups::Cursor,
 };
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
@@ -176,7 +177,7 @@ async fn run(
         "all {} orders are placed, {mine} of them from here",
         orders.len()
     );
-    let mut trades = book.trades.changes();
+    let mut trades = book.trades.changes_from(Cursor::START);
     print(&book.view());
     if once {
         // Give up the voter slot, or the other members would lack this vote.
