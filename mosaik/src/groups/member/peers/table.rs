@@ -412,6 +412,7 @@ impl PeerTable {
         let State {
             local_members,
             links,
+            ..
         } = &mut *state;
         let current = |link: &&mut Link| link.conn.is_on(&conn.connection);
         let link = links.get_mut(&conn.connection.peer());
