@@ -188,6 +188,23 @@ impl GroupReport {
         place.and_then(|place| place.behind).or(own)
     }
 
+    /// Whether a leader is online, and a majority of its voters has answered with its charter.
+    ///
+    /// The leader's word is not enough, because it notices the loss of its quorum only after a while.
+    pub(crate) fn has_leader_with_quorum(&self) -> bool {
+        let has_quorum = |leader: &MemberReport| {
+            let voters = || leader.members.iter().filter(|place| place.voter);
+            let present = voters().filter(|voter| {
+                let expected = (voter.peer, voter.boot, leader.charter);
+                let mut views = self.answers();
+                views.any(|view| (view.peer, view.boot, view.charter) == expected)
+            });
+            present.count() > voters().count() / 2
+        };
+        let mut views = self.answers();
+        views.any(|view| view.leads() && view.online && has_quorum(view))
+    }
+
     /// The voters and learners that two majorities confirm.
     ///
     /// A node confirms a member if it has the same charter and lists that member. One majority is

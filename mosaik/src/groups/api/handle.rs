@@ -542,8 +542,8 @@ impl Groups {
         });
         let names: Vec<String> = waiting.map(|joined| joined.shared.name().into()).collect();
         let reports = join_all(names.into_iter().map(|name| self.report(name))).await;
-        let mut answers = reports.iter().flatten().flat_map(|report| report.answers());
-        answers.any(|member| member.leads() && member.online)
+        let mut reports = reports.into_iter().flatten();
+        reports.any(|report| report.has_leader_with_quorum())
     }
 }
 

@@ -110,6 +110,28 @@ fn damaged_wal_tail_waits_for_member_with_the_writes() {
     });
 }
 
+/// The leader still believes in its quorum, although the damaged member was a part of it.
+#[test]
+fn leader_without_other_voters_starts_no_healing() {
+    let world = World::new(4);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let nodes = founded(&world, &hosts).await;
+        within(nodes[0].1.execute(1)).await.unwrap();
+        let leader = nodes.iter().position(|(_, group)| group.is_leader());
+        let [absent, damaged] = [1, 2].map(|n| &hosts[(leader.unwrap() + n) % 3]);
+        absent.kill().await;
+        damaged.kill().await;
+        assert!(damaged.disk().damage(MARK, Damage::Remove));
+        let (_network, group) = start(&world, damaged, true).await;
+        world.sleep(Duration::from_secs(20)).await;
+        assert!(!has(damaged, KEPT));
+        let _sound = start(&world, absent, true).await;
+        within(group.when().online()).await;
+        assert_eq!(within(group.query(())).await.unwrap(), 1);
+    });
+}
+
 #[test]
 fn healing_waits_for_option_and_founding_for_operator() {
     let world = World::new(2);
