@@ -379,7 +379,7 @@ macro_rules! structs {
 
             /// An omitted field counts as an empty value.
             fn skip_field(&mut self, field: &'static str) -> Result<(), Unwritable> {
-                self.serialize_field(field, &0_u8)
+                $compound::serialize_field(self, field, &0_u8)
             }
 
             fn end(self) -> Result<(), Unwritable> {

@@ -121,8 +121,12 @@ impl Applier {
 
     /// Creates an applier that is about to restore a peer's snapshot. Readers see the old state until
     /// then. Followers of events reset, because the old events may be wrong.
-    pub(crate) fn replacing(machine: Box<dyn Machine>, charter_id: CharterId) -> Self {
-        let applier = Self::unreset(machine, charter_id, None);
+    pub(crate) fn replacing(
+        machine: Box<dyn Machine>,
+        charter_id: CharterId,
+        known: Option<LogId>,
+    ) -> Self {
+        let applier = Self::unreset(machine, charter_id, known);
         if let Some(mut journal) = applier.journal() {
             *journal = Journal::default();
             journal.lose();

@@ -146,6 +146,7 @@ impl Recorder {
     /// Records that a snapshot was restored.
     pub(super) fn restored(&self, recorded: Recorded) {
         lock(&self.inner).advance(recorded, false);
+        self.news.notify_one();
     }
 
     /// Records that another member's snapshot is about to replace the state.

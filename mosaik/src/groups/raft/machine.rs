@@ -188,7 +188,7 @@ impl RaftMachine {
         log: GroupLog,
         index: Arc<applied_index::AppliedIndex>,
     ) -> (Self, Applied) {
-        let applier = Applier::replacing(machine, store.charter_id());
+        let applier = Applier::replacing(machine, store.charter_id(), log.committed());
         Self::with(applier, store, log, index)
     }
 

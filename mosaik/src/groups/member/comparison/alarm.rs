@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 use crate::{
     groups::{
         machine::{Entry, Machine},
-        proto::comparison::Difference,
+        proto::comparison::{Aspect, Difference},
         storage::{GroupLog, Kind},
     },
     rt::{self, Instant},
@@ -59,6 +59,7 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
         true => {
             "These members are a majority, so this member is out of service until it has their state"
         }
+        false if aspect == Aspect::Events => "Followers of these members get different events",
         false => {
             "A member that a majority outvotes repairs itself. If no majority agrees, all members \
              continue to serve: make the command deterministic, then run `mosaik group repair`"

@@ -1,6 +1,9 @@
 //! The task that digests the captured states, judges the replica, and stores its digests.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tracing::{debug, info, warn};
 
@@ -13,6 +16,7 @@ use crate::{
         machine::{
             Machine,
             applied_index::AppliedIndex,
+            erased_machine::FrozenState,
             recorder::{Capture, Gates, Position, REST, Recorder},
             state::DIGEST_EVERY,
         },
@@ -42,6 +46,10 @@ const MAX_KEPT_LOG: u64 = 1 << 30;
 /// Maximum number of round trips in the check of a state's encoding, and the time after which no
 /// further round begins. A small hash set keeps its order by chance.
 const STABILITY_ROUNDS: (u32, Duration) = (16, Duration::from_millis(100));
+
+/// A state whose digest takes less time than this is kept for that check. A later state may have too few
+/// items to show an unstable order.
+const SMALL: Duration = Duration::from_micros(200);
 
 /// The dependencies of a [`Review`].
 pub(crate) struct ReviewParts {
@@ -74,6 +82,8 @@ pub(crate) struct Review {
     out: Option<String>,
     /// When the review learned of a failed switch.
     doubted: Option<Instant>,
+    /// The last digested state, if it is small. The mutex exists only because a state need not be `Sync`.
+    small: Mutex<Option<FrozenState>>,
 }
 
 /// Decides when an idle replica records a point.
@@ -139,6 +149,7 @@ impl Review {
             recorded: None,
             out: None,
             doubted: None,
+            small: Mutex::default(),
         })
     }
 
@@ -210,11 +221,13 @@ impl Review {
                 self.judge.add(point);
                 continue;
             };
-            let (state, took) = rt::blocking(move || {
+            let (state, took, small) = rt::blocking(move || {
                 let began = rt::now();
-                (state.digest(), began.elapsed())
+                let (digest, took) = (state.digest(), began.elapsed());
+                (digest, took, (took < SMALL).then_some(state))
             })
             .await;
+            *lock(&self.small) = small;
             let cost = cloning + took;
             if self.judge.stability() != Stability::Unstable {
                 self.parts.recorder.set_cost(cost);
@@ -267,13 +280,14 @@ impl Review {
 
     /// Checks that the state keeps its digest when it is encoded and decoded.
     async fn check_stability(&mut self) {
-        let checker = self.parts.checker.clone();
+        let (checker, small) = (self.parts.checker.clone(), lock(&self.small).take());
         let is_stable = rt::blocking(move || {
-            let (state, began) = (checker.freeze(), rt::now());
-            let digest = state.digest();
-            let (rounds, limit) = STABILITY_ROUNDS;
-            let mut rounds = (0..rounds).take_while(|n| *n == 0 || began.elapsed() < limit);
-            rounds.all(|_| state.digest_of_copy() == digest)
+            small.into_iter().chain([checker.freeze()]).all(|state| {
+                let (began, digest) = (rt::now(), state.digest());
+                let (rounds, limit) = STABILITY_ROUNDS;
+                let mut rounds = (0..rounds).take_while(|n| *n == 0 || began.elapsed() < limit);
+                rounds.all(|_| state.digest_of_copy() == digest)
+            })
         });
         if is_stable.await {
             return self.judge.set_stability(Stability::Stable);
@@ -290,6 +304,13 @@ impl Review {
     fn judge_switch(&mut self, peers: &Reports, membership: &Membership) -> Option<Vec<MemberId>> {
         let failed = self.parts.recorder.gates().failed_switch?;
         let is_late = self.doubted.get_or_insert_with(rt::now).elapsed() >= ALL_VOTERS;
+        if self.parts.recorder.position().schema > failed.schema && self.out.is_none() {
+            // A later switch or a leader's snapshot has made up for the failure. If the states differ
+            // nevertheless, their digests show that.
+            self.doubted = None;
+            self.change_gates(|gates| gates.failed_switch = None);
+            return None;
+        }
         let index = failed.index;
         match failed.outcome(self.parts.me, peers, membership, is_late)? {
             SwitchOutcome::Undone if self.out.is_none() => {

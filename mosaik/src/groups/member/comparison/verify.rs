@@ -31,13 +31,23 @@ pub(crate) struct Verified {
     pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
 }
 
+/// Withdraws the request for digests when it is dropped.
+struct Asking<'a>(&'a Comparison);
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        self.0.ask_for(None);
+    }
+}
+
 impl Comparison {
     /// Asks all connected members for their digests at one index.
     pub(crate) async fn verify(&self) -> Verified {
         let _turn = self.verifying.lock().await;
         let position = || self.recorder.position().index.unwrap_or(0);
         let mut attempt = 1;
-        let verified = loop {
+        let _asking = Asking(self);
+        loop {
             let before = position();
             rt::sleep(SAMPLE).await;
             // Under load, choose an index that no member has reached by the time it is asked.
@@ -55,9 +65,7 @@ impl Comparison {
                 break self.verified(index).0;
             }
             attempt += 1;
-        };
-        self.ask_for(None);
-        verified
+        }
     }
 
     fn ask_for(&self, index: Option<u64>) {

@@ -239,10 +239,7 @@ impl Driver {
                 superseded: death == Some(membership::Death::Superseded),
                 departed: death == Some(membership::Death::Departed),
                 leaving: left,
-                preference: match self.repair.finding.out.contains(member) {
-                    true => Preference::Avoid,
-                    false => session.map_or(Preference::Neutral, |session| session.preference),
-                },
+                preference: session.map_or(Preference::Neutral, |it| self.repair.preference(it)),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
             };
             facts.insert(*member, known);

@@ -19,7 +19,8 @@ use crate::{
             peers::{GroupHeader, Kind},
             snapshot_copy,
         },
-        proto::founding::charter::Charter,
+        proto::founding::charter::{Charter, CharterId},
+        proto::membership::Preference,
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{LogId, OpenError},
     },
@@ -43,7 +44,7 @@ type Fetched = Result<(SnapshotStore, Snapshot), String>;
 pub(super) struct Repair {
     /// Watches the comparison of the running replica.
     findings: Option<watch::Receiver<Finding>>,
-    pub(super) finding: Finding,
+    finding: Finding,
     /// The number of alarms of all replicas, and the text of the last alarm.
     pub(super) alarms: (u32, String),
     /// The number of repairs.
@@ -107,6 +108,20 @@ impl Repair {
     /// Whether the state must be replaced, so that this member should not lead.
     pub(super) fn is_needed(&self) -> bool {
         self.damaged.is_some() || self.order.is_some() || self.finding.sources.is_some()
+    }
+
+    /// Whether the member waits for a snapshot of this charter in place of a damaged snapshot.
+    pub(super) fn is_damaged(&self, charter_id: CharterId) -> bool {
+        let damaged = self.damaged.as_ref();
+        damaged.is_some_and(|(charter, _)| charter.charter_id == charter_id)
+    }
+
+    /// A peer's wish to lead. A peer that is out of service must not lead.
+    pub(super) fn preference(&self, session: &PeerSession) -> Preference {
+        match self.finding.out.contains(&session.member) {
+            true => Preference::Avoid,
+            false => session.preference,
+        }
     }
 
     /// Lines for `explain()`.

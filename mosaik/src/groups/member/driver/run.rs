@@ -500,7 +500,7 @@ impl Driver {
                 }
             }
             // Every turn already checks whether to follow a different charter.
-            Notice::Announced(_) if self.running.is_some() => {}
+            Notice::Announced(_) if self.running.is_some() || self.repair.is_needed() => {}
             Notice::Announced(charter) => {
                 let first = self.local_member.joins_first(self.held());
                 self.observe(first.unwrap_or(charter)).await?;

@@ -258,7 +258,7 @@ impl Driver {
 
     pub(super) async fn stop_charter(&mut self, charter_id: CharterId) {
         let runs = |running: &Running| running.charter.charter_id == charter_id;
-        if self.running.as_ref().is_some_and(runs) {
+        if self.running.as_ref().is_some_and(runs) || self.repair.is_damaged(charter_id) {
             self.stop_running().await;
         }
     }

@@ -135,7 +135,7 @@ impl Judge {
         let index = point.index;
         for stored in (self.expected).extract_if(.., |stored| stored.point.index <= index) {
             let differs = |aspect: &Aspect| aspect.is_equal(&stored.point, &point) == Some(false);
-            let aspect = Aspect::ALL.into_iter().find(differs);
+            let aspect = [Aspect::Replies, Aspect::State].into_iter().find(differs);
             let aspect = aspect.filter(|_| stored.point.index == index);
             self.contradicted.extend(aspect.map(|it| (stored, it)));
         }
@@ -177,8 +177,8 @@ impl Judge {
 
     /// Compares the digests, and updates the member's voice and its memory.
     pub(crate) fn review(&mut self, peers: &Reports, membership: &Membership) -> Verdict {
-        let mut reports = peers.values().chain([&self.report]);
-        let has_states = reports.all(|report| report.stability != Stability::Unstable);
+        let is_comparable = |report: &Report| report.stability != Stability::Unstable;
+        let has_states = is_comparable(&self.report) && peers.values().all(is_comparable);
         let contradiction = self.contradiction();
         self.confirm(peers, membership, has_states);
 
@@ -268,9 +268,7 @@ impl Judge {
         let mut voices: BTreeSet<_> = self.has_voice().then_some(self.me).into_iter().collect();
         for (member, report) in peers {
             let is_shared = report.at(point.index).is_some_and(|theirs| {
-                theirs.replies == point.replies
-                    && aspect.is_equal(point, theirs) == Some(true)
-                    && Aspect::Events.is_equal(point, theirs) != Some(false)
+                theirs.replies == point.replies && aspect.is_equal(point, theirs) == Some(true)
             });
             if is_shared {
                 all.insert(*member);
@@ -328,6 +326,8 @@ impl Judge {
             // A single voter is no witness: a program that stores a clock value would lose all readers.
             camps.find(|camp| camp.len() > 1 && quorum(membership, camp).reached())
         });
+        // A new build may emit other events, and a snapshot would not change that.
+        let majority = majority.filter(|_| aspect != Aspect::Events);
         Some(Difference {
             aspect,
             first,
