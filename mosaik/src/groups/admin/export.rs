@@ -437,7 +437,8 @@ impl Chunks {
 
     /// Restores the state from the files of a stopped member.
     async fn of_stopped(stopped: &Stopped) -> Result<(ExportHeader, Self), ExportRefused> {
-        let image = stopped.image().await.map_err(ExportRefused::Image)?;
+        let image = Box::pin(stopped.image()).await;
+        let image = image.map_err(ExportRefused::Image)?;
         let image = image.ok_or(ExportRefused::NoState)?;
         let (shared, version, floor) = (&stopped.shared, image.last().index, image.floor);
         let parts = image.read().await;
