@@ -5,7 +5,7 @@ use std::time::Duration;
 use mosaik::{
     Ctx, Group, Network,
     groups::{Durability, StateMachine},
-    sim::{Host, World},
+    sim::{Damage, Host, World},
 };
 use mosaik_tests::within;
 use serde::{Deserialize, Serialize};
@@ -160,5 +160,36 @@ fn replays_of_a_new_build_outvote_nobody() {
         let a = Member::<0>::start(&world, &hosts[0]).await;
         b.explains(&world, "repaired since its start").await;
         assert_eq!([a.sum().await, b.sum().await], [10; 2]);
+    });
+}
+
+#[test]
+fn member_with_damaged_snapshot_keeps_its_incarnation() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let (a, b, _c) = founded::<1, 0, 0>(&world, &hosts).await;
+        b.add(10).await;
+        // The repair leaves a snapshot in place of the log.
+        a.explains(&world, "repaired since its start").await;
+        assert_eq!(a.sum().await, 10);
+        let voters = |text: String| {
+            text.lines()
+                .find(|it| it.contains("voters:"))
+                .map(String::from)
+        };
+        let before = voters(b.group.explain().to_string()).unwrap();
+        hosts[0].crash().await;
+        let mut files = hosts[0].disk().files();
+        files.retain(|file| file.extension().is_some_and(|it| it == "snapshot"));
+        assert!(!files.is_empty());
+        for file in files {
+            hosts[0].disk().damage(file, Damage::Cut);
+        }
+        b.add(5).await;
+        let a = Member::<0>::start(&world, &hosts[0]).await;
+        within(a.group.when().online()).await;
+        assert_eq!(a.sum().await, 15);
+        assert_eq!(voters(a.group.explain().to_string()), Some(before));
     });
 }
