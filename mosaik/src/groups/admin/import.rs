@@ -209,7 +209,7 @@ impl Groups {
             }
             let mut steps = ImportReplicator::begin(&local_member, &announced).await?;
             steps.check(state).await?;
-            return Ok(Importing::new(at, ImportRoute::Local(steps)));
+            return Ok(Importing::new(at, ImportRoute::Local(Box::new(steps))));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
         let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
@@ -285,7 +285,7 @@ pub struct Importing {
 }
 
 enum ImportRoute {
-    Local(ImportReplicator),
+    Local(Box<ImportReplicator>),
     Peer(Box<RemoteImport>),
 }
 

@@ -112,7 +112,7 @@ impl<M: Emits> Group<M> {
         &self,
         query: impl Future<Output = Result<T, GroupError>>,
     ) -> Result<(T, Cursor), GroupError> {
-        let (answer, cursor) = with_cursor::scope(self.id(), query).await;
+        let (answer, cursor) = with_cursor::scope(self.id(), Box::pin(query)).await;
         Ok((answer?, cursor.expect(ONE_QUERY)))
     }
 }
@@ -142,7 +142,7 @@ impl<M: Emits> GroupClient<M> {
         &self,
         query: impl Future<Output = Result<T, GroupError>>,
     ) -> Result<(T, Cursor), GroupError> {
-        let (answer, cursor) = with_cursor::scope(self.id(), query).await;
+        let (answer, cursor) = with_cursor::scope(self.id(), Box::pin(query)).await;
         Ok((answer?, cursor.expect(ONE_QUERY)))
     }
 }

@@ -175,10 +175,16 @@ impl Replica {
     pub(crate) fn image(&self) -> Option<Image> {
         let index = self.comparison.recorder().position().index?;
         // An export names no term.
-        Some(Image::new(
-            LogId { term: 0, index },
-            self.checker.snapshot(),
-        ))
+        let encode = self.checker.export(self.uptime());
+        let mut image = Image::new(LogId { term: 0, index }, encode);
+        image.floor = self.epoch();
+        Some(image)
+    }
+
+    /// The group's uptime at the applied state, in milliseconds.
+    fn uptime(&self) -> u64 {
+        let uptime = self.applied.watch().borrow().uptime;
+        u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Raft, if it runs.
@@ -270,9 +276,7 @@ impl Replica {
     /// imported as it is.
     pub(crate) fn rebase(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let clock = self.applied.time().map_or(0, |(clock, _)| clock);
-        let uptime = self.applied.watch().borrow().uptime.as_millis();
-        let now = (clock, u64::try_from(uptime).unwrap_or(u64::MAX));
-        let encode = self.checker.rebase(bytes, now);
+        let encode = self.checker.rebase(bytes, (clock, self.uptime()));
         let Some(encode) = encode.map_err(|error| error.to_string())? else {
             return Ok(None);
         };
