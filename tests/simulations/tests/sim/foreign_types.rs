@@ -288,7 +288,13 @@ fn group_refuses_other_length_on_disk_member_and_client() {
         while !member.explain().to_string().contains(WIDENED) {
             fleet.world.sleep(Duration::from_millis(100)).await;
         }
-        assert!(member.deposit(fixed()).await.is_err());
+        // With one founder, a refused member starts its own group. The two groups never meet.
+        assert_eq!(member.deposit(fixed()).await.unwrap(), 1);
+        let node = fleet.restart(2).await;
+        let member = wide::Ledger::join(&node);
+        while !member.explain().to_string().contains(WIDENED) {
+            fleet.world.sleep(Duration::from_millis(100)).await;
+        }
         fleet.hosts[2].crash().await;
 
         let node = fleet.restart(0).await;
@@ -301,6 +307,19 @@ fn group_refuses_other_length_on_disk_member_and_client() {
         let ledger = narrow::Ledger::join(&node);
         ledger.when().online().await;
         assert_eq!(ledger.deposit(fixed()).await.unwrap(), 2);
+    });
+}
+
+#[test]
+fn members_with_equal_lengths_meet_after_restart() {
+    simulate(3, 3, async |fleet| {
+        let members = [0, 1, 2].map(|at| narrow::Ledger::join(&fleet.nodes[at]));
+        members[0].when().online().voters(3).await;
+        members[0].deposit(fixed()).await.unwrap();
+        let nodes = [fleet.restart(0).await, fleet.restart(1).await];
+        let members = nodes.each_ref().map(narrow::Ledger::join);
+        members[1].when().online().await;
+        assert_eq!(members[1].deposit(fixed()).await.unwrap(), 2);
     });
 }
 

@@ -161,14 +161,14 @@ impl LocalMember {
     }
 
     /// Whether the peer's base must be fetched although the digests match. Digests do not cover the order
-    /// within a type that has aliases, or fixed lengths. Of two members, the one without values checks.
+    /// within a type that has aliases, or fixed lengths. For aliases, the member without values checks.
     fn doubts(&self, conn: &PeerConnection) -> bool {
         let schemas = self.shared.program().schemas();
         let has_values = schemas.upgrade().has_values;
         let is_known = |(on, is_equal): &(Connection, bool)| *is_equal && conn.is_on(on);
         let base = &schemas.get().base;
-        !has_values
-            && (base.has_aliases() || base.has_lengths())
+        // A member with another length may found its own charter, and must stay apart afterwards.
+        (base.has_lengths() || (!has_values && base.has_aliases()))
             && !self
                 .core()
                 .doubted
