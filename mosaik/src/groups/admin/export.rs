@@ -149,8 +149,19 @@ impl Groups {
             let (header, chunks) = Chunks::of_stopped(&stopped).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
+        self.export_remote(name, at, &key).await
+    }
+
+    /// Exports from a member on another node.
+    async fn export_remote(
+        &self,
+        name: String,
+        at: PeerId,
+        key: &[u8; 32],
+    ) -> Result<Exporting, ExportError> {
+        let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
         let order = |what| {
-            let ordered = rt::timeout(ask::TIMEOUT, ask::order(peer_table, at, what, &key, group));
+            let ordered = rt::timeout(ask::TIMEOUT, ask::order(peer_table, at, what, key, group));
             async { ordered.await.unwrap_or(Err(Unanswered::TimedOut)) }
         };
         let (mut peer_connection, mut link) = order(AdminAction::ExportWithFloor).await?;
@@ -162,7 +173,7 @@ impl Groups {
         }
         match answer? {
             AdminResponse::Exporting { header, proof } => {
-                if proof != peer_connection.proof_as(&key, End::Exporter, group) {
+                if proof != peer_connection.proof_as(key, End::Exporter, group) {
                     return Err(ExportError::Refused(Refusal::Key));
                 }
                 if header.group != name {

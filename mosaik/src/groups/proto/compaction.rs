@@ -128,8 +128,8 @@ impl Compaction {
         let keep = self.limits.keep;
         let kept = covered.saturating_sub(keep.entries);
         let kept = kept.max(log.tail(covered, keep.bytes));
-        let rest = log.bytes(0..u64::MAX).saturating_sub(MAX_PURGE.bytes);
-        let kept = kept.min(log.tail(log.next(), rest));
+        let rest = log.bytes(0..u64::MAX).checked_sub(MAX_PURGE.bytes);
+        let kept = rest.map_or(kept, |rest| kept.min(log.tail(log.next(), rest)));
         let kept = kept.min(log.first().saturating_add(MAX_PURGE.entries));
         let kept = kept.max(self.floor.min(covered));
         if kept <= self.kept.max(log.first()) {

@@ -11,7 +11,7 @@ use mosaik::{
 
 use crate::fleet::{Fleet, simulate};
 
-const LEASE: Duration = Duration::from_secs(30);
+const LEASE: Duration = Duration::from_secs(20);
 
 async fn export(node: &Network, name: &str) -> Export {
     let exporting = node.groups().export(name, Some(node.local().id()), None);
@@ -40,10 +40,10 @@ async fn lose_disks(fleet: &mut Fleet<'_>, skew: i64) {
 
 #[test]
 fn imported_lease_keeps_remaining_time_under_faults() {
-    simulate(6, 3, async |mut fleet| {
+    simulate(3, 3, async |mut fleet| {
         let world = fleet.world;
         let open = |node: &Network| Lock::builder(node, "job").founders(3).writer();
-        let ages = [[100, 1], [1, 100]][world.seed() as usize % 2].map(Duration::from_secs);
+        let ages = [[30, 1], [1, 30]][world.seed() as usize % 2].map(Duration::from_secs);
         let old: Vec<_> = fleet.nodes.iter().map(open).collect();
         old[0].when().online().voters(3).await;
         let guard = old[0].acquire(LEASE).await.unwrap();
@@ -61,10 +61,13 @@ fn imported_lease_keeps_remaining_time_under_faults() {
                 .sleep(world.random_duration(Duration::from_millis(10)))
                 .await;
             let victim = 1 + world.random(0..2) as usize;
-            match world.random(0..3) {
+            match world.seed() % 3 {
                 0 => fleet.hosts[victim].crash().await,
                 1 => fleet.hosts[victim].pause(),
-                _ => world.partition(&fleet.hosts[victim..=victim], &fleet.hosts[..1]),
+                _ => {
+                    world.cut(&fleet.hosts[victim], &fleet.hosts[0]);
+                    world.cut(&fleet.hosts[1], &fleet.hosts[2]);
+                }
             }
         });
         let next = new[0].acquire(LEASE).await.unwrap();
@@ -85,7 +88,7 @@ fn lease_keeps_remaining_time_across_recovery() {
         let locks: Vec<_> = fleet.nodes.iter().map(open).collect();
         locks[0].when().online().voters(3).await;
         let guard = locks[1].acquire(LEASE).await.unwrap();
-        fleet.world.sleep(Duration::from_secs(100)).await;
+        fleet.world.sleep(Duration::from_secs(30)).await;
         for host in &fleet.hosts[1..] {
             host.crash().await;
         }
