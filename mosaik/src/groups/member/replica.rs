@@ -175,10 +175,14 @@ impl Replica {
     pub(crate) fn image(&self) -> Option<Image> {
         let index = self.comparison.recorder().position().index?;
         // An export names no term.
-        let encode = self.checker.export(self.uptime());
-        let mut image = Image::new(LogId { term: 0, index }, encode);
+        Some(self.image_at(LogId { term: 0, index }))
+    }
+
+    /// Returns an image of the current state, and names `last` as its last entry.
+    pub(crate) fn image_at(&self, last: LogId) -> Image {
+        let mut image = Image::new(last, self.checker.export(self.uptime()));
         image.floor = self.epoch();
-        Some(image)
+        image
     }
 
     /// The group's uptime at the applied state, in milliseconds.

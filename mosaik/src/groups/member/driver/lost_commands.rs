@@ -15,9 +15,9 @@ use super::{
 use crate::{
     groups::{
         api::error::Unavailable,
+        member::replica::Replica,
         proto::{founding::charter::CharterId, log_id::LogId},
         raft::Contradiction,
-        snapshot::image::Image,
     },
     rt,
 };
@@ -36,6 +36,7 @@ impl Driver {
         };
         let charter_id = running.charter().charter_id;
         let is_member = running.raft().is_some();
+        let replica = running.replica().clone();
         let lost = format!("acknowledged commands were lost: {contradiction}");
         error!("{lost}");
         self.lost_commands.1.clone_from(&lost);
@@ -47,7 +48,7 @@ impl Driver {
         self.local_member.set_claim(None);
         self.forget_events(charter_id, last);
 
-        let said = match self.save_until_done(charter_id, last, &lost).await? {
+        let said = match self.save_until_done(&replica, last, &lost).await? {
             Some(path) => format!("{lost}; this node's state is saved in {}", path.display()),
             None => lost,
         };
@@ -88,12 +89,12 @@ impl Driver {
     /// erase the log.
     async fn save_until_done(
         &mut self,
-        charter_id: CharterId,
+        replica: &Replica,
         last: LogId,
         lost: &str,
     ) -> Result<Option<PathBuf>, DriverExit> {
         loop {
-            let image = Image::new(last, (self.parts.machine)().snapshot());
+            let (charter_id, image) = (replica.charter_id(), replica.image_at(last));
             let error: io::Error = match self.parts.save_state(charter_id, image).await {
                 Ok(path) => return Ok(path),
                 Err(error) => error,
