@@ -83,6 +83,16 @@ impl<const SKEW: u64> Member<SKEW> {
         within(explained).await;
     }
 
+    /// A member that has just started may not be connected yet.
+    async fn until_verified(&self, world: &World) {
+        let verified = async {
+            while !self.is_verified().await {
+                world.sleep(Duration::from_millis(100)).await;
+            }
+        };
+        within(verified).await;
+    }
+
     async fn is_verified(&self) -> bool {
         let groups = self.network.groups().clone();
         let verified = (self.host).run(async move { groups.verify("ledger", None).await });
@@ -114,7 +124,7 @@ fn odd_member_is_repaired_from_the_majority() {
             b.add(10).await;
             odd.explains(&world, "repaired since its start").await;
             assert_eq!([odd.sum().await, b.sum().await, c.sum().await], [10; 3]);
-            assert!(b.is_verified().await);
+            b.until_verified(&world).await;
             assert!(!b.group.explain().to_string().contains("repaired since"));
         });
     }
@@ -145,7 +155,7 @@ fn replays_of_a_new_build_outvote_nobody() {
         let hosts = world.make_hosts(3);
         let (a, _, sound) = founded::<0, 0, 0>(&world, &hosts).await;
         a.add(10).await;
-        assert!(a.is_verified().await);
+        a.until_verified(&world).await;
         // The members store their digests after the comparison.
         world.sleep(Duration::from_secs(1)).await;
         hosts[0].crash().await;

@@ -114,7 +114,8 @@ impl Comparison {
             }
         };
         let is_suspect = has_states && reports().any(|report| is_equal(report) == Some(false));
-        let is_complete = reports().all(|report| point(report).is_some())
+        // The report of a member that is out of service may be from before its repair.
+        let is_complete = reports().all(|report| point(report).is_some() && !report.is_out)
             && !(is_suspect && own.stability == Stability::Unchecked);
         let members = all.iter();
         let members = members.map(|(peer, report)| (*peer, digest(*report).map_err(String::from)));

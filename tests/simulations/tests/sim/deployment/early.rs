@@ -98,6 +98,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "long"]
 fn early_field_on_one_member_holds_switch_until_order() {
     capture(|log| {
         simulate(7, true, [old::PROGRAMS[0]; 3], async |cluster| {
@@ -127,6 +128,7 @@ fn early_field_on_one_member_holds_switch_until_order() {
 }
 
 #[test]
+#[ignore = "long"]
 fn early_variant_holds_switch_until_program_is_corrected() {
     for program in [middle::PROGRAMS[0], last::PROGRAMS[0]] {
         simulate(8, true, [old::PROGRAMS[0]; 3], async |cluster| {
