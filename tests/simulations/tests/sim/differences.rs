@@ -153,7 +153,7 @@ fn replays_of_a_new_build_outvote_nobody() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
-        let (a, _, sound) = founded::<0, 0, 0>(&world, &hosts).await;
+        let (a, _b, sound) = founded::<0, 0, 0>(&world, &hosts).await;
         a.add(10).await;
         a.until_verified(&world).await;
         // The members store their digests after the comparison.
