@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use mosaik::{
     collections::{Lock, Set, SetChange},
-    groups::{Cursor, Export, Followed},
+    groups::{Cursor, Export, Followed, ImportError, ImportRefused},
     *,
 };
 
@@ -18,11 +18,17 @@ async fn export(node: &Network, name: &str) -> Export {
     exporting.await.unwrap().collect().await.unwrap()
 }
 
+/// Imports a state, and begins again while the group has no leader.
 async fn import(node: &Network, export: Export) {
-    let importing = node
-        .groups()
-        .import(export, Some(node.local().id()), None, true);
-    let mut importing = importing.await.unwrap();
+    let mut importing = loop {
+        let at = Some(node.local().id());
+        match node.groups().import(export.clone(), at, None, true).await {
+            Err(ImportError::NoImport(ImportRefused::NoLeader)) => {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            begun => break begun.unwrap(),
+        }
+    };
     while importing.next().await.unwrap().is_some() {}
 }
 
