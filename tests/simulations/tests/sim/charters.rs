@@ -330,8 +330,14 @@ fn twice_recovered_disk_spares_unrelated_group() {
         old.explained(&world, "it has a quorum").await;
         assert_serving(&world, &healthy, 30).await;
         old.execute(1).await.unwrap();
+        // A charter may admit a newcomer before the newcomer has heard of the other charter.
+        world.cut(&hosts[6], &hosts[2]);
         let newcomer = Member::join(&world, &hosts[6], None).await;
         within(newcomer.group.when().online()).await;
+        world.heal_all();
+        newcomer
+            .explained(&world, "another charter of the group")
+            .await;
         assert_eq!((newcomer.value().await, old.value().await), (40, 12));
     });
 }
