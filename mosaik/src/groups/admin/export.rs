@@ -122,7 +122,7 @@ impl Groups {
         let name = name.into();
         let at = match at {
             Some(at) => at,
-            None => self.exporter(&name).await?,
+            None => Box::pin(self.exporter(&name)).await?,
         };
         let group = GroupId::from_name(&name);
         let (peer_table, key) = (self.peer_table(), options::derived(key));
@@ -135,7 +135,7 @@ impl Groups {
             }
             let replica = local_member.serving().borrow().clone();
             let replica = replica.ok_or(ExportRefused::NoState)?;
-            let (header, chunks) = Chunks::take(&local_member, &replica).await?;
+            let (header, chunks) = Box::pin(Chunks::take(&local_member, &replica)).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
         if let Some(stopped) = peer_table
@@ -146,10 +146,10 @@ impl Groups {
                 return Err(ExportError::Refused(Refusal::Key));
             }
             let _exporting = stopped.try_begin_export().ok_or(ExportError::Busy)?;
-            let (header, chunks) = Chunks::of_stopped(&stopped).await?;
+            let (header, chunks) = Box::pin(Chunks::of_stopped(&stopped)).await?;
             return Ok(Exporting::new(at, header, ExportSource::Local(chunks)));
         }
-        self.export_remote(name, at, &key).await
+        Box::pin(self.export_remote(name, at, &key)).await
     }
 
     /// Exports from a member on another node.

@@ -90,7 +90,7 @@ impl<const SKEW: u64> Member<SKEW> {
                 world.sleep(Duration::from_millis(100)).await;
             }
         };
-        within(verified).await;
+        within(Box::pin(verified)).await;
     }
 
     async fn is_verified(&self) -> bool {
