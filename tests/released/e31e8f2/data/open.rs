@@ -16,6 +16,9 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Unpacks the files whose names match `patterns` to a temporary folder, and runs a test on that folder.
 async fn with(patterns: &[&str], test: impl AsyncFnOnce(&Path) -> Result<()>) -> Result<()> {
+    // Two copies of a folder have the same keys and remember the same ports, so their members could meet.
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _turn = TURN.lock().await;
     let dir = tempfile::tempdir()?;
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("e31e8f2/data/folders.tar.gz");
     let status = Command::new("tar")
