@@ -148,13 +148,14 @@ impl Caller {
         }
     }
 
-    /// Waits until the local replica can serve a linearizable read.
-    pub(crate) async fn read(&self) -> Result<(), GroupError> {
+    /// Waits until the local replica can serve a linearizable read. Returns the number of entries that the
+    /// state must hold for that read.
+    pub(crate) async fn read(&self) -> Result<u64, GroupError> {
         if let Some(error) = self.shared.fails_fast() {
             return Err(error);
         }
         let began = rt::now();
-        let ready = self.answered(ClientSession::read(&self.shared)).await;
+        let ready = self.answered(ClientSession::catch_up(&self.shared)).await;
         metrics::query_ended(began.elapsed());
         ready.unwrap_or_else(|_| Err(unanswered(&self.shared, began)))
     }

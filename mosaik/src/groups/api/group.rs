@@ -155,14 +155,14 @@ impl<M> Group<M> {
     /// # Errors
     /// See [`GroupError`].
     pub async fn read<R>(&self, look: impl FnOnce(&M) -> R) -> Result<R, GroupError> {
-        self.caller().read().await?;
-        self.wait_until_restored().await?;
+        let entries = self.caller().read().await?;
+        self.wait_until_restored(entries).await?;
         let restoring = || GroupError::Unavailable(Unavailable::Restoring);
         let journal = self.joined.shared.program().events();
         let Some((journal, _)) = journal.filter(|_| with_cursor::is_wanted(self.id())) else {
-            return self.local(look).ok_or_else(restoring);
+            return self.local_with(entries, look).ok_or_else(restoring);
         };
-        let read = with_cursor::read_settled(journal, || self.local(look));
+        let read = with_cursor::read_settled(journal, || self.local_with(entries, look));
         let read = rt::timeout(self.command_timeout(), read).await;
         let (read, cursor) = read.map_err(|_| restoring())?;
         read.inspect(|_| with_cursor::record(cursor))
@@ -178,10 +178,17 @@ impl<M> Group<M> {
         self.local.read(look)
     }
 
-    /// Waits until the state is not being restored.
-    async fn wait_until_restored(&self) -> Result<(), GroupError> {
+    /// Reads the local state if it holds the first `entries` entries. A repair may put an older snapshot
+    /// in place at any time, so the check happens under the state's lock.
+    fn local_with<R>(&self, entries: u64, look: impl FnOnce(&M) -> R) -> Option<R> {
+        let progress = self.joined.shared.progress();
+        self.local(|state| progress.covers(entries).then(|| look(state)))?
+    }
+
+    /// Waits until the state is not being restored, and holds the first `entries` entries.
+    async fn wait_until_restored(&self, entries: u64) -> Result<(), GroupError> {
         let restored = async {
-            while self.local.read(|_| ()).is_none() {
+            while self.local_with(entries, |_| ()).is_none() {
                 rt::sleep(RESTORING).await;
             }
         };

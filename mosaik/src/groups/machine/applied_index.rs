@@ -39,6 +39,11 @@ impl AppliedIndex {
         self.next.load(Ordering::Acquire).checked_sub(1)
     }
 
+    /// Whether the first `count` entries are applied.
+    pub(crate) fn covers(&self, count: u64) -> bool {
+        self.next.load(Ordering::Acquire) >= count
+    }
+
     /// Returns the local replica's results for items that this node sent to the leader.
     pub(crate) fn outcomes(&self) -> &LocalResults {
         &self.outcomes

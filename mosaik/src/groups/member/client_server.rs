@@ -190,13 +190,19 @@ impl Gateway {
         let version = shared.progress().get().unwrap_or(0);
         let answer = rt::timeout(QUERY_TIMEOUT, self.query_when_restored(query)).await;
         let answer = answer.map_err(|_| later())?;
-        if self.schemas().get().state.tag != self.selection.state.tag {
+        if self.schemas().get().state.tag != self.selection.state.tag || !self.is_served() {
             return Err(later());
         }
         Ok(answer.map(|bytes| Answer {
             version,
             bytes: bytes.into(),
         }))
+    }
+
+    /// Whether the replica still runs. After a repair, the shared state may be an older snapshot.
+    fn is_served(&self) -> bool {
+        let serving = self.local_member.serving().borrow();
+        (serving.as_ref()).is_some_and(|replica| Arc::ptr_eq(replica, &self.replica))
     }
 
     /// Answers a request for events. Returns `None` for any other query.
