@@ -31,7 +31,18 @@ pub(crate) struct SupportedCommands {
     machine: Arc<dyn Machine>,
     has_gaps: AtomicBool,
     gaps: Mutex<Arc<Gaps>>,
+    is_paused: AtomicBool,
     changes: AtomicU64,
+}
+
+/// Refuses all commands as [`SubmitError::Busy`] until it is dropped. The callers retry.
+#[derive(Debug)]
+pub(crate) struct Pause<'a>(&'a SupportedCommands);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.is_paused.store(false, Ordering::Release);
+    }
 }
 
 /// An item that passed the check for supported commands.
@@ -50,6 +61,7 @@ impl SupportedCommands {
             machine,
             has_gaps: AtomicBool::new(false),
             gaps: Mutex::default(),
+            is_paused: AtomicBool::new(false),
             changes: AtomicU64::new(0),
         }
     }
@@ -65,6 +77,13 @@ impl SupportedCommands {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
+    /// Keeps further commands out of the log, also those that are admitted and still queued.
+    pub(crate) fn pause(&self) -> Pause<'_> {
+        self.is_paused.store(true, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::AcqRel);
+        Pause(self)
+    }
+
     /// Admits an item if this member and all voters know its commands.
     pub(crate) fn admit(&self, item: Item) -> Result<Admitted, SubmitError> {
         // Read the counter before the check, so that a concurrent change causes another check.
@@ -77,7 +96,7 @@ impl SupportedCommands {
     /// check.
     pub(crate) fn admit_known(&self, item: Item) -> Result<Admitted, SubmitError> {
         let change = self.change();
-        if self.has_gaps.load(Ordering::Acquire) {
+        if self.has_gaps.load(Ordering::Acquire) || self.is_paused.load(Ordering::Acquire) {
             self.check(&item)?;
         }
         Ok(Admitted { item, change })
@@ -99,6 +118,9 @@ impl SupportedCommands {
         let Some(batch) = item.batch() else {
             return Ok(());
         };
+        if self.is_paused.load(Ordering::Acquire) {
+            return Err(SubmitError::Busy);
+        }
         loop {
             let schema = self.machine.schema();
             if batch.schema.number > schema.number {

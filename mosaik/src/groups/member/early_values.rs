@@ -95,7 +95,7 @@ impl LocalMember {
             .map_err(|_| LinkError::Stream(CloseCode::TimedOut))?
     }
 
-    fn may_have_early_values(&self) -> bool {
+    pub(super) fn may_have_early_values(&self) -> bool {
         let schemas = self.shared().program().schemas();
         schemas.get().early_value_finder().is_some()
     }

@@ -9,7 +9,7 @@ use tracing::{debug, error, info};
 use super::{run::Driver, upgrade_state::Upgrading};
 use crate::{
     groups::{
-        leader::proposer::MAX_ITEM,
+        leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
         member::{local_member::LocalMember, replica::Replica},
         proto::upgrade::{Participant, PeerProgram, Policy, Wait},
@@ -23,6 +23,8 @@ use crate::{
 const MAX_IMMINENT: Duration = Duration::from_secs(5);
 /// How long a switch waits for the comparison of the members' states.
 const MAX_COMPARISON: Duration = Duration::from_secs(2);
+/// How long commands may wait for the last count of early values, besides twice the time of the count before.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 impl Driver {
     /// Publishes what the switch waits for. If it is due and this member leads, proposes it.
@@ -191,13 +193,17 @@ async fn try_switch(
     if item.size() > MAX_ITEM {
         return Err("the schemas are too large for a log entry".into());
     }
-    // An early variant fails the conversion, and must hold the switch back instead. The count is the
-    // last step, so that few commands come between the count and the switch.
+    // An early variant fails the conversion, and must hold the switch back instead.
     let checked = replica.check_switch(switch.clone()).await;
-    if !switch.is_ordered && !local_member.recount_early_values().await.is_empty() {
+    let (counts, began) = (
+        !switch.is_ordered && local_member.may_have_early_values(),
+        rt::now(),
+    );
+    if counts && !local_member.recount_early_values().await.is_empty() {
         debug!("early values hold the switch back");
         return Ok(());
     }
+    let counting = began.elapsed();
     checked?;
     // The trial speaks for the group only if this state is the majority's.
     if rt::timeout(MAX_COMPARISON, replica.comparison().verify())
@@ -207,6 +213,14 @@ async fn try_switch(
         debug!("the states were not compared in time; a member whose switch fails is repaired");
     }
     if replica.is_withheld() {
+        return Ok(());
+    }
+    let pause = match counts {
+        true => Box::pin(pause_without_early_values(local_member, replica, counting)).await,
+        false => None,
+    };
+    if counts && pause.is_none() {
+        debug!("the last count of early values holds the switch back");
         return Ok(());
     }
     let sessions = local_member.peer_sessions().into_iter();
@@ -219,6 +233,7 @@ async fn try_switch(
     }
     info!("proposing the switch to the new types");
     let result = replica.submit(item).await;
+    drop(pause);
     debug!(?result, "the switch was proposed");
     let was_allowed = local_member
         .shared()
@@ -237,4 +252,18 @@ async fn try_switch(
         }
         _ => Ok(()),
     }
+}
+
+/// Pauses the commands and counts the early values again, so that no command stores one between the count
+/// and the switch. `counting` is the time of the count before. Returns the pause if no member has any.
+async fn pause_without_early_values<'a>(
+    local_member: &LocalMember,
+    replica: &'a Replica,
+    counting: Duration,
+) -> Option<Pause<'a>> {
+    let pause = replica.gate().pause();
+    let has_none = rt::timeout(counting * 2 + MAX_PAUSE, async {
+        replica.fence().await.is_ok() && local_member.recount_early_values().await.is_empty()
+    });
+    (has_none.await == Ok(true)).then_some(pause)
 }

@@ -66,10 +66,11 @@ macro_rules! version {
                 }
             }
 
-            /// The program with the group, and the program with the store.
-            pub(super) const PROGRAMS: [Program; 2] = [
+            /// The program with the group, the program with the store, and the group without a delay.
+            pub(super) const PROGRAMS: [Program; 3] = [
                 |network| Arc::new(StateGroup::from(desk(network).join())),
                 |network| Arc::new(Sequence::<Order>::builder(network, "desk").founders(3).voters(3).writer()),
+                |network| Arc::new(StateGroup::from(desk(network).upgrade_after(Duration::ZERO).join())),
             ];
         }
     };
@@ -83,6 +84,12 @@ version!(field, "early 2", { at: Option<u64> }, { Open, Closed }, |id| Order {
 });
 // The same types as `field`, from a program that leaves the field alone.
 version!(quiet, "early 3", { at: Option<u64> }, { Open, Closed }, |id| Order { id, status: Status::Open, at: None });
+// The same types again, from a program that fills the field from the second order on.
+version!(late, "early 6", { at: Option<u64> }, { Open, Closed }, |id| Order {
+    id,
+    status: Status::Open,
+    at: (id > 1).then_some(id),
+});
 version!(middle, "early 4", {}, { Open, Held, Closed }, |id| Order { id, status: Status::Held });
 version!(last, "early 5", {}, { Open, Closed, Held }, |id| Order { id, status: Status::Held });
 
@@ -148,6 +155,28 @@ fn early_variant_holds_switch_until_program_is_corrected() {
             assert_eq!(cluster.memos(0).await, 0);
         });
     }
+}
+
+#[test]
+fn early_value_just_before_the_switch_is_kept() {
+    let numbers = [0, 30, 1000].map(|delay| {
+        let mut number = 0;
+        simulate(10, false, [old::PROGRAMS[0]; 3], async |cluster| {
+            cluster.upgrade(0, Upgrade::Hold).await.unwrap();
+            for at in 0..3 {
+                cluster.start(at, late::PROGRAMS[2]).await;
+                cluster.until_all_vote(at).await;
+            }
+            cluster.upgrade(0, Upgrade::Release).await.unwrap();
+            cluster.world.sleep(Duration::from_millis(delay)).await;
+            cluster.place(0).await;
+            cluster.world.sleep(Duration::from_secs(5)).await;
+            assert_eq!(cluster.memos(0).await, 1, "after {delay} ms");
+            number = cluster.schema(0).await.number;
+        });
+        number
+    });
+    assert_eq!(numbers, [0, 0, 1]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use mosaik::{
     sim::{Host, World},
 };
 
-use programs::{Desk, PATIENCE, v1, v2, v3};
+use programs::{Desk, PATIENCE, fragile, v1, v2, v3};
 
 type Program = fn(&Network) -> Arc<dyn Desk>;
 
@@ -438,6 +438,25 @@ fn panic_in_from_leaves_way_back() {
         );
         cluster.deploy(V2).await;
         assert_eq!(cluster.schema(0).await.number, 0);
+    });
+}
+
+#[test]
+fn switch_that_fails_on_one_member_loses_no_order() {
+    const FRAGILE: Program = |network| Arc::new(fragile::StateGroup::from(desk(network).join()));
+    simulate(11, true, [V2; 3], async |cluster| {
+        cluster.deploy(V3).await;
+        // A member that has just restarted follows.
+        cluster.start(2, FRAGILE).await;
+        cluster.until_all_vote(2).await;
+        assert_eq!(cluster.upgrade(0, Upgrade::Now).await, Ok(1));
+        cluster.place_with(2, Some("memo")).await;
+        cluster.place(0).await;
+        for at in 0..3 {
+            assert_eq!(cluster.memos(at).await, 1);
+        }
+        let explained = cluster.node(2).0.explain().to_string();
+        check_words(&explained, "failed on this member, and succeeded on others");
     });
 }
 

@@ -198,41 +198,48 @@ pub(super) mod v2 {
     book!("book 2");
 }
 
-/// Changes the list to a map, which needs `From`.
-pub(super) mod v3 {
-    use super::{v2::Order, *};
+/// Declares a version that changes the list to a map. Its `From` panics unless all ids exceed `$least`.
+macro_rules! with_map {
+    ($module:ident, $least:literal) => {
+        pub(super) mod $module {
+            use super::{v2::Order, *};
 
-    #[mosaik::group(name = "desk 2", founders = 3, voters = 3, previous = v2::State)]
-    #[derive(Debug, Default)]
-    pub(crate) struct State {
-        orders: std::collections::BTreeMap<u64, Order>,
-    }
-
-    impl From<v2::State> for State {
-        fn from(old: v2::State) -> Self {
-            assert!(
-                old.orders.iter().all(|order| order.id != 0),
-                "an order has no id"
-            );
-            Self {
-                orders: (0..).zip(old.orders).collect(),
+            #[mosaik::group(name = "desk 2", founders = 3, voters = 3, previous = v2::State)]
+            #[derive(Debug, Default)]
+            pub(crate) struct State {
+                orders: std::collections::BTreeMap<u64, Order>,
             }
-        }
-    }
 
-    #[mosaik::group]
-    impl State {
-        #[command]
-        pub(crate) fn place(&mut self, order: Order) -> Order {
-            self.orders.insert(self.orders.len() as u64, order.clone());
-            order
-        }
+            impl From<v2::State> for State {
+                fn from(old: v2::State) -> Self {
+                    assert!(
+                        old.orders.iter().all(|order| order.id > $least),
+                        "an order has no id"
+                    );
+                    Self {
+                        orders: (0..).zip(old.orders).collect(),
+                    }
+                }
+            }
 
-        #[query]
-        pub(crate) fn orders(&self) -> Vec<Order> {
-            self.orders.values().cloned().collect()
-        }
-    }
+            #[mosaik::group]
+            impl State {
+                #[command]
+                pub(crate) fn place(&mut self, order: Order) -> Order {
+                    self.orders.insert(self.orders.len() as u64, order.clone());
+                    order
+                }
 
-    desks!(StateGroup);
+                #[query]
+                pub(crate) fn orders(&self) -> Vec<Order> {
+                    self.orders.values().cloned().collect()
+                }
+            }
+
+            desks!(StateGroup);
+        }
+    };
 }
+
+with_map!(v3, 0);
+with_map!(fragile, 1);
