@@ -413,6 +413,8 @@ pub(super) struct Wait {
     #[arg(long)]
     pub(super) json: bool,
     #[command(flatten)]
+    pub(super) key: GroupKey,
+    #[command(flatten)]
     pub(super) network: NetworkName,
     #[command(flatten)]
     pub(super) node: Node,

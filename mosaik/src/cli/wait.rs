@@ -29,10 +29,15 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
     let began = rt::now();
     let builder = node::builder(&args.network.name, &args.node, 0)?;
     node::with(builder, interrupt, |network| async move {
-        let mut catch_up = CatchUp::default();
+        let (mut catch_up, mut is_comparing) = (CatchUp::default(), false);
         let waiting = Box::pin(async {
             search(&network, &args.group, &mut catch_up).await?;
             catch_up.forget_goal();
+            wait(&network, &args.group, &mut catch_up).await?;
+            is_comparing = true;
+            Box::pin(compare(&network, &args)).await?;
+            is_comparing = false;
+            // A member may have been repaired meanwhile.
             wait(&network, &args.group, &mut catch_up).await
         });
         let version = match args.timeout {
@@ -41,6 +46,9 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
                 let left = limit.saturating_sub(rt::now().duration_since(began));
                 match rt::timeout(left, waiting).await {
                     Ok(version) => version?,
+                    Err(_) if is_comparing => {
+                        bail!("not compared within {limit:?}: the members have caught up")
+                    }
                     Err(_) => {
                         let missing = missing(&network, &args.group, &catch_up);
                         bail!("not caught up within {limit:?}: {missing}")
@@ -75,6 +83,42 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
         () = settled(network) => Ok(()),
         failed = polling => failed,
     }
+}
+
+/// Fails if a majority outvotes a member. A member that has just started may not have been compared yet.
+async fn compare(network: &Network, args: &Wait) -> anyhow::Result<()> {
+    let groups = network.groups();
+    let found = match groups.verify(&args.group, args.key.key.as_deref()).await {
+        Ok(found) => found,
+        Err(error) => {
+            let why = error.to_string();
+            note(format_args!(
+                "the members were not compared: {}",
+                printable(&why)
+            ));
+            return Ok(());
+        }
+    };
+    let report = groups.report(&args.group).await?;
+    let places = report.best().into_iter().flat_map(|best| &best.members);
+    let voters: Vec<_> = places.filter(|it| it.voter).map(|it| it.peer).collect();
+    if let Some(peer) = outvoted(&found.members, &voters) {
+        bail!(
+            "the state of {} differs from the state of the majority at version {}",
+            peer.short(),
+            found.version
+        );
+    }
+    Ok(())
+}
+
+/// Returns a member whose digest differs from the digest of a majority of the voters. As in a repair, a
+/// single voter outvotes nobody.
+fn outvoted(members: &[(PeerId, Result<u64, String>)], voters: &[PeerId]) -> Option<PeerId> {
+    let digests = || (members.iter()).filter_map(|(peer, it)| Some((*peer, *it.as_ref().ok()?)));
+    let votes = |digest| digests().filter(move |(peer, it)| *it == digest && voters.contains(peer));
+    let (_, right) = digests().find(|(_, it)| votes(*it).count() > (voters.len() / 2).max(1))?;
+    Some(digests().find(|(_, digest)| *digest != right)?.0)
 }
 
 /// Describes the members that have not caught up.
@@ -325,6 +369,27 @@ mod tests {
             id: GroupId::from_name("g"),
             parts: parts.collect(),
         });
+    }
+
+    #[test]
+    fn only_a_majority_of_voters_outvotes() {
+        let none = || Err("no digest".to_owned());
+        for (digests, voters, expected) in [
+            (vec![Ok(1), Ok(2), Ok(2)], 3, Some(1)),
+            (vec![Ok(2), Ok(2), none(), Ok(1)], 3, Some(4)),
+            (vec![Ok(2), Ok(2), none()], 3, None),
+            (vec![Ok(1), Ok(2), Ok(3)], 3, None),
+            (vec![Ok(1), Ok(2), Ok(3), Ok(3)], 3, None),
+            (vec![Ok(1), Ok(2)], 1, None),
+        ] {
+            let members: Vec<_> = (1..).map(peer).zip(digests).collect();
+            let voters: Vec<_> = (1..=voters).map(peer).collect();
+            assert_eq!(
+                outvoted(&members, &voters),
+                expected.map(peer),
+                "{members:?}"
+            );
+        }
     }
 
     #[test]

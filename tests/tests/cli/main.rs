@@ -2,6 +2,7 @@
 
 mod charters;
 mod dht;
+mod differences;
 mod encodings;
 mod history;
 mod importing;
