@@ -243,6 +243,12 @@ impl Disk {
         self.state().names.keys().cloned().collect()
     }
 
+    /// The content of a file, as the cache has it.
+    pub(crate) fn content(&self, path: &Path) -> Option<Vec<u8>> {
+        let state = self.state();
+        Some(state.files.get(state.names.get(path)?)?.data.clone())
+    }
+
     /// Damages a file, on the disk and in the cache. Returns whether the file exists.
     pub(crate) fn damage(&self, path: &Path, damage: Damage) -> bool {
         let state = &mut *self.state();

@@ -27,7 +27,7 @@ use tokio_util::{
     task::TaskTracker,
 };
 
-use super::{Instant, disk::Disk, lock};
+use super::{Instant, disk::Disk, lock, replicas::Replicas};
 
 /// Wall clock of a machine without skew when its world begins: an arbitrary day, in milliseconds since 1970.
 const FIRST_DAY: u64 = 1_750_000_000_000;
@@ -59,6 +59,7 @@ struct MachineInner {
     reboots: AtomicU64,
     random: Mutex<StdRng>,
     disk: Disk,
+    replicas: Replicas,
     panics: mpsc::Sender<Panic>,
     pause: Mutex<Pause>,
     progress: Mutex<PollCounter>,
@@ -90,6 +91,7 @@ impl Machine {
             reboots: AtomicU64::new(0),
             random: Mutex::new(random),
             disk,
+            replicas: Replicas::default(),
             panics,
             pause: Mutex::default(),
             progress: Mutex::new(PollCounter { at: now, polls: 0 }),
@@ -122,6 +124,10 @@ impl Machine {
 
     pub(crate) fn disk(&self) -> &Disk {
         &self.shared.disk
+    }
+
+    pub(crate) fn replicas(&self) -> &Replicas {
+        &self.shared.replicas
     }
 
     /// Gives the machine's kernel another boot id.

@@ -17,6 +17,8 @@ mod kernel;
 pub(crate) mod machine;
 mod panics;
 mod patience;
+#[cfg(any(test, feature = "sim"))]
+pub(crate) mod replicas;
 mod tasks;
 #[cfg(test)]
 mod testing;

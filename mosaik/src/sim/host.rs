@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -216,6 +216,20 @@ impl Host {
         Disk { host: self.clone() }
     }
 
+    /// Compares the host's replicas with their peers. Does nothing if the host is down.
+    pub(super) async fn compare_replicas(&self) {
+        if self.is_up() {
+            let comparisons = join_all(self.inner.machine.replicas().comparisons());
+            // A host that crashes has nothing left to compare.
+            drop(self.run(comparisons).await);
+        }
+    }
+
+    /// The first difference that a replica on this host has reported.
+    pub(super) fn difference(&self) -> Option<String> {
+        self.inner.machine.replicas().difference()
+    }
+
     fn socket(&self) -> SocketAddr {
         SocketAddr::new(self.ip(), PORT)
     }
@@ -260,6 +274,11 @@ impl Disk {
     /// Returns the paths of all files.
     pub fn files(&self) -> Vec<PathBuf> {
         self.disk().files()
+    }
+
+    /// Returns the content of the file at `path`, as a program on the host would read it.
+    pub fn read(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
+        self.disk().content(path.as_ref())
     }
 
     /// Damages the file at `path`. Returns whether the file exists.

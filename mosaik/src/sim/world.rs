@@ -6,10 +6,14 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     ops::Range,
     panic::resume_unwind,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
+use futures::future::join_all;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tokio::{runtime::Runtime, sync::mpsc};
 
@@ -26,6 +30,10 @@ use crate::{
 pub const DEFAULT_LIMIT: Duration = Duration::from_secs(3600);
 /// The maximum number of queued panics. The first panic fails the run.
 const MAX_PANICS: usize = 16;
+/// The virtual time after which the last comparison stops waiting for a host that is paused or cut off.
+const MAX_COMPARISON: Duration = Duration::from_secs(30);
+/// The virtual time in which the members judge the digests of the last comparison.
+const JUDGING: Duration = Duration::from_secs(1);
 
 /// A simulated world.
 ///
@@ -47,6 +55,7 @@ struct Inner {
     outside: Machine,
     began: Instant,
     limit: Mutex<Duration>,
+    compares_replicas: AtomicBool,
     hosts: Mutex<BTreeMap<String, Host>>,
     random: Mutex<StdRng>,
     panics: Mutex<mpsc::Receiver<Panic>>,
@@ -82,6 +91,7 @@ impl World {
             outside,
             began,
             limit: Mutex::new(DEFAULT_LIMIT),
+            compares_replicas: AtomicBool::new(false),
             hosts: Mutex::default(),
             random: Mutex::new(random),
             panics: Mutex::new(panics),
@@ -99,8 +109,17 @@ impl World {
     ///
     /// # Panics
     /// When anything that runs in the world panics, when the scenario takes longer than the
-    /// [limit](Self::set_limit) in virtual time, or when the world has ended.
+    /// [limit](Self::set_limit) in virtual time, or when the world has ended. After
+    /// [`require_equal_replicas`](Self::require_equal_replicas), also when replicas have differed.
     pub fn run<F: Future>(&self, scenario: F) -> F::Output {
+        let output = self.drive(scenario);
+        if self.inner.compares_replicas.load(Ordering::Relaxed) {
+            self.drive(self.assert_equal_replicas());
+        }
+        output
+    }
+
+    fn drive<F: Future>(&self, scenario: F) -> F::Output {
         let runtime = self.inner.runtime().expect("the world has ended");
         let _ambient = self.inner.enter();
         let limit = *lock(&self.inner.limit);
@@ -119,6 +138,29 @@ impl World {
                 Err(_) => panic!("the scenario had not ended after {limit:?} of virtual time"),
             }
         })
+    }
+
+    /// Compares the members of all groups at the end of each [`run`](Self::run), and fails the run if any
+    /// members have differed in their states, results or events.
+    ///
+    /// The last comparison takes about a second of virtual time. It covers the nodes that still run when the
+    /// scenario ends, so return their handles from the scenario, or [start](Host::start) them as programs.
+    pub fn require_equal_replicas(&self) {
+        self.inner.compares_replicas.store(true, Ordering::Relaxed);
+    }
+
+    async fn assert_equal_replicas(&self) {
+        let hosts = self.hosts();
+        let compared = join_all(hosts.iter().map(Host::compare_replicas));
+        if rt::timeout(MAX_COMPARISON, compared).await.is_err() {
+            tracing::debug!("not all hosts have compared their replicas");
+        }
+        rt::sleep(JUDGING).await;
+        for host in &hosts {
+            if let Some(difference) = host.difference() {
+                panic!("replicas differ, as {} reports: {difference}", host.name());
+            }
+        }
     }
 
     /// The seed from which all randomness in this world derives.

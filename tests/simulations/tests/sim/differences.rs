@@ -131,7 +131,7 @@ fn odd_member_is_repaired_from_the_majority() {
 }
 
 #[test]
-fn members_without_majority_serve_until_an_operator_repairs() {
+fn members_without_majority_serve_until_repair() {
     let world = World::new(1);
     world.run(async {
         let hosts = world.make_hosts(3);
@@ -145,6 +145,43 @@ fn members_without_majority_serve_until_an_operator_repairs() {
         assert_eq!(within(repaired).await.unwrap().unwrap().len(), 2);
         assert_eq!([a.sum().await, b.sum().await, c.sum().await], [11; 3]);
         assert!(a.is_verified().await);
+    });
+}
+
+#[test]
+#[should_panic(expected = "replicas differ")]
+fn difference_in_last_command_fails_the_run() {
+    let world = World::new(1);
+    world.require_equal_replicas();
+    world.run(async {
+        let members = founded::<0, 0, 1>(&world, &world.make_hosts(3)).await;
+        members.0.add(10).await;
+        members
+    });
+}
+
+#[test]
+fn queries_during_an_ordered_repair_miss_no_command() {
+    let world = World::new(1);
+    world.require_equal_replicas();
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let (a, b, c) = founded::<0, 0, 0>(&world, &hosts).await;
+        a.add(1).await;
+        let (groups, from) = (a.network.groups().clone(), a.host.peer());
+        let repairing = (a.host).run(async move { groups.repair("ledger", from, None).await });
+        let calling = async {
+            for sum in 2.. {
+                a.add(1).await;
+                assert_eq!(tokio::join!(b.sum(), c.sum()), (sum, sum));
+            }
+        };
+        tokio::select! {
+            biased;
+            repaired = within(repairing) => assert_eq!(repaired.unwrap().unwrap().len(), 2),
+            () = calling => {}
+        }
+        (a, b, c)
     });
 }
 

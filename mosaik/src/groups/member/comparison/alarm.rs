@@ -35,6 +35,8 @@ pub(super) struct Alarms {
 impl Alarms {
     pub(super) fn raise(&mut self, text: &str) {
         warn!("{text}");
+        #[cfg(any(test, feature = "sim"))]
+        rt::replicas::Replicas::report(text);
         self.raised = (self.raised.0.saturating_add(1), text.into());
     }
 

@@ -159,6 +159,8 @@ impl Review {
 
     /// Runs until the task is cancelled.
     pub(crate) async fn run(mut self: Box<Self>) {
+        #[cfg(any(test, feature = "sim"))]
+        self.comparison.register_with_simulator();
         loop {
             let deadline = Box::pin(self.turn()).await;
             let next = self.pace.seen.0.map_or(0, |index| index + 1);

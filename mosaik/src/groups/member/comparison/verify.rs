@@ -68,6 +68,17 @@ impl Comparison {
         }
     }
 
+    /// Lets the simulator compare this replica at the end of a run.
+    #[cfg(any(test, feature = "sim"))]
+    pub(super) fn register_with_simulator(self: &std::sync::Arc<Self>) {
+        let comparison = std::sync::Arc::downgrade(self);
+        rt::replicas::Replicas::register(Box::new(move || {
+            let comparison = comparison.upgrade()?;
+            // The members report a difference themselves.
+            Some(Box::pin(async move { drop(comparison.verify().await) }))
+        }));
+    }
+
     fn ask_for(&self, index: Option<u64>) {
         lock(&self.inbox).wanted = index;
         self.recorder.wake();
