@@ -182,7 +182,7 @@ impl Applier {
         }
         let events = self.journal().map(|mut journal| {
             journal.commit(self.charter_id, record.id.index);
-            journal.set_import(record.id.index, self.import_tag());
+            journal.set_history(record.id, self.import_tag());
             Typed {
                 schema: self.event_schema,
                 digest: journal.take_digest(),
@@ -607,7 +607,7 @@ impl Applier {
         self.state = state;
         if let (Some(last), Some(mut journal)) = (self.state.last, self.journal()) {
             journal.restored(self.charter_id, last.index, events);
-            journal.set_import(last.index, self.import_tag());
+            journal.set_history(last, self.import_tag());
         }
         self.recorder.restored(self.recorded(None));
         self.broken = false;
@@ -676,7 +676,8 @@ impl Applier {
                 ..Cursor::bare(last.index)
             };
             self.machine.publish(cursor);
-            self.set_settled(Some(cursor));
+            let term = Some(last.term);
+            self.set_settled(Some(Cursor { term, ..cursor }));
         }
     }
 

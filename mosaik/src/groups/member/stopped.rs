@@ -47,6 +47,11 @@ impl Stopped {
     /// # Errors
     /// Fails if the log cannot be read, or if the log needs a snapshot that cannot be restored.
     pub(crate) async fn image(&self) -> Result<Option<Image>, String> {
+        self.image_before(LogId::behind(self.log.committed())).await
+    }
+
+    /// Like `image`, with the entries before `end`, whether they are committed or not.
+    pub(crate) async fn image_before(&self, mut end: u64) -> Result<Option<Image>, String> {
         let store = match &self.store {
             Ok(store) => store.clone(),
             Err(_) if self.log.ends().0.is_none() => {
@@ -54,7 +59,6 @@ impl Stopped {
             }
             Err(why) => return Err(why.clone()),
         };
-        let mut end = LogId::behind(self.log.committed());
         loop {
             let started = self.restore(&store).await;
             let mut applier = started.map_err(|error| error.to_string())?;
@@ -62,7 +66,7 @@ impl Stopped {
                 Ok(()) => return Ok(applier.image()),
                 Err((_, error)) if is_unreadable(&error) => return Err(error.to_string()),
                 Err((index, error)) => {
-                    tracing::warn!(%error, index, "the export ends before a committed entry");
+                    tracing::warn!(%error, index, "the export ends before an entry that cannot be applied");
                     end = index;
                 }
             }

@@ -15,6 +15,9 @@ pub struct Cursor {
     /// Identifies the last import, and is 0 if there was none. `None` if the import is unknown.
     pub(crate) import: Option<u64>,
     pub(crate) after: u64,
+    /// No entry up to `after` has a later term. A group that has lost entries reuses their indices in a
+    /// later term. `None` if the term is unknown.
+    pub(crate) term: Option<u64>,
     /// Whether a feed has more changes of the version `after`.
     pub(crate) is_partial: bool,
 }
@@ -29,6 +32,7 @@ impl Cursor {
             charter: None,
             import: None,
             after,
+            term: None,
             is_partial: false,
         }
     }

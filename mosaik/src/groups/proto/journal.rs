@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{compaction::Limits, cursor::Cursor, founding::charter::CharterId};
+use super::{compaction::Limits, cursor::Cursor, founding::charter::CharterId, log_id::LogId};
 use crate::wire::{self, DecodeError};
 
 /// Memory for events: 128 MiB, which is more than the log of a small state takes.
@@ -26,6 +26,9 @@ const PAGE_BYTES: usize = 256 << 10;
 
 /// The approximate memory of an entry besides its events, in bytes.
 const OVERHEAD: usize = 128;
+
+/// Maximum number of terms whose first entries are remembered.
+const MAX_TERMS: usize = 1024;
 
 /// The place of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +130,8 @@ pub(crate) struct Journal {
     digest: u64,
     /// Identifies the last import up to `last`.
     import: u64,
+    /// The first known entry of each term, oldest first.
+    terms: VecDeque<LogId>,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
     /// while a reader locks a settled journal.
     pub(crate) settled: Option<Cursor>,
@@ -236,7 +241,9 @@ impl Journal {
         if self.has_reached(charter, index) {
             return;
         }
-        self.charter = Some(charter);
+        if self.charter.replace(charter) != Some(charter) {
+            self.terms.clear();
+        }
         self.floor = saved.as_ref().map_or(index, |saved| saved.floor);
         (self.last, self.bytes) = (index, 0);
         self.entries.clear();
@@ -252,21 +259,35 @@ impl Journal {
         self.entries.partition_point(|(entry, _)| entry.0 <= index)
     }
 
-    /// Records the last import up to the entry at `index`, unless that entry is replayed.
-    pub(crate) fn set_import(&mut self, index: u64, import: u64) {
-        if index == self.last {
-            self.import = import;
+    /// Records the term of an entry and the last import up to it, unless that entry is replayed.
+    pub(crate) fn set_history(&mut self, entry: LogId, import: u64) {
+        if entry.index != self.last {
+            return;
+        }
+        self.import = import;
+        if self.terms.back().is_none_or(|last| last.term < entry.term) {
+            if self.terms.len() == MAX_TERMS {
+                self.terms.pop_front();
+            }
+            self.terms.push_back(entry);
         }
     }
 
-    /// Like `page`, but also resets a cursor of another import. If `is_current`, the journal has all
+    /// The latest term that is known to have begun by the entry at `index`.
+    fn term_by(&self, index: u64) -> Option<u64> {
+        let mut terms = self.terms.iter().rev();
+        Some(terms.find(|first| first.index <= index)?.term)
+    }
+
+    /// Like `page`, but also resets a cursor of another import, or of entries that the group has lost. If `is_current`, the journal has all
     /// entries that were committed when the cursor was made, so a cursor beyond its end is reset too.
     pub(crate) fn resume(&self, from: Cursor, visible: u64, is_current: bool) -> (Page, Cursor) {
         let is_foreign = match from.after > self.last {
             true => is_current,
             false => from.import.is_some_and(|import| import != self.import),
         };
-        let page = match is_foreign {
+        let is_lost = from.term.is_some() && from.term < self.term_by(from.after);
+        let page = match is_foreign || is_lost {
             true => Page::empty(
                 true,
                 Bookmark {
@@ -280,6 +301,11 @@ impl Journal {
         let import = is_reached.then_some(self.import).or(from.import);
         let next = Cursor {
             import,
+            term: if is_reached {
+                self.term_by(self.last)
+            } else {
+                from.term
+            },
             ..page.next.into()
         };
         (page, next)
@@ -372,10 +398,34 @@ mod tests {
     }
 
     #[test]
+    fn cursor_of_lost_entries_resets() {
+        let mut journal = Journal::default();
+        for (index, term) in [(1, 1), (2, 1), (3, 2)] {
+            apply(&mut journal, index);
+            journal.set_history(LogId { term, index }, 0);
+        }
+        for (after, term, is_reset) in [
+            (2, Some(1), false),
+            (3, Some(2), false),
+            (3, None, false),
+            (9, Some(3), false),
+            (3, Some(1), true),
+            (9, Some(1), true),
+        ] {
+            let from = Cursor {
+                term,
+                ..Cursor::bare(after)
+            };
+            let (page, _) = journal.resume(from, 3, false);
+            assert_eq!(page.is_reset, is_reset, "{from:?}");
+        }
+    }
+
+    #[test]
     fn cursor_of_other_import_or_beyond_end_resets() {
         let mut journal = Journal::default();
         (1..=3).for_each(|index| apply(&mut journal, index));
-        journal.set_import(3, 7);
+        journal.set_history(LogId { term: 1, index: 3 }, 7);
         for (after, import, is_current, is_reset) in [
             (2, Some(7), true, false),
             (2, None, true, false),

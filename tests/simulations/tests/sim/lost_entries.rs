@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use mosaik::{
     Group,
-    groups::Event,
+    groups::{Event, Export},
     sim::{Host, World},
 };
 use mosaik_tests::{machines::Counter, within};
@@ -14,7 +14,7 @@ use crate::rollback::{count, explained, founded, join, leader, value};
 
 /// Counts to 10 on three members, and to 30 on two of them. One of the two then loses those commands
 /// in a power cut. Returns the host that has all commands, that has lost some, and that was away.
-async fn lose_entries(world: &World, hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
+async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
     let leads = leader(hosts, groups);
     let [full, lossy, away] = [0, 1, 2].map(|n| hosts[(leads + n) % 3].clone());
     count(&full, &groups[leads], 10).await;
@@ -24,8 +24,6 @@ async fn lose_entries(world: &World, hosts: &[Host], groups: &[Group<Counter>]) 
     let image = lossy.disk().image();
     away.crash().await;
     count(&full, &groups[leads], 20).await;
-    // The commit index becomes durable after a delay.
-    world.sleep(Duration::from_secs(2)).await;
     full.crash().await;
     lossy.crash().await;
     lossy.disk().restore(&image);
@@ -39,7 +37,7 @@ fn voter_that_returns_soon_after_power_cut_saves_entries() {
         world.run(async {
             let hosts = world.make_hosts(3);
             let groups = founded(&world, &hosts).await;
-            let [full, lossy, away] = lose_entries(&world, &hosts, &groups).await;
+            let [full, lossy, away] = lose_entries(&hosts, &groups).await;
             let early = [join(&world, &lossy).await, join(&world, &away).await];
             world.sleep(Duration::from_secs(3)).await;
             assert!(early.iter().all(|group| group.leader().is_none()));
@@ -67,7 +65,7 @@ fn contradicted_member_saves_its_state_and_rejoins() {
         world.run(async {
             let hosts = world.make_hosts(3);
             let groups = founded(&world, &hosts).await;
-            let [full, lossy, away] = lose_entries(&world, &hosts, &groups).await;
+            let [full, lossy, away] = lose_entries(&hosts, &groups).await;
             let early = [join(&world, &lossy).await, join(&world, &away).await];
             within(early[0].when().online()).await;
             count(&lossy, &early[0], 1).await;
@@ -77,6 +75,13 @@ fn contradicted_member_saves_its_state_and_rejoins() {
             assert!(said.contains("acknowledged commands were lost"), "{said}");
             assert!(said.contains("exports/counter."), "{said}");
             assert_eq!(answer, 11);
+            let files = full.disk().files().into_iter();
+            let exports = files.filter(|file| file.extension().is_some_and(|it| it == "export"));
+            let saved = exports.map(|file| {
+                let export = Export::read(&full.disk().read(file).unwrap()[..]).unwrap();
+                export.decode::<Counter>().unwrap().value()
+            });
+            assert_eq!(saved.max(), Some(30));
             within(late.when().voters(3)).await;
             count(&full, &late, 1).await;
             assert_eq!(value(&away, &early[1]).await, 12);
@@ -96,7 +101,7 @@ fn contradicted_observer_takes_the_state_of_the_group() {
         let options = network.groups().builder::<Counter>("counter").founders(3);
         let observer = watcher.run(async move { options.observe() }).await.unwrap();
         within(observer.when().online()).await;
-        let [_, lossy, away] = lose_entries(&world, &hosts, &groups).await;
+        let [_, lossy, away] = lose_entries(&hosts, &groups).await;
         let early = [join(&world, &lossy).await, join(&world, &away).await];
         within(early[0].when().online()).await;
         count(&lossy, &early[0], 1).await;

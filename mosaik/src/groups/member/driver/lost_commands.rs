@@ -4,8 +4,9 @@
 //! them. The local state is then the last copy of those commands, and belongs to another history. The
 //! member saves the state as an export, and then rejoins like a member whose disk was rolled back.
 
-use std::{io, path::PathBuf, time::Duration};
+use std::{future::ready, io, path::PathBuf, time::Duration};
 
+use futures::{FutureExt as _, future::BoxFuture};
 use tracing::error;
 
 use super::{
@@ -16,8 +17,9 @@ use crate::{
     groups::{
         api::error::Unavailable,
         member::replica::Replica,
-        proto::{founding::charter::CharterId, log_id::LogId},
+        proto::{founding::charter::CharterId, journal::Journal, log_id::LogId},
         raft::Contradiction,
+        snapshot::image::Image,
     },
     rt,
 };
@@ -46,12 +48,11 @@ impl Driver {
         self.describe();
         let last = self.stop_applying(&contradiction).await;
         self.local_member.set_claim(None);
-        self.forget_events(charter_id, last);
+        self.forget_events();
 
-        let said = match self.save_until_done(&replica, last, &lost).await? {
-            Some(path) => format!("{lost}; this node's state is saved in {}", path.display()),
-            None => lost,
-        };
+        let said = Box::pin(self.save_states(&replica, last, lost)).await?;
+        // The events of a replay are of the lost history too.
+        self.forget_events();
         error!("{said}");
         self.lost_commands = (self.lost_commands.0.saturating_add(1), said.clone());
         self.rolled_back = Some(said);
@@ -79,23 +80,55 @@ impl Driver {
     }
 
     /// Makes the followers of events reset, because they have seen events of the lost entries.
-    fn forget_events(&self, charter_id: CharterId, last: LogId) {
+    fn forget_events(&self) {
         if let Some((journal, _)) = self.parts.shared.program().events() {
-            rt::lock(journal).restored(charter_id, last.index + 1, None);
+            *rt::lock(journal) = Journal::default();
         }
     }
 
-    /// Saves the state of the stopped replica. The driver does nothing else meanwhile, so nothing can
-    /// erase the log.
-    async fn save_until_done(
+    /// Saves the applied state. If the log continues after `last`, also saves the state at its end: the
+    /// commit index on disk lags behind the acknowledgements. Returns `lost` with the paths.
+    async fn save_states(
         &mut self,
         replica: &Replica,
         last: LogId,
+        lost: String,
+    ) -> Result<String, DriverExit> {
+        let charter_id = replica.charter_id();
+        let applied = || ready(Ok(Some(replica.image_at(last)))).boxed();
+        let Some(path) = self.save_until_done(charter_id, &applied, &lost).await? else {
+            return Ok(lost);
+        };
+        let mut said = format!("{lost}; this node's state is saved in {}", path.display());
+        let end = LogId::behind(self.log.ends().1);
+        if end > last.index + 1 {
+            let files = self.stopped(charter_id, Ok(replica.store().clone()));
+            let whole = || files.image_before(end).boxed();
+            if let Some(path) = self.save_until_done(charter_id, &whole, &lost).await? {
+                let path = path.display();
+                said = format!(
+                    "{said}, and with the later entries of its log, which may have been acknowledged too, in {path}"
+                );
+            }
+        }
+        Ok(said)
+    }
+
+    /// Saves a state of the stopped replica. The driver does nothing else meanwhile, so nothing can
+    /// erase the log.
+    async fn save_until_done<'a>(
+        &mut self,
+        charter_id: CharterId,
+        image: &(dyn Fn() -> BoxFuture<'a, Result<Option<Image>, String>> + Sync),
         lost: &str,
     ) -> Result<Option<PathBuf>, DriverExit> {
         loop {
-            let (charter_id, image) = (replica.charter_id(), replica.image_at(last));
-            let error: io::Error = match self.parts.save_state(charter_id, image).await {
+            let saved = match image().await {
+                Ok(Some(image)) => self.parts.save_state(charter_id, image).await,
+                Ok(None) => Ok(None),
+                Err(why) => Err(io::Error::other(why)),
+            };
+            let error = match saved {
                 Ok(path) => return Ok(path),
                 Err(error) => error,
             };

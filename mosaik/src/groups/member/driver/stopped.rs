@@ -2,7 +2,8 @@
 
 use super::run::Driver;
 use crate::groups::{
-    member::stopped::Stopped, snapshot::store::SnapshotStore, storage::log_metadata,
+    member::stopped::Stopped, proto::founding::charter::CharterId, snapshot::store::SnapshotStore,
+    storage::log_metadata,
 };
 
 impl Driver {
@@ -17,16 +18,25 @@ impl Driver {
             Some(dir) => SnapshotStore::open(dir, charter_id, &self.log).await,
             None => Ok(self.snapshots.in_memory(group, charter_id)),
         };
-        let stopped = Stopped {
+        let stopped = self.stopped(charter_id, store.map_err(|error| error.to_string()));
+        self.parts.peer_table.set_stopped(group, Some(stopped));
+    }
+
+    /// The files of this member, whose replica must have stopped.
+    pub(super) fn stopped(
+        &self,
+        charter_id: CharterId,
+        store: Result<SnapshotStore, String>,
+    ) -> Stopped {
+        Stopped {
             shared: self.parts.shared.clone(),
             key: *self.local_member.key(),
             tickets: self.local_member.tickets().clone(),
             charter_id,
             log: self.log.clone(),
-            store: store.map_err(|error| error.to_string()),
+            store,
             machine: self.parts.separate_machine.clone(),
             exporting: tokio::sync::Mutex::default(),
-        };
-        self.parts.peer_table.set_stopped(group, Some(stopped));
+        }
     }
 }
