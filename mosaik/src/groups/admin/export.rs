@@ -166,7 +166,7 @@ impl Groups {
         };
         let (mut peer_connection, mut link) = order(AdminAction::ExportWithFloor).await?;
         let mut answer = first_answer(&mut link).await;
-        if let Err(Unanswered::NoPart | Unanswered::Unreachable(_)) = answer {
+        if let Err(Unanswered::NoPart) = answer {
             // An older member ends the stream at a request that it does not know.
             (peer_connection, link) = order(AdminAction::Export).await?;
             answer = first_answer(&mut link).await;

@@ -29,7 +29,7 @@ impl Driver {
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do.
-            if matches!(self.strangers.answer(peer), Some(None)) {
+            if self.strangers.is_dropped(peer) {
                 self.end_doubt(peer);
             }
         }

@@ -9,7 +9,7 @@ use crate::{
     groups::member::schema_status::SchemaStatus,
     id::{GroupId, PeerId},
     rt::{self, Instant},
-    transport::Connection,
+    transport::{Connection, LinkError},
 };
 
 /// The delay before a peer is asked again.
@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Survey {
     peers: BTreeMap<PeerId, Asked>,
-    requests: FuturesUnordered<BoxFuture<'static, (PeerId, u64, Option<SchemaStatus>)>>,
+    requests: FuturesUnordered<BoxFuture<'static, (PeerId, u64, Result<SchemaStatus, LinkError>)>>,
 }
 
 struct Asked {
@@ -27,6 +27,8 @@ struct Asked {
     serial: u64,
     /// The result of the last request, which is `Some(None)` after a failure.
     answer: Option<Option<SchemaStatus>>,
+    /// Whether the peer has dropped the last request unread, as version 0.1.0 does.
+    is_dropped: bool,
     /// When the last request ended. `None` while a request is in flight.
     ended: Option<Instant>,
 }
@@ -58,13 +60,14 @@ impl Survey {
                 .or_insert(Asked {
                     serial,
                     answer: None,
+                    is_dropped: false,
                     ended: None,
                 })
                 .ended = None;
             let request = SchemaStatus::fetch(connection, group, is_full).map(move |status| {
                 let status =
                     status.inspect_err(|error| debug!(%peer, %error, "no schema received"));
-                (peer, serial, status.ok())
+                (peer, serial, status)
             });
             self.requests.push(request.boxed());
         }
@@ -80,13 +83,19 @@ impl Survey {
             .get_mut(&peer)
             .filter(|asked| asked.serial == serial)
         {
-            (asked.answer, asked.ended) = (Some(status), Some(rt::now()));
+            asked.is_dropped = matches!(status, Err(LinkError::Truncated));
+            (asked.answer, asked.ended) = (Some(status.ok()), Some(rt::now()));
         }
     }
 
     /// Returns `None` until the first request has ended, and `Some(None)` if the last request failed.
     pub(super) fn answer(&self, peer: &PeerId) -> Option<Option<&SchemaStatus>> {
         self.peers.get(peer)?.answer.as_ref().map(Option::as_ref)
+    }
+
+    /// Whether the peer does not know the request. Other failures may pass.
+    pub(super) fn is_dropped(&self, peer: &PeerId) -> bool {
+        self.peers.get(peer).is_some_and(|asked| asked.is_dropped)
     }
 
     pub(super) fn serials(&self) -> BTreeMap<PeerId, u64> {
