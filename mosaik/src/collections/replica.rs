@@ -43,7 +43,7 @@ pub(super) const WRITE: &str = "write";
 
 /// The time that the first lease to end has left, in milliseconds, in an export of mosaik 0.1.1 or
 /// older. Such an export does not say at which uptime it was made.
-const ASSUMED_LEASE: u64 = 5000;
+const ASSUMED_LEASE: u64 = 60_000;
 
 /// A store of one collection.
 #[derive(Debug)]
@@ -300,7 +300,7 @@ impl<L: Layout> Application for Replica<L> {
                 let exported = match states.expiry().uptime {
                     Some(first) if stamps.origin() != Origin::EXPORTED => {
                         tracing::warn!(
-                            "an older version made the export, so its leases may end early"
+                            "an older version made the export, so leases of more than a minute may end early"
                         );
                         first.saturating_sub(ASSUMED_LEASE)
                     }

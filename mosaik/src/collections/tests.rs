@@ -426,7 +426,7 @@ fn imported_lock_keeps_lease_and_token_floor() {
     for (current, exported_at, expected) in [
         (&LockStore::default(), Some(91_000), (90_000, 19_100)),
         // An older version does not mark its export.
-        (&LockStore::default(), None, (90_000, 5100)),
+        (&LockStore::default(), None, (90_000, 60_100)),
         (&old, Some(91_000), (90_000, 110_000)),
         (&ahead, Some(91_000), (500_001, 19_100)),
     ] {

@@ -570,7 +570,12 @@ impl ImportReplicator {
             // An acknowledged import must be visible on this member.
             self.local_member.shared().progress().wait_for(index).await;
             // The status has the new floor. If the replica has stopped, the import still counts.
-            self.replica.has_applied(index).await;
+            if rt::timeout(LEADER_TIMEOUT, self.replica.has_applied(index))
+                .await
+                .is_err()
+            {
+                tracing::debug!("the replica that began the import has stopped");
+            }
             return Ok(ImportStep::Imported(index));
         };
         let at = self.replicated;
