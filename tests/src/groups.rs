@@ -1,5 +1,8 @@
 //! Simulates a group under faults, with clients on every host, and checks their history.
 
+mod odd;
+mod restores;
+
 use std::{
     cell::Cell,
     collections::BTreeMap,
@@ -14,13 +17,20 @@ use std::{
 use futures::{StreamExt as _, future::join_all};
 use mosaik::{
     Group, Network,
-    groups::{Durability, Event, Events, GroupClient, GroupError, GroupExplanation, StateMachine},
+    groups::{
+        Durability, Event, Events, GroupBuilder, GroupClient, GroupError, GroupExplanation,
+        StateMachine,
+    },
     sim::{
         Campaign, Conditions, DiskNemesis, Fault, Host, Nemesis, Schedule, World,
         history::{History, Model, check_linearizable},
     },
 };
 
+use self::{
+    odd::Odd,
+    restores::{Restores, Standby},
+};
 use crate::machines::{Change, Registers};
 
 /// Number of registers that the clients share.
@@ -39,6 +49,8 @@ const WAN_LATENCY: Duration = Duration::from_millis(60);
 const RESTART: Duration = Duration::from_millis(500);
 /// How long the group may take to recover after the last fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the states may take to become equal. They are equal once the clients have finished.
+const SETTLING_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Whether this member sees the group as quiesced.
 pub fn rests<M: StateMachine>(group: &Group<M>) -> bool {
@@ -64,6 +76,10 @@ pub struct Plan {
     pub far: bool,
     /// Number of concurrent operations per client. A node batches concurrent commands.
     pub at_once: u64,
+    /// Whether one writer runs a build that handles some commands differently.
+    pub has_odd_member: bool,
+    /// Whether an operator keeps exporting the group, and importing it into a second group.
+    pub restores: bool,
 }
 
 /// A kind of campaign: a group and the faults to inject.
@@ -154,7 +170,12 @@ pub fn kinds() -> Vec<Kind> {
             no_crash,
         ),
     ];
-    kinds.extend(crowds().into_iter().chain(failing_disks()));
+    kinds.extend(
+        crowds()
+            .into_iter()
+            .chain(failing_disks())
+            .chain(accidents()),
+    );
     kinds
 }
 
@@ -177,6 +198,31 @@ fn failing_disks() -> [Kind; 3] {
             damage(4),
             kind("durable, 5, damaged files", plan(5, 0, 5, true), hasty()),
         ),
+    ]
+}
+
+/// The campaigns with a member of another behaviour, and with exports and imports.
+fn accidents() -> [Kind; 3] {
+    let odd = |plan| Plan {
+        has_odd_member: true,
+        ..plan
+    };
+    let restores = Plan {
+        restores: true,
+        ..plan(3, 0, 3, true)
+    };
+    [
+        kind(
+            "durable, 3, an odd member",
+            odd(plan(3, 0, 3, true)),
+            hasty(),
+        ),
+        kind(
+            "volatile, 5, an odd member",
+            odd(plan(5, 0, 3, false)),
+            no_crash(),
+        ),
+        kind("durable, 3, restores", restores, hasty()),
     ]
 }
 
@@ -214,6 +260,8 @@ fn plan(writers: usize, observers: usize, founders: usize, durable: bool) -> Pla
         lazy: false,
         far: false,
         at_once: 1,
+        has_odd_member: false,
+        restores: false,
     }
 }
 
@@ -253,6 +301,8 @@ pub struct Seen {
     pub unknown: u64,
     /// Queries that were answered.
     pub queries: u64,
+    /// Imports that were acknowledged.
+    pub imports: u64,
 }
 
 impl Seen {
@@ -262,6 +312,7 @@ impl Seen {
             acknowledged: self.acknowledged + other.acknowledged,
             unknown: self.unknown + other.unknown,
             queries: self.queries + other.queries,
+            imports: self.imports + other.imports,
         }
     }
 }
@@ -311,13 +362,16 @@ impl Model for Sequential {
 #[derive(Clone)]
 enum Handle {
     Member(Group<Registers>),
+    Odd(Group<Odd>),
     Client(GroupClient<Registers>),
 }
 
 impl Handle {
-    fn member(self) -> Option<Group<Registers>> {
+    /// Reads the state of a member. Returns `None` for a client.
+    async fn state(&self) -> Option<Result<Registers, GroupError>> {
         match self {
-            Self::Member(group) => Some(group),
+            Self::Member(group) => Some(group.read(Registers::clone).await),
+            Self::Odd(group) => Some(group.read(|odd| odd.0.clone()).await),
             Self::Client(_) => None,
         }
     }
@@ -325,6 +379,7 @@ impl Handle {
     async fn online(&self) {
         match self {
             Self::Member(group) => group.when().online().await,
+            Self::Odd(group) => group.when().online().await,
             Self::Client(client) => client.when().online().await,
         }
     }
@@ -332,6 +387,7 @@ impl Handle {
     fn is_online(&self) -> bool {
         match self {
             Self::Member(group) => group.is_online(),
+            Self::Odd(group) => group.is_online(),
             Self::Client(client) => client.is_online(),
         }
     }
@@ -339,6 +395,7 @@ impl Handle {
     fn events(&self) -> Events {
         match self {
             Self::Member(group) => group.events(),
+            Self::Odd(group) => group.events(),
             Self::Client(client) => client.events(),
         }
     }
@@ -346,6 +403,7 @@ impl Handle {
     fn explain(&self) -> GroupExplanation {
         match self {
             Self::Member(group) => group.explain(),
+            Self::Odd(group) => group.explain(),
             Self::Client(client) => client.explain(),
         }
     }
@@ -353,6 +411,7 @@ impl Handle {
     async fn execute(&self, change: Change) -> Result<u64, GroupError> {
         match self {
             Self::Member(group) => group.execute(change).await,
+            Self::Odd(group) => group.execute(change).await,
             Self::Client(client) => client.execute(change).await,
         }
     }
@@ -360,6 +419,7 @@ impl Handle {
     async fn query(&self, key: u64) -> Result<u64, GroupError> {
         match self {
             Self::Member(group) => group.query(key).await,
+            Self::Odd(group) => group.query(key).await,
             Self::Client(client) => client.query(key).await,
         }
     }
@@ -377,6 +437,8 @@ struct Run {
     acknowledged: Arc<Mutex<Vec<u64>>>,
     /// The reason why the last health probe failed.
     last_error: Arc<Mutex<String>>,
+    standbys: Arc<Mutex<BTreeMap<String, Standby>>>,
+    restores: Arc<Mutex<Restores>>,
 }
 
 /// Runs one world with a schedule of faults and checks all guarantees.
@@ -392,7 +454,13 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         handles: Arc::default(),
         acknowledged: Arc::default(),
         last_error: Arc::default(),
+        standbys: Arc::default(),
+        restores: Arc::default(),
     };
+    if !plan.has_odd_member {
+        // No fault may look like a difference.
+        world.require_equal_replicas();
+    }
     if plan.far {
         world.set_conditions(Conditions {
             latency: WAN_LATENCY,
@@ -414,7 +482,11 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         {
             run.healed(&hosts).await;
         }
-        schedule.carry_out(world).await;
+        tokio::select! {
+            biased;
+            () = schedule.carry_out(world) => {}
+            () = run.keep_restoring(&hosts), if plan.restores => {}
+        }
         let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;
         let last_error = run.last_error.lock().unwrap().clone();
         assert!(
@@ -422,7 +494,18 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             "did not recover: {last_error}; {}",
             run.explain()
         );
-        run.check_states(&hosts).await;
+        let checked = tokio::time::timeout(SETTLING_TIMEOUT, async {
+            let last = run.check_states(&hosts).await;
+            if plan.restores {
+                run.check_restores(&last).await;
+            }
+        });
+        let checked = Box::pin(checked).await;
+        assert!(
+            checked.is_ok(),
+            "the states stay different: {}",
+            run.explain()
+        );
     });
     run.check_history()
 }
@@ -442,24 +525,24 @@ impl Run {
     async fn run_process(self, host: Host, n: usize) {
         // The handle of a killed process no longer responds.
         self.handles.lock().unwrap().remove(host.name());
+        self.standbys.lock().unwrap().remove(host.name());
         let network = self.network(&host).await;
-        let durable = if self.plan.durable {
-            Durability::Required
-        } else {
-            Durability::Volatile
-        };
-        let mut builder = network
-            .groups()
-            .builder::<Registers>("registers")
-            .founders(self.plan.founders)
-            .evict_after(Duration::from_secs(10))
-            .command_timeout(Duration::from_secs(3))
-            .durable(durable);
-        if self.plan.lazy {
-            builder = builder.quiesce_after(QUIESCE_AFTER);
+        if self.plan.restores {
+            let standby = (
+                network.clone(),
+                self.builder(&network, restores::COPY).join(),
+            );
+            self.standbys
+                .lock()
+                .unwrap()
+                .insert(host.name().into(), standby);
         }
+        let builder = self.builder::<Registers>(&network, "registers");
+        let odd = self.world.seed() as usize % self.plan.writers;
         let members = self.plan.writers + self.plan.observers;
-        let handle = if n < self.plan.writers {
+        let handle = if self.plan.has_odd_member && n == odd {
+            Handle::Odd(self.builder(&network, "registers").join())
+        } else if n < self.plan.writers {
             Handle::Member(builder.join())
         } else if n < members {
             Handle::Member(builder.observe())
@@ -471,6 +554,25 @@ impl Run {
         let (events, used) = (handle.events(), self.run_client(&handle, n as u64));
         tokio::join!(assert_no_rollback(events), used);
         std::future::pending::<()>().await;
+    }
+
+    fn builder<M: StateMachine>(&self, network: &Network, name: &str) -> GroupBuilder<M> {
+        let durable = if self.plan.durable {
+            Durability::Required
+        } else {
+            Durability::Volatile
+        };
+        let builder = network
+            .groups()
+            .builder(name)
+            .founders(self.plan.founders)
+            .evict_after(Duration::from_secs(10))
+            .command_timeout(Duration::from_secs(3))
+            .durable(durable);
+        match self.plan.lazy {
+            true => builder.quiesce_after(QUIESCE_AFTER),
+            false => builder,
+        }
     }
 
     /// Builds a node. A full or broken disk makes the build fail, so this retries like a process
@@ -537,7 +639,7 @@ impl Run {
         match &result {
             Ok(value) => {
                 self.acknowledged.lock().unwrap().push(id);
-                pending.ok(*value);
+                pending.ok(*value & !odd::MARK);
             }
             Err(GroupError::Unavailable(_) | GroupError::Busy) => pending.failed(),
             Err(_) => pending.unknown(),
@@ -573,39 +675,39 @@ impl Run {
     }
 
     /// Checks that all replicas are equal and have applied each acknowledged command exactly once.
-    async fn check_states(&self, hosts: &[Host]) {
+    /// Returns their state.
+    async fn check_states(&self, hosts: &[Host]) -> Registers {
         let handles: Vec<_> = self.handles.lock().unwrap().values().cloned().collect();
         assert_eq!(handles.len(), hosts.len());
-        let groups: Vec<_> = handles.into_iter().filter_map(Handle::member).collect();
+        let members = self.plan.writers + self.plan.observers;
         // A read brings each replica up to date with all acknowledged commands. The clients keep
         // running meanwhile.
         let mut states = Vec::new();
         let acknowledged = loop {
             let acknowledged = self.acknowledged.lock().unwrap().clone();
             states.clear();
-            for group in &groups {
-                if let Ok(state) = group.read(Registers::clone).await {
-                    states.push((group.version(), state));
-                }
+            for handle in &handles {
+                states.extend(handle.state().await.and_then(Result::ok));
             }
-            let same = states.windows(2).all(|pair| pair[0].1 == pair[1].1);
-            if same && states.len() == groups.len() {
+            let same = states.windows(2).all(|pair| pair[0] == pair[1]);
+            if same && states.len() == members {
                 break acknowledged;
             }
-            let lengths: Vec<_> = states.iter().map(|(_, s)| s.applied().len()).collect();
+            let lengths: Vec<_> = states.iter().map(|s| s.applied().len()).collect();
             let shortest = states
                 .iter()
-                .map(|(_, s)| s.applied())
+                .map(Registers::applied)
                 .min_by_key(|s| s.len());
             if let Some(shortest) = shortest {
-                for (_, state) in &states {
+                for state in &states {
                     let (ours, _) = state.applied().split_at(shortest.len());
                     assert_eq!(ours, shortest, "replicas differ: {lengths:?}");
                 }
             }
             self.world.sleep(Duration::from_millis(100)).await;
         };
-        let (_, state) = &states[0];
+        let state = states.swap_remove(0);
+        assert_eq!(state.get(odd::SPOILED), 0, "the odd member's state has won");
         let mut times = BTreeMap::<u64, u64>::new();
         for id in state.applied() {
             *times.entry(*id).or_default() += 1;
@@ -617,6 +719,7 @@ impl Run {
             .filter(|id| !times.contains_key(id))
             .collect();
         assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
+        state
     }
 
     fn check_history(&self) -> Seen {
@@ -624,7 +727,10 @@ impl Run {
         if let Err(violation) = check_linearizable(&Sequential, &operations) {
             assert!(violation.is_inconclusive(), "{violation}");
         }
-        let mut seen = Seen::default();
+        let mut seen = Seen {
+            imports: self.restores.lock().unwrap().count,
+            ..Seen::default()
+        };
         for operation in &operations {
             match (operation.op(), operation.ret()) {
                 (Op::Change(_), Some(_)) => seen.acknowledged += 1,

@@ -165,6 +165,11 @@ impl Registers {
         self.values.get(&key).copied().unwrap_or(0)
     }
 
+    /// Sets a register without a command.
+    pub(crate) fn set(&mut self, key: u64, value: u64) {
+        self.values.insert(key, value);
+    }
+
     /// Returns the ids of the applied commands, in order.
     pub fn applied(&self) -> &[u64] {
         &self.applied

@@ -330,7 +330,7 @@ fn twice_recovered_disk_spares_unrelated_group() {
         old.explained(&world, "it has a quorum").await;
         assert_serving(&world, &healthy, 30).await;
         old.execute(1).await.unwrap();
-        // A charter may admit a newcomer before the newcomer has heard of the other charter.
+        // A newcomer ranks only the charters that it knows when one of them admits it.
         world.cut(&hosts[6], &hosts[2]);
         let newcomer = Member::join(&world, &hosts[6], None).await;
         within(newcomer.group.when().online()).await;

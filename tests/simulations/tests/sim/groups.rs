@@ -18,6 +18,7 @@ fn survive(name: &str, first: u64, seeds: u64) {
     println!("{name}: {seen:?}");
     report_seeds(&format!("groups: {name}"), seeds);
     assert!(seen.acknowledged > seeds && seen.queries > 0, "{seen:?}");
+    assert_eq!(seen.imports > 0, kind.plan.restores, "{seen:?}");
 }
 
 #[test]
@@ -82,6 +83,25 @@ fn durable_groups_survive_failed_syncs() {
 fn durable_groups_survive_damaged_files() {
     survive("durable, 3, damaged files", 15_003, 15);
     survive("durable, 5, damaged files", 16_001, 5);
+}
+
+#[test]
+fn groups_survive_an_odd_member_and_restores_for_one_seed() {
+    survive("durable, 3, an odd member", 17_001, 1);
+    survive("durable, 3, restores", 19_001, 1);
+}
+
+#[test]
+#[ignore = "long"]
+fn groups_repair_an_odd_member_under_faults() {
+    survive("durable, 3, an odd member", 17_002, 5);
+    survive("volatile, 5, an odd member", 18_001, 2);
+}
+
+#[test]
+#[ignore = "long"]
+fn exports_and_imports_survive_faults() {
+    survive("durable, 3, restores", 19_002, 4);
 }
 
 /// A leader that reopens its storage after a failure can lead again as the same member. A follower
