@@ -1,12 +1,13 @@
 //! Compares a replica with the other replicas, beside the log.
 //!
 //! `review` digests what the replica's recorder has captured, and lets the
-//! [judge](crate::groups::proto::comparison) decide. `exchange` trades the resulting reports with the
-//! peers, on streams that versions before 0.1.2 drop unread. `verify` compares on request. The driver
-//! reads the [`Finding`], and repairs the replica.
+//! [judge](crate::groups::proto::comparison) decide. `pace` adds points while the log rests.
+//! `exchange` trades the resulting reports with the peers, on streams that versions before 0.1.2 drop
+//! unread. `verify` compares on request. The driver reads the [`Finding`], and repairs the replica.
 
 mod alarm;
 mod exchange;
+mod pace;
 mod review;
 mod shared;
 mod verify;

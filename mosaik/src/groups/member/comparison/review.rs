@@ -9,6 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     alarm::{self, Alarms, Names},
+    pace::Pace,
     shared::{Comparison, Finding},
 };
 use crate::{
@@ -17,8 +18,7 @@ use crate::{
             Machine,
             applied_index::AppliedIndex,
             erased_machine::FrozenState,
-            recorder::{Capture, Gates, Position, REST, Recorder},
-            state::DIGEST_EVERY,
+            recorder::{Capture, Gates, Position, Recorder},
         },
         proto::{
             comparison::{
@@ -34,10 +34,6 @@ use crate::{
     wire,
 };
 
-/// How long the log must rest before a burst counts as ended.
-const IDLE: Duration = Duration::from_millis(250);
-/// Maximum time between the points of a group whose bursts follow each other closely.
-const MAX_GAP: Duration = Duration::from_secs(16);
 /// How long a member whose switch failed waits for all voters, before a majority decides.
 const ALL_VOTERS: Duration = Duration::from_secs(10);
 /// The size at which a log is compacted although a replay has contradicted it: 1 GiB. A full disk
@@ -86,19 +82,6 @@ pub(crate) struct Review {
     small: Mutex<Option<FrozenState>>,
 }
 
-/// Decides when an idle replica records a point.
-#[derive(Debug)]
-struct Pace {
-    /// The last applied index, and when the review first saw it.
-    seen: (Option<u64>, Instant),
-    /// The indices of the last point and of the last attempt to digest the state.
-    done: (Option<u64>, Option<u64>),
-    /// The earliest times of the next point and of the next digest of the state.
-    due: (Instant, Instant),
-    /// The time between points. It grows while bursts follow each other closely.
-    gap: Duration,
-}
-
 /// Returns the write that makes a member forget its digests, because it takes another member's state.
 pub(crate) fn forget_digests(charter_id: CharterId) -> Op {
     store(charter_id, &Memory::new(true))
@@ -130,19 +113,13 @@ impl Review {
         }
         let keeps_log = judge.keeps_log();
         parts.recorder.change_gates(|it| it.keeps_log = keeps_log);
-        let now = rt::now();
         Box::new(Self {
+            pace: Pace::new(parts.recorder.clone(), parts.checker.clone()),
             comparison: Arc::new(Comparison::new(parts.me, parts.recorder.clone())),
             parts,
             charter_id,
             judge,
             stored: memory,
-            pace: Pace {
-                seen: (None, now),
-                done: (None, None),
-                due: (now, now),
-                gap: IDLE,
-            },
             alarms: Alarms::default(),
             difference: None,
             contradiction: None,
@@ -163,8 +140,8 @@ impl Review {
         self.comparison.register_with_simulator();
         loop {
             let deadline = Box::pin(self.turn()).await;
-            let next = self.pace.seen.0.map_or(0, |index| index + 1);
-            let is_resting = self.pace.seen.1.elapsed() >= IDLE;
+            let next = self.pace.next_index();
+            let is_resting = self.pace.is_resting();
             tokio::select! {
                 biased;
                 () = self.parts.recorder.news() => {}
@@ -196,7 +173,8 @@ impl Review {
         if position.has_history {
             self.persist().await;
         }
-        let deadline = self.pace(position, &peers, wanted).await;
+        let has_states = self.judge.stability() != Stability::Unstable;
+        let deadline = self.pace.record(position, &peers, wanted, has_states).await;
         let late = self.doubted.map(|since| since + ALL_VOTERS);
         let late = late.filter(|late| *late > rt::now());
         deadline.into_iter().chain(late).min()
@@ -234,7 +212,7 @@ impl Review {
             if self.judge.stability() != Stability::Unstable {
                 self.parts.recorder.set_cost(cost);
             }
-            (self.pace.done.1, self.pace.due.1) = (Some(point.index), rt::now() + cost * REST);
+            self.pace.digested(point.index, cost);
             // A snapshot of such a state fails too, and reports the cause.
             let state = state.inspect_err(|why| debug!(%why, "the state has no digest"));
             let state = state.ok();
@@ -417,66 +395,5 @@ impl Review {
             // The storage reports its failure, and the driver restarts.
             debug!(%error, "the digests were not stored");
         }
-    }
-
-    /// Records the points that peers have or want, and a point at the end of a burst. Returns the time
-    /// at which a point may be due.
-    async fn pace(
-        &mut self,
-        position: Position,
-        peers: &Reports,
-        wanted: Option<u64>,
-    ) -> Option<Instant> {
-        let has_states = self.judge.stability() != Stability::Unstable;
-        let mut wishes: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
-        for report in peers.values() {
-            let states = report.last_state().map(|point| point.index);
-            wishes.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
-            wishes.extend(report.points.last().map(|point| (point.index, false)));
-        }
-        let mut wish = None;
-        for (index, has_state) in wishes {
-            self.parts.recorder.want(index, has_state && has_states);
-            wish = wish.max((Some(index) == position.index).then_some(has_state));
-        }
-        let now = rt::now();
-        if self.pace.seen.0 != position.index {
-            self.pace.seen = (position.index, now);
-        }
-        let index = position.index?;
-        let lacks_point = self.pace.done.0 != Some(index);
-        let lacks_state = self.pace.done.1 != Some(index) && has_states;
-        let rested = self.pace.seen.1 + IDLE;
-        let state_due = rested.max(self.pace.due.1);
-        let due = match (position.has_history, lacks_point, lacks_state) {
-            (true, true, _) => Some(rested.max(self.pace.due.0)),
-            (true, false, true) => Some(state_due),
-            _ => None,
-        };
-        let is_due = due.is_some_and(|due| due <= now);
-        let has_state = lacks_state && (wish == Some(true) || is_due && state_due <= now);
-        if has_state || lacks_point && (is_due || wish.is_some()) {
-            let (recorder, checker) = (self.parts.recorder.clone(), self.parts.checker.clone());
-            rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
-            // If an entry came between, the capture wakes nobody.
-            self.pace.seen.1 = rt::now();
-            return Some(self.pace.seen.1 + IDLE);
-        }
-        (rested > now).then_some(rested).or(due)
-    }
-}
-
-impl Pace {
-    fn recorded(&mut self, index: u64) {
-        // The points under load have their own limit, and must not delay the point after a burst.
-        if self.done.0.replace(index) == Some(index) || index.is_multiple_of(DIGEST_EVERY) {
-            return;
-        }
-        let now = rt::now();
-        self.gap = match now < self.due.0 + self.gap {
-            true => (self.gap * 2).min(MAX_GAP),
-            false => IDLE,
-        };
-        self.due.0 = now + self.gap;
     }
 }

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ignoring_stored_types_is_advised_only_for_the_first_release() {
+    fn only_data_of_first_release_may_ignore_types() {
         let path = Path::new("g.types");
         let missing = Lost::Missing.advice(path);
         assert!(missing.starts_with("g.types is missing"), "{missing}");

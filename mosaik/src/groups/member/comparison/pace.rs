@@ -1,0 +1,124 @@
+//! Decides when a replica records a point besides the regular points under load.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    groups::{
+        machine::{
+            Machine,
+            recorder::{Position, REST, Recorder},
+            state::DIGEST_EVERY,
+        },
+        proto::comparison::Reports,
+    },
+    rt::{self, Instant},
+};
+
+/// How long the log must rest before a burst counts as ended.
+const IDLE: Duration = Duration::from_millis(250);
+/// Maximum time between the points of a group whose bursts follow each other closely.
+const MAX_GAP: Duration = Duration::from_secs(16);
+
+/// The times of a replica's last points, and of its next points.
+pub(super) struct Pace {
+    recorder: Arc<Recorder>,
+    /// Shares the replica's state.
+    checker: Arc<dyn Machine>,
+    /// The last applied index, and when the review first saw it.
+    seen: (Option<u64>, Instant),
+    /// The indices of the last point and of the last attempt to digest the state.
+    done: (Option<u64>, Option<u64>),
+    /// The earliest times of the next point and of the next digest of the state.
+    due: (Instant, Instant),
+    /// The time between points. It grows while bursts follow each other closely.
+    gap: Duration,
+}
+
+impl Pace {
+    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<dyn Machine>) -> Self {
+        let now = rt::now();
+        Self {
+            recorder,
+            checker,
+            seen: (None, now),
+            done: (None, None),
+            due: (now, now),
+            gap: IDLE,
+        }
+    }
+
+    /// The index of the first entry that the review has not seen.
+    pub(super) fn next_index(&self) -> u64 {
+        self.seen.0.map_or(0, |index| index + 1)
+    }
+
+    /// Whether the last burst has ended.
+    pub(super) fn is_resting(&self) -> bool {
+        self.seen.1.elapsed() >= IDLE
+    }
+
+    /// Records the points that peers have or want, and a point at the end of a burst. Returns the time
+    /// at which a point may be due. Without `has_states`, no point digests the state.
+    pub(super) async fn record(
+        &mut self,
+        position: Position,
+        peers: &Reports,
+        wanted: Option<u64>,
+        has_states: bool,
+    ) -> Option<Instant> {
+        let mut wishes: Vec<_> = wanted.map(|index| (index, true)).into_iter().collect();
+        for report in peers.values() {
+            let states = report.last_state().map(|point| point.index);
+            wishes.extend(report.wanted.iter().chain(&states).map(|at| (*at, true)));
+            wishes.extend(report.points.last().map(|point| (point.index, false)));
+        }
+        let mut wish = None;
+        for (index, has_state) in wishes {
+            self.recorder.want(index, has_state && has_states);
+            wish = wish.max((Some(index) == position.index).then_some(has_state));
+        }
+        let now = rt::now();
+        if self.seen.0 != position.index {
+            self.seen = (position.index, now);
+        }
+        let index = position.index?;
+        let lacks_point = self.done.0 != Some(index);
+        let lacks_state = self.done.1 != Some(index) && has_states;
+        let rested = self.seen.1 + IDLE;
+        let state_due = rested.max(self.due.1);
+        let due = match (position.has_history, lacks_point, lacks_state) {
+            (true, true, _) => Some(rested.max(self.due.0)),
+            (true, false, true) => Some(state_due),
+            _ => None,
+        };
+        let is_due = due.is_some_and(|due| due <= now);
+        let has_state = lacks_state && (wish == Some(true) || is_due && state_due <= now);
+        if has_state || lacks_point && (is_due || wish.is_some()) {
+            let (recorder, checker) = (self.recorder.clone(), self.checker.clone());
+            rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
+            // If an entry came between, the capture wakes nobody.
+            self.seen.1 = rt::now();
+            return Some(self.seen.1 + IDLE);
+        }
+        (rested > now).then_some(rested).or(due)
+    }
+
+    /// Delays the next digest of the state, after the digest at `index` has taken `cost`.
+    pub(super) fn digested(&mut self, index: u64, cost: Duration) {
+        (self.done.1, self.due.1) = (Some(index), rt::now() + cost * REST);
+    }
+
+    /// Delays the next point, after the point at `index`.
+    pub(super) fn recorded(&mut self, index: u64) {
+        // The points under load have their own limit, and must not delay the point after a burst.
+        if self.done.0.replace(index) == Some(index) || index.is_multiple_of(DIGEST_EVERY) {
+            return;
+        }
+        let now = rt::now();
+        self.gap = match now < self.due.0 + self.gap {
+            true => (self.gap * 2).min(MAX_GAP),
+            false => IDLE,
+        };
+        self.due.0 = now + self.gap;
+    }
+}
