@@ -430,6 +430,7 @@ impl Handle {
 struct Run {
     world: World,
     plan: Plan,
+    allows_rollback: bool,
     history: History<Op, u64>,
     ids: Arc<AtomicU64>,
     /// The handle of each host's current process.
@@ -449,6 +450,7 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     let run = Run {
         world: world.clone(),
         plan,
+        allows_rollback: has_damage_in_power_cut(schedule),
         history: History::new(),
         ids: Arc::default(),
         handles: Arc::default(),
@@ -482,11 +484,12 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
         {
             run.healed(&hosts).await;
         }
-        tokio::select! {
-            biased;
-            () = schedule.carry_out(world) => {}
-            () = run.keep_restoring(&hosts), if plan.restores => {}
-        }
+        let is_over = Cell::new(false);
+        let faults = async {
+            schedule.carry_out(world).await;
+            is_over.set(true);
+        };
+        tokio::join!(faults, run.keep_restoring(&hosts, &is_over));
         let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;
         let last_error = run.last_error.lock().unwrap().clone();
         assert!(
@@ -510,12 +513,26 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
     run.check_history()
 }
 
-/// Panics on a rollback. A simulated disk may lose unsynced data or all data, but is never restored
-/// to an older image.
-async fn assert_no_rollback(mut events: Events) {
+/// Whether a file is damaged while its host has no power. The last commits may then look torn, so that
+/// only the peers notice their loss.
+fn has_damage_in_power_cut(schedule: &Schedule) -> bool {
+    let steps = schedule.steps();
+    steps.iter().any(|damage| {
+        let (Fault::DamageFile(host, ..) | Fault::RollBackFile(host, _)) = &damage.fault else {
+            return false;
+        };
+        steps.iter().any(|cut| {
+            matches!(&cut.fault, Fault::Crash(down) if down == host)
+                && (cut.at..=cut.at + cut.lasts).contains(&damage.at)
+        })
+    })
+}
+
+/// Panics on a rollback that is not `allowed`. A member must notice any other loss by itself.
+async fn assert_no_rollback(mut events: Events, allowed: bool) {
     while let Some(event) = events.next().await {
         if let Event::RolledBack(why) = event {
-            panic!("acknowledged data was rolled back: {why}");
+            assert!(allowed, "acknowledged data was rolled back: {why}");
         }
     }
 }
@@ -552,7 +569,7 @@ impl Run {
         let name = host.name().to_owned();
         self.handles.lock().unwrap().insert(name, handle.clone());
         let (events, used) = (handle.events(), self.run_client(&handle, n as u64));
-        tokio::join!(assert_no_rollback(events), used);
+        tokio::join!(assert_no_rollback(events, self.allows_rollback), used);
         std::future::pending::<()>().await;
     }
 

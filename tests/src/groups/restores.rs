@@ -1,6 +1,6 @@
 //! An operator who exports the registers and imports them into a second group, while faults strike.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use mosaik::{Group, Network, groups::Export, sim::Host};
 
@@ -30,9 +30,9 @@ pub(super) struct Restores {
 }
 
 impl Run {
-    /// Restores from random hosts until the future is dropped.
-    pub(super) async fn keep_restoring(&self, hosts: &[Host]) {
-        loop {
+    /// Restores from random hosts until `is_over`.
+    pub(super) async fn keep_restoring(&self, hosts: &[Host], is_over: &Cell<bool>) {
+        while self.plan.restores && !is_over.get() {
             self.world.sleep(self.world.random_duration(PAUSE)).await;
             let host = &hosts[self.world.random(0..hosts.len() as u64) as usize];
             let standby = self.standbys.lock().unwrap().get(host.name()).cloned();
