@@ -19,6 +19,9 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
         let mut out = Output::new();
         for (peer, digest) in &found.members {
             let line = match digest {
+                Ok(digest) if found.unconfirmed.contains(peer) => {
+                    format!("{peer}  {digest:016x}  unconfirmed")
+                }
                 Ok(digest) => format!("{peer}  {digest:016x}"),
                 Err(why) => format!("{peer}  {}", printable(why)),
             };
@@ -30,6 +33,11 @@ pub(super) async fn run(args: Verify, interrupt: &Interrupt) -> anyhow::Result<E
             note(format_args!(
                 "the state has no stable encoding, so only the results of commands were compared"
             ));
+        }
+        for member in groups.report(&args.group).await?.answers() {
+            if let Some(why) = member.changed_by_restart() {
+                note(format_args!("{} was {why}", member.peer.short()));
+            }
         }
         if !found.is_equal() {
             bail!("the members of `{group}` differ at version {version}, or were not all compared");
@@ -48,12 +56,22 @@ pub(super) async fn repair(args: Repair, interrupt: &Interrupt) -> anyhow::Resul
         settled(&network).await;
         let groups = network.groups();
         let repaired = groups.repair(&args.group, args.from, args.key.key.as_deref());
-        let count = repaired.await?.len();
+        let repaired = repaired.await?;
+        let count = repaired.len();
         note(format_args!(
             "{count} other members of `{}` now have the state of {}",
             printable(&args.group),
             args.from.short()
         ));
+        let report = groups.report(&args.group).await?;
+        for place in report.best().into_iter().flat_map(|best| &best.members) {
+            if place.peer != args.from && !repaired.contains(&place.peer) {
+                note(format_args!(
+                    "{} is away, and is compared when it returns",
+                    place.peer.short()
+                ));
+            }
+        }
         Ok(End::Done)
     })
     .await

@@ -1,6 +1,11 @@
 //! `mosaik group wait`: waits until a group's members have caught up, and shows their progress.
 
-use std::{collections::BTreeMap, fmt::Write as _, future, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    future,
+    time::Duration,
+};
 
 use anyhow::bail;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
@@ -14,7 +19,7 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{GroupReport, MemberReport, MemberRole},
+    groups::{GroupReport, MemberReport, MemberRole, Verification},
     id::{GroupId, PeerId},
     network::Network,
     rt,
@@ -85,7 +90,8 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     }
 }
 
-/// Fails if a majority outvotes a member. A member that has just started may not have been compared yet.
+/// Fails if a majority outvotes a member, or if a restart has changed a member's results. A member that has
+/// just started may not have been compared yet.
 async fn compare(network: &Network, args: &Wait) -> anyhow::Result<()> {
     let groups = network.groups();
     let found = match groups.verify(&args.group, args.key.key.as_deref()).await {
@@ -102,21 +108,44 @@ async fn compare(network: &Network, args: &Wait) -> anyhow::Result<()> {
     let report = groups.report(&args.group).await?;
     let places = report.best().into_iter().flat_map(|best| &best.members);
     let voters: Vec<_> = places.filter(|it| it.voter).map(|it| it.peer).collect();
-    if let Some(peer) = outvoted(&found.members, &voters) {
+    for member in report.answers() {
+        let Some(why) = member.changed_by_restart() else {
+            continue;
+        };
+        let said = format!("{} was {why}", member.peer.short());
+        // A single voter confirms its own results, also if they hold a clock value.
+        if voters.len() > 1 {
+            bail!(said);
+        }
+        note(format_args!("{said}"));
+    }
+    let version = found.version;
+    if let Some(peer) = outvoted(&found, &voters) {
         bail!(
-            "the state of {} differs from the state of the majority at version {}",
-            peer.short(),
-            found.version
+            "the state of {} differs from the state of the majority at version {version}",
+            peer.short()
         );
+    }
+    let digests: BTreeSet<_> = found
+        .members
+        .iter()
+        .flat_map(|(_, digest)| digest)
+        .collect();
+    if digests.len() > 1 {
+        note(format_args!(
+            "the members differ at version {version}, and no majority agrees; see `mosaik group verify`"
+        ));
     }
     Ok(())
 }
 
 /// Returns a member whose digest differs from the digest of a majority of the voters. As in a repair, a
-/// single voter outvotes nobody.
-fn outvoted(members: &[(PeerId, Result<u64, String>)], voters: &[PeerId]) -> Option<PeerId> {
+/// single voter or an unconfirmed voter outvotes nobody.
+fn outvoted(found: &Verification, voters: &[PeerId]) -> Option<PeerId> {
+    let members = &found.members;
+    let counts = |peer: &PeerId| voters.contains(peer) && !found.unconfirmed.contains(peer);
     let digests = || (members.iter()).filter_map(|(peer, it)| Some((*peer, *it.as_ref().ok()?)));
-    let votes = |digest| digests().filter(move |(peer, it)| *it == digest && voters.contains(peer));
+    let votes = |digest| digests().filter(move |(peer, it)| *it == digest && counts(peer));
     let (_, right) = digests().find(|(_, it)| votes(*it).count() > (voters.len() / 2).max(1))?;
     Some(digests().find(|(_, digest)| *digest != right)?.0)
 }
@@ -381,14 +410,17 @@ mod tests {
             (vec![Ok(1), Ok(2), Ok(3)], 3, None),
             (vec![Ok(1), Ok(2), Ok(3), Ok(3)], 3, None),
             (vec![Ok(1), Ok(2)], 1, None),
+            // The fifth voter is unconfirmed.
+            (vec![Ok(1), Ok(1), Ok(2), Ok(2), Ok(2)], 5, None),
         ] {
-            let members: Vec<_> = (1..).map(peer).zip(digests).collect();
+            let found = Verification {
+                version: 9,
+                has_states: true,
+                members: (1..).map(peer).zip(digests).collect(),
+                unconfirmed: vec![peer(5)],
+            };
             let voters: Vec<_> = (1..=voters).map(peer).collect();
-            assert_eq!(
-                outvoted(&members, &voters),
-                expected.map(peer),
-                "{members:?}"
-            );
+            assert_eq!(outvoted(&found, &voters), expected.map(peer), "{found:?}");
         }
     }
 

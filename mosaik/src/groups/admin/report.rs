@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
-use crate::groups::api::status::REPAIRED;
+use crate::groups::api::status::{CHANGED, REPAIRED};
 use crate::id::{GroupId, PeerId};
 
 /// The status of a group as its members report it, returned by
@@ -75,6 +75,13 @@ impl MemberReport {
     pub fn repaired(&self) -> Option<&str> {
         let mut notes = self.notes.iter().map(String::as_str);
         notes.find(|note| note.starts_with(REPAIRED))
+    }
+
+    /// If this member's replay has changed results that a majority had confirmed, returns the note that
+    /// says so.
+    pub fn changed_by_restart(&self) -> Option<&str> {
+        let mut notes = self.notes.iter().map(String::as_str);
+        notes.find(|note| note.starts_with(CHANGED))
     }
 }
 

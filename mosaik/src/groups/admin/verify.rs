@@ -30,6 +30,9 @@ pub struct Verification {
     pub has_states: bool,
     /// The voters and all connected members, each with its digest or with the reason why it has none.
     pub members: Vec<(PeerId, Result<u64, String>)>,
+    /// The members that count towards no majority: their replay has changed earlier results, or their state
+    /// is a copy that no other members have confirmed yet.
+    pub unconfirmed: Vec<PeerId>,
 }
 
 impl Verification {
@@ -100,6 +103,7 @@ impl Groups {
             version: verified.index,
             has_states: verified.has_states,
             members,
+            unconfirmed: verified.unconfirmed,
         })
     }
 

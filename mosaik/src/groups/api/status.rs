@@ -10,6 +10,8 @@ use crate::{
 
 /// Begins the note of a member that a majority has outvoted. Reports have no field for that fact.
 pub(crate) const REPAIRED: &str = "repaired since its start";
+/// The start of the note of a member whose replay has changed results that a majority had confirmed.
+pub(crate) const CHANGED: &str = "changed by its restart";
 
 /// This node's view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

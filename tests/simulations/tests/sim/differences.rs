@@ -186,6 +186,25 @@ fn queries_during_an_ordered_repair_miss_no_command() {
 }
 
 #[test]
+fn member_that_was_away_during_repair_is_outvoted() {
+    let world = World::new(1);
+    world.run(async {
+        let hosts = world.make_hosts(3);
+        let (a, _b, _c) = founded::<0, 1, 2>(&world, &hosts).await;
+        a.add(10).await;
+        a.explains(&world, "differ").await;
+        hosts[2].crash().await;
+        within(a.group.when().online()).await;
+        let (groups, from) = (a.network.groups().clone(), a.host.peer());
+        let repaired = (a.host).run(async move { groups.repair("ledger", from, None).await });
+        assert_eq!(within(repaired).await.unwrap().unwrap(), [hosts[1].peer()]);
+        let c = Member::<2>::start(&world, &hosts[2]).await;
+        c.explains(&world, "repaired since its start").await;
+        assert_eq!(c.sum().await, 10);
+    });
+}
+
+#[test]
 fn replays_of_a_new_build_outvote_nobody() {
     let world = World::new(1);
     world.run(async {
@@ -203,10 +222,12 @@ fn replays_of_a_new_build_outvote_nobody() {
         b.explains(&world, "before the restart").await;
         sound.explains(&world, "differ").await;
         assert_eq!(sound.sum().await, 10);
+        world.sleep(Duration::from_secs(1)).await;
         hosts[0].crash().await;
         let a = Member::<0>::start(&world, &hosts[0]).await;
         b.explains(&world, "repaired since its start").await;
         assert_eq!([a.sum().await, b.sum().await], [10; 2]);
+        a.explains(&world, "may now have other effects").await;
     });
 }
 

@@ -6,6 +6,7 @@ use tracing::{debug, warn};
 
 use crate::{
     groups::{
+        api::status::CHANGED,
         machine::{Entry, Machine},
         proto::comparison::{Aspect, Difference},
         storage::{GroupLog, Kind},
@@ -64,7 +65,8 @@ pub(super) fn describe(difference: &Difference, commands: &[String]) -> String {
         false if aspect == Aspect::Events => "Followers of these members get different events",
         false => {
             "A member that a majority outvotes repairs itself. If no majority agrees, all members \
-             continue to serve: make the command deterministic, then run `mosaik group repair`"
+             continue to serve: stop calling the command, run `mosaik group repair`, and only then deploy a \
+             corrected build"
         }
     };
     format!(
@@ -84,9 +86,21 @@ pub(super) fn describe_replay(difference: &Difference, keeps_log: bool) -> Strin
         }
         false => "This member counts towards no majority until other members confirm its state",
     };
-    format!(
+    let text = format!(
         "the {aspect} up to entry {last} differ from those before the restart: this build behaves \
          differently, or a command is not deterministic. {consequence}"
+    );
+    match keeps_log {
+        true => format!("{CHANGED}: {text}"),
+        false => text,
+    }
+}
+
+/// Describes a replay that has changed the results of a build which had itself changed earlier results.
+pub(super) fn describe_undone(last: u64) -> String {
+    format!(
+        "the results up to entry {last} differ from those of the last run, whose build behaved differently: \
+         commands that this member acknowledged in that run may now have other effects"
     )
 }
 

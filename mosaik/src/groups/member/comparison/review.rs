@@ -74,6 +74,8 @@ pub(crate) struct Review {
     contradiction: Option<String>,
     /// The description of a contradicted digest in the log.
     recorded: Option<String>,
+    /// The description of a replay that has changed the results of the last run's build.
+    undone: Option<String>,
     /// Why the replica is out of service.
     out: Option<String>,
     /// When the review learned of a failed switch.
@@ -83,8 +85,9 @@ pub(crate) struct Review {
 }
 
 /// Returns the write that makes a member forget its digests, because it takes another member's state.
-pub(crate) fn forget_digests(charter_id: CharterId) -> Op {
-    store(charter_id, &Memory::new(true))
+/// If an operator has chosen that state, the member needs no confirmation.
+pub(crate) fn forget_digests(charter_id: CharterId, is_chosen: bool) -> Op {
+    store(charter_id, &Memory::new(!is_chosen))
 }
 
 fn store(charter_id: CharterId, memory: &Memory) -> Op {
@@ -124,6 +127,7 @@ impl Review {
             difference: None,
             contradiction: None,
             recorded: None,
+            undone: None,
             out: None,
             doubted: None,
             small: Mutex::default(),
@@ -234,6 +238,11 @@ impl Review {
             self.alarms.raise(text);
         }
         self.contradiction = text;
+        let text = self.judge.undone().map(alarm::describe_undone);
+        if let (Some(text), None) = (&text, &self.undone) {
+            self.alarms.raise(text);
+        }
+        self.undone = text;
         let Some(difference) = verdict.difference else {
             self.difference = None;
             return;
@@ -372,6 +381,7 @@ impl Review {
             difference.map(|(_, text)| text),
             self.contradiction.as_ref(),
             self.recorded.as_ref(),
+            self.undone.as_ref(),
         ];
         let out = peers.iter().filter(|(_, report)| report.is_out);
         let finding = Finding {

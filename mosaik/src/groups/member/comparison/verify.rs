@@ -29,6 +29,8 @@ pub(crate) struct Verified {
     pub(crate) has_states: bool,
     /// Each connected member with its digest, or with the reason why there is none.
     pub(crate) members: Vec<(PeerId, Result<u64, String>)>,
+    /// The members that count towards no majority.
+    pub(crate) unconfirmed: Vec<PeerId>,
 }
 
 /// Withdraws the request for digests when it is dropped.
@@ -130,7 +132,11 @@ impl Comparison {
             && !(is_suspect && own.stability == Stability::Unchecked);
         let members = all.iter();
         let members = members.map(|(peer, report)| (*peer, digest(*report).map_err(String::from)));
+        let unconfirmed = all
+            .iter()
+            .filter(|(_, it)| it.is_some_and(|it| !it.has_voice));
         let verified = Verified {
+            unconfirmed: unconfirmed.map(|(peer, _)| *peer).collect(),
             index,
             has_states,
             members: members.collect(),

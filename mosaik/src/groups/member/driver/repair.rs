@@ -4,7 +4,14 @@
 //! Raft runs while the snapshot arrives, unless the local snapshot is damaged. The replica then restarts
 //! from the new snapshot, and is compared again.
 
-use std::{future::pending, time::Duration};
+use std::{
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{info, warn};
@@ -60,7 +67,10 @@ pub(super) struct Repair {
     /// The earliest time of the next attempt, and the pause before that time.
     next: Option<(Instant, Duration)>,
     attempts: usize,
+    /// The number of finished repairs that have saved a state.
     saved: u32,
+    /// Whether an attempt of the current repair has saved the state.
+    has_saved: Arc<AtomicBool>,
     failure: Option<String>,
     /// Whether the next replica starts from a peer's snapshot, while readers still see the old state.
     pub(super) is_replacing: bool,
@@ -306,25 +316,32 @@ impl Driver {
             to: source.member,
             kind: Kind::Snapshot { least },
         };
-        let saves = self.repair.order.is_some() || self.repair.saved < MAX_SAVED;
+        let (is_ordered, has_saved) = (self.repair.order.is_some(), self.repair.has_saved.clone());
+        let saves =
+            is_ordered || self.repair.saved < MAX_SAVED && !has_saved.load(Ordering::Relaxed);
         let image = replica.filter(|_| saves).and_then(|it| it.image());
         let saving = image.map(|image| self.parts.save_state(charter_id, image));
-        self.repair.saved += u32::from(saving.is_some());
         let store = SnapshotStore::fresh(self.parts.dir.as_deref(), group, charter_id);
         async move {
             if let Some(saving) = saving {
-                // The right state exists elsewhere, so a failure here does not hold the repair back.
                 match saving.await {
                     Ok(Some(path)) => {
-                        warn!(path = %path.display(), "saved the state before its repair")
+                        has_saved.store(true, Ordering::Relaxed);
+                        warn!(path = %path.display(), "saved the state before its repair");
                     }
                     Ok(None) => {}
+                    Err(error) if is_ordered => {
+                        return Err(format!("its state cannot be saved: {error}"));
+                    }
+                    // A majority has the right state, so this failure does not hold the repair back.
                     Err(error) => warn!(%error, "cannot save the state before its repair"),
                 }
             }
             let fetched = snapshot_copy::fetch(&source.conn.connection, header, &store).await;
             let from = source.member.peer.short();
-            let snapshot = fetched.map_err(|error| format!("{from} sent no snapshot: {error}"))?;
+            let snapshot = fetched.map_err(|error| {
+                format!("the snapshot of {from} cannot be fetched or stored: {error}")
+            })?;
             Ok((store, snapshot))
         }
         .boxed()
@@ -354,13 +371,14 @@ impl Driver {
         // The log must continue the snapshot.
         let is_installed = LogId::behind(self.log.ends().0) <= last.index + 1;
         if is_installed {
-            let also = vec![forget_digests(charter.charter_id)];
+            let also = vec![forget_digests(charter.charter_id, order.is_some())];
             let found = store.found(&self.log, snapshot, also).await;
             found.map_err(|error| failed(&error))?;
             info!(index = last.index, "took the state of a peer");
             self.snapshots.replace(store);
             let repair = &mut self.repair;
             (repair.is_replacing, repair.failure) = (was_readable, None);
+            repair.saved += u32::from(repair.has_saved.swap(false, Ordering::Relaxed));
             repair.repairs = repair.repairs.saturating_add(1);
             repair.outvoted = why.or(repair.outvoted.take()).filter(|_| order.is_none());
         }

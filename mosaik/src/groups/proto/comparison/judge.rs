@@ -26,6 +26,12 @@ pub(crate) struct Judge {
     expected: Vec<StoredPoint>,
     /// The stored points that the replay has contradicted.
     contradicted: Vec<(StoredPoint, Aspect)>,
+    /// Whether this member has computed its state from the first entry on, without a snapshot.
+    is_own_work: bool,
+    /// The [`Memory::interim`] of the last run, until the replay reaches it.
+    interim: Option<Point>,
+    /// The index of that point, if the replay has contradicted it.
+    undone: Option<u64>,
 }
 
 /// The values that a member stores beside its log. The encoding is part of the disk format.
@@ -38,6 +44,8 @@ pub(crate) struct Memory {
     /// The last point that a majority has confirmed.
     confirmed: Option<Point>,
     latest: Option<Point>,
+    /// The last point of a build that has contradicted the points above.
+    interim: Option<Point>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,13 +106,23 @@ impl Judge {
             report: Report::default(),
             expected: expected.collect(),
             contradicted: Vec::new(),
+            is_own_work: first == 0,
+            interim: memory.interim.filter(|point| point.index >= first),
+            undone: None,
             memory,
         }
     }
 
     /// The stored points that the replay must repeat.
     pub(crate) fn expected(&self) -> impl Iterator<Item = &Point> {
-        self.expected.iter().map(|stored| &stored.point)
+        let stored = self.expected.iter().map(|stored| &stored.point);
+        stored.chain(&self.interim)
+    }
+
+    /// If the last run had a build that contradicted the stored digests, and this build gives other results
+    /// than that build, returns the last entry that was compared.
+    pub(crate) fn undone(&self) -> Option<u64> {
+        self.undone
     }
 
     /// The report, without the fields that the caller knows.
@@ -139,6 +157,11 @@ impl Judge {
             let aspect = aspect.filter(|_| stored.point.index == index);
             self.contradicted.extend(aspect.map(|it| (stored, it)));
         }
+        if let Some(interim) = self.interim.take_if(|interim| interim.index <= index) {
+            let differs = |aspect: Aspect| aspect.is_equal(&interim, &point) == Some(false);
+            let differs = differs(Aspect::Replies) || differs(Aspect::State);
+            self.undone = (differs && interim.index == index).then_some(index);
+        }
         let points = &mut self.report.points;
         let state = point.state.or_else(|| {
             let same = points.iter().find(|held| held.index == index);
@@ -158,11 +181,13 @@ impl Judge {
     /// Records that the state was replaced by another member's snapshot.
     pub(crate) fn copied(&mut self) {
         *self = Self::new(self.me, Memory::new(true), 0);
+        self.is_own_work = false;
     }
 
     /// Gives the member a voice, whatever its past is.
     pub(crate) fn accept(&mut self) {
         self.memory = Memory::new(false);
+        (self.interim, self.undone) = (None, None);
         self.expected.clear();
         self.contradicted.clear();
     }
@@ -243,6 +268,10 @@ impl Judge {
             };
             self.contradicted.retain(|one| !is_overruled(one));
         }
+        let latest = self.report.points.last().copied();
+        if self.interim.is_none() {
+            self.memory.interim = latest.filter(|_| !self.contradicted.is_empty());
+        }
         if self.contradicted.is_empty() {
             let memory = &mut self.memory;
             let replies = replies.map(|(point, _)| Point {
@@ -251,7 +280,7 @@ impl Judge {
             });
             memory.confirmed = replies.or(memory.confirmed);
             memory.confirmed_state = state.map(|(point, _)| point).or(memory.confirmed_state);
-            memory.latest = self.report.points.last().copied().or(memory.latest);
+            memory.latest = latest.or(memory.latest);
         }
     }
 
@@ -278,7 +307,12 @@ impl Judge {
         if quorum(membership, &voices).reached() {
             return Some(Support::Voices);
         }
-        membership.voters.is_subset(&all).then_some(Support::All)
+        // One odd founder must not keep all later voters from getting a voice.
+        voices.retain(|member| membership.voters.contains(member));
+        let completes = self.is_own_work && voices.len() > 1 && voices.insert(self.me);
+        let is_supported =
+            completes && quorum(membership, &voices).reached() || membership.voters.is_subset(&all);
+        is_supported.then_some(Support::FewVoices)
     }
 
     /// Returns the first and the last entry in which a lasting mismatch with a peer may have arisen.
@@ -343,6 +377,6 @@ impl Judge {
 enum Support {
     /// A majority of the voters, each with a voice.
     Voices,
-    /// All voters, but too few of them have a voice.
-    All,
+    /// All voters. Or a majority of at least two voices and this member's own replay of the whole log.
+    FewVoices,
 }

@@ -94,6 +94,34 @@ fn copy_gets_a_voice_once_it_is_confirmed() {
 }
 
 #[test]
+fn whole_replay_completes_a_majority_of_two_voices() {
+    let (own, other) = (point(9, 1, 1), point(9, 2, 2));
+    let peers = reports(&[(own, true), (own, true), (own, false), (other, true)]);
+    for (first, expected) in [(0, true), (5, false)] {
+        let mut judge = Judge::new(member(0), Memory::new(true), first);
+        judge.add(own);
+        judge.review(&peers, &voters(5));
+        assert_eq!(judge.report().has_voice, expected, "from entry {first}");
+    }
+}
+
+#[test]
+fn return_to_earlier_build_reports_changed_results_and_keeps_its_voice() {
+    let (old, later) = (point(9, 1, 1), point(12, 3, 3));
+    let mut first = judge(Memory::new(false), old);
+    first.review(&reports(&[(old, true)]), &voters(3));
+    let mut bad = judge(first.memory().clone(), point(9, 2, 2));
+    bad.add(later);
+    bad.review(&Reports::new(), &voters(3));
+    let mut back = judge(bad.memory().clone(), old);
+    back.add(point(12, 4, 4));
+    assert_eq!((back.undone(), back.report().has_voice), (Some(12), true));
+    let mut again = judge(bad.memory().clone(), point(9, 2, 2));
+    again.add(later);
+    assert_eq!((again.undone(), again.report().has_voice), (None, false));
+}
+
+#[test]
 fn contradicted_replay_keeps_its_log_and_has_no_voice() {
     let (old, new) = (point(9, 1, 1), point(9, 2, 2));
     let mut before = judge(Memory::new(false), old);
