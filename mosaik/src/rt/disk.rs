@@ -63,6 +63,8 @@ struct File {
     durable: Vec<u8>,
     pending: Vec<Write>,
     last_write: Range<usize>,
+    /// Orders the files by their last writes, as the time of modification does.
+    written: u64,
 }
 
 /// A kind of damage to a file. The seed chooses the place.
@@ -379,6 +381,14 @@ impl Disk {
         })
     }
 
+    /// A number that is greater for a file that was written later.
+    pub(super) fn written(&self, path: &Path) -> io::Result<u64> {
+        let state = self.state();
+        state.may_read()?;
+        let file = state.names.get(path).and_then(|file| state.files.get(file));
+        Ok(file.ok_or(io::ErrorKind::NotFound)?.written)
+    }
+
     pub(super) fn exists(&self, path: &Path) -> io::Result<bool> {
         let state = self.state();
         state.may_read()?;
@@ -601,9 +611,11 @@ impl Handle {
         state.change()?;
         let len = state.files.get(&self.file).map_or(0, |f| f.data.len());
         state.may_write(end.saturating_sub(len))?;
+        let latest = state.files.values().map(|file| file.written).max();
         let file = state.files.get_mut(&self.file);
         let file = file.ok_or(io::ErrorKind::NotFound)?;
         File::apply(&mut file.data, &write);
+        file.written = latest.unwrap_or(0) + 1;
         if let Write::Bytes(at, _) = write {
             file.last_write = at..end;
         }

@@ -41,6 +41,17 @@ pub(crate) fn create_dir_all(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether the last write to `path` came after the last write to `other`. Returns `false` if the
+/// timestamps are too coarse to tell, or if the clock was set back since.
+pub(crate) fn is_written_after(path: &Path, other: &Path) -> io::Result<bool> {
+    #[cfg(any(test, feature = "sim"))]
+    if let Some(disk) = disk() {
+        return Ok(disk.written(path)? > disk.written(other)?);
+    }
+    let written = fs::metadata(path)?.modified()?;
+    Ok(written > fs::metadata(other)?.modified()? && written.elapsed().is_ok())
+}
+
 /// Makes a directory if it is missing.
 fn create_dir(path: &Path) -> io::Result<()> {
     #[cfg(any(test, feature = "sim"))]

@@ -55,14 +55,7 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
         other: other.into(),
     };
     let wal = dir.join(WAL);
-    // An earlier sync may have failed, in any process. The page cache then holds data that the disk
-    // lacks, and nothing may be built on that data.
-    for path in [&database, &wal, &mark] {
-        if exists(path)? {
-            let dropped = File::open(path).and_then(|file| file.drop_cache());
-            dropped.map_err(|error| OpenError::io(path, &error))?;
-        }
-    }
+    drop_untrusted_cache(&database, &wal, &mark)?;
     match (exists(&database)?, exists(&mark)?) {
         (false, _) if exists(&wal)? => return Err(missing(&database, &wal)),
         (true, false) => return Err(missing(&mark, &database)),
@@ -85,6 +78,24 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
         let text = "the database gave up on it";
         Err(OpenError::damaged(&database, text))
     })
+}
+
+/// An earlier sync may have failed, in any process. The page cache then holds data that the disk lacks, and
+/// nothing may be built on that data.
+///
+/// The mark is written only while all syncs have succeeded. So if the mark is newer than the database, the
+/// cache of the database stays. To read the database from the disk costs the row "durable restart" 25 %.
+fn drop_untrusted_cache(database: &Path, wal: &Path, mark: &Path) -> Result<(), OpenError> {
+    // If a file is missing or has no timestamp, nothing is trusted.
+    let is_synced = matches!(fs::is_written_after(mark, database), Ok(true));
+    for path in [database, wal, mark] {
+        let fails = |error: io::Error| OpenError::io(path, &error);
+        if fs::exists(path).map_err(fails)? && !(is_synced && path == database) {
+            let dropped = File::open(path).and_then(|file| file.drop_cache());
+            dropped.map_err(fails)?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates a database under a temporary name, then renames it to `path`.
