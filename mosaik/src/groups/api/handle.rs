@@ -31,6 +31,7 @@ use crate::{
         },
         machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
         member::{
+            comparison::Turns,
             driver::{Driver, DriverExit, DriverParts, Stop},
             peers::PeerTable,
         },
@@ -87,6 +88,7 @@ struct Inner {
     volatile: Storage,
     /// Each outgoing snapshot transfer holds a slot.
     slots: Slots,
+    turns: Turns,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +135,7 @@ impl Groups {
             marker: watch::Sender::new(None),
             volatile,
             slots: Slots::default(),
+            turns: Turns::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -648,6 +651,7 @@ impl DriverHandle {
             dir: dir.filter(|_| self.resolved.durable),
             marker: inner.marker.subscribe(),
             slots: inner.slots.clone(),
+            turns: inner.turns.clone(),
             tasks: inner.tasks.clone(),
             stop: self.stop.subscribe(),
         };

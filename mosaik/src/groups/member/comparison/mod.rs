@@ -13,6 +13,7 @@ mod shared;
 mod verify;
 
 pub(crate) use exchange::Informers;
+pub(crate) use pace::Turns;
 pub(crate) use review::{Review, ReviewParts, forget_digests};
 pub(crate) use shared::{Comparison, Finding, RepairOrder};
 pub(crate) use verify::Verified;

@@ -1,6 +1,9 @@
 //! Decides when a replica records a point besides the regular points under load.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use crate::{
     groups::{
@@ -11,13 +14,34 @@ use crate::{
         },
         proto::comparison::Reports,
     },
-    rt::{self, Instant},
+    rt::{self, Instant, lock},
 };
 
 /// How long the log must rest before a burst counts as ended.
 const IDLE: Duration = Duration::from_millis(250);
 /// Maximum time between the points of a group whose bursts follow each other closely.
 const MAX_GAP: Duration = Duration::from_secs(16);
+/// The mean time between two such points of all groups of a node.
+const SPACING: Duration = Duration::from_millis(250);
+/// How far a node may run ahead of that rate.
+const BURST: Duration = Duration::from_secs(1);
+
+/// Gives the groups of a node their turns to record a point. Each point costs an exchange with all peers.
+///
+/// Without the turns, the row "100 groups, a command a second each" takes 27 % more processor time.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Turns(Arc<Mutex<Option<Instant>>>);
+
+impl Turns {
+    /// Returns the time of the next free turn.
+    fn reserve(&self) -> Instant {
+        let now = rt::now();
+        let mut taken = lock(&self.0);
+        let next = taken.map_or(now, |taken| taken.max(now));
+        *taken = Some(next + SPACING);
+        now + next.duration_since(now).saturating_sub(BURST)
+    }
+}
 
 /// The times of a replica's last points, and of its next points.
 pub(super) struct Pace {
@@ -32,10 +56,13 @@ pub(super) struct Pace {
     due: (Instant, Instant),
     /// The time between points. It grows while bursts follow each other closely.
     gap: Duration,
+    turns: Turns,
+    /// The turn that this replica has reserved.
+    turn: Option<Instant>,
 }
 
 impl Pace {
-    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<dyn Machine>) -> Self {
+    pub(super) fn new(recorder: Arc<Recorder>, checker: Arc<dyn Machine>, turns: Turns) -> Self {
         let now = rt::now();
         Self {
             recorder,
@@ -44,6 +71,8 @@ impl Pace {
             done: (None, None),
             due: (now, now),
             gap: IDLE,
+            turns,
+            turn: None,
         }
     }
 
@@ -91,9 +120,15 @@ impl Pace {
             (true, false, true) => Some(state_due),
             _ => None,
         };
+        let due = due.map(|due| match due <= now && wish.is_none() {
+            true => *self.turn.get_or_insert_with(|| self.turns.reserve()),
+            false => due,
+        });
         let is_due = due.is_some_and(|due| due <= now);
         let has_state = lacks_state && (wish == Some(true) || is_due && state_due <= now);
         if has_state || lacks_point && (is_due || wish.is_some()) {
+            // A peer's point replaces a turn that is near. A later turn stays, so that each group holds one at most.
+            self.turn.take_if(|turn| *turn <= now + BURST);
             let (recorder, checker) = (self.recorder.clone(), self.checker.clone());
             rt::blocking(move || recorder.capture(index, has_state.then_some(&*checker))).await;
             // If an entry came between, the capture wakes nobody.
@@ -120,5 +155,21 @@ impl Pace {
             false => IDLE,
         };
         self.due.0 = now + self.gap;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn turns_are_spaced_after_a_burst() {
+        let turns = Turns::default();
+        for _ in 0..2 {
+            let now = rt::now();
+            let waits = [(); 7].map(|()| turns.reserve().duration_since(now).as_millis());
+            assert_eq!(waits, [0, 0, 0, 0, 0, 250, 500]);
+            rt::sleep(Duration::from_secs(60)).await;
+        }
     }
 }

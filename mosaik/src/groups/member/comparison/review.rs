@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     alarm::{self, Alarms, Names},
-    pace::Pace,
+    pace::{Pace, Turns},
     shared::{Comparison, Finding},
 };
 use crate::{
@@ -56,6 +56,7 @@ pub(crate) struct ReviewParts {
     pub(crate) log: GroupLog,
     pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) names: Names,
+    pub(crate) turns: Turns,
 }
 
 /// Judges one running replica.
@@ -117,7 +118,11 @@ impl Review {
         let keeps_log = judge.keeps_log();
         parts.recorder.change_gates(|it| it.keeps_log = keeps_log);
         Box::new(Self {
-            pace: Pace::new(parts.recorder.clone(), parts.checker.clone()),
+            pace: Pace::new(
+                parts.recorder.clone(),
+                parts.checker.clone(),
+                parts.turns.clone(),
+            ),
             comparison: Arc::new(Comparison::new(parts.me, parts.recorder.clone())),
             parts,
             charter_id,

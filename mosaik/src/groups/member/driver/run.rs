@@ -20,6 +20,7 @@ use crate::{
         client::group_inner::{CloseReason, GroupInner, RecoveryRequests},
         machine::Machine,
         member::{
+            comparison::Turns,
             local_member::{LocalMember, Notice},
             peers::{Control, LeaveReason, PeerTable},
             schema_status::StoredSchemas,
@@ -73,6 +74,7 @@ pub(crate) struct DriverParts {
     /// The marker that forbids founding durable groups, while it exists.
     pub(crate) marker: watch::Receiver<Option<PathBuf>>,
     pub(crate) slots: Slots,
+    pub(crate) turns: Turns,
     pub(crate) tasks: Tasks,
     pub(crate) stop: watch::Receiver<Stop>,
 }

@@ -337,6 +337,7 @@ impl Driver {
             checker: (self.parts.machine)().into(),
             log: self.log.clone(),
             progress: progress.clone(),
+            turns: self.parts.turns.clone(),
             names: Box::new(move |number| shared.program().name(number)),
         };
         let first = store.current().map_or(0, |it| it.header().last.index + 1);

@@ -15,11 +15,14 @@ use crate::{
 /// The delay before a peer is asked again.
 const RETRY: Duration = Duration::from_secs(2);
 
+/// The peer, the serial number and the result of a request.
+type Answered = (PeerId, u64, Result<SchemaStatus, LinkError>);
+
 /// The schema status of each peer in a set.
 #[derive(Default)]
 pub(super) struct Survey {
     peers: BTreeMap<PeerId, Asked>,
-    requests: FuturesUnordered<BoxFuture<'static, (PeerId, u64, Result<SchemaStatus, LinkError>)>>,
+    requests: FuturesUnordered<BoxFuture<'static, Answered>>,
 }
 
 struct Asked {
