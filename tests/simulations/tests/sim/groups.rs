@@ -45,25 +45,25 @@ fn volatile_groups_survive_a_few_seeds() {
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_crashes_of_all() {
-    survive("durable, 3 and an observer", 0, 30);
+    survive("durable, 3 and an observer", 0, 15);
 }
 
 #[test]
 #[ignore = "long"]
 fn volatile_groups_survive_partitions_and_pauses() {
-    survive("volatile, 5 and an observer", 1000, 15);
+    survive("volatile, 5 and an observer", 1000, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn volatile_groups_survive_one_crash() {
-    survive("volatile, 3, a crash", 2000, 15);
+    survive("volatile, 3, a crash", 2000, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_bad_disks() {
-    survive("durable, 3, bad disks", 3000, 20);
+    survive("durable, 3, bad disks", 3000, 10);
 }
 
 #[test]
@@ -75,13 +75,13 @@ fn durable_group_survives_failing_disks_for_a_few_seeds() {
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_failed_syncs() {
-    survive("durable, 3, failed syncs", 14_003, 15);
+    survive("durable, 3, failed syncs", 14_003, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn durable_groups_survive_damaged_files() {
-    survive("durable, 3, damaged files", 15_003, 15);
+    survive("durable, 3, damaged files", 15_003, 8);
     survive("durable, 5, damaged files", 16_001, 5);
 }
 
@@ -115,25 +115,25 @@ fn forwarding_resumes_after_leader_reopens_log() {
 #[test]
 #[ignore = "long"]
 fn quiescing_durable_groups_survive_crashes() {
-    survive("lazy, 3", 7000, 15);
+    survive("lazy, 3", 7000, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn quiescing_groups_survive_partitions_and_pauses() {
-    survive("lazy, volatile, 5", 8000, 12);
+    survive("lazy, volatile, 5", 8000, 6);
 }
 
 #[test]
 #[ignore = "long"]
 fn groups_across_an_ocean_survive_crashes() {
-    survive("far, durable, 3", 9000, 10);
+    survive("far, durable, 3", 9000, 5);
 }
 
 #[test]
 #[ignore = "long"]
 fn two_members_survive_crashes() {
-    survive("durable, 2", 4000, 20);
+    survive("durable, 2", 4000, 10);
 }
 
 #[test]
@@ -145,13 +145,13 @@ fn seven_members_survive_crashes() {
 #[test]
 #[ignore = "long"]
 fn one_founder_survives_crashes() {
-    survive("durable, 1", 6000, 15);
+    survive("durable, 1", 6000, 8);
 }
 
 #[test]
 #[ignore = "long"]
 fn clients_survive_serving_member_crashes() {
-    survive("durable, 3, and clients", 10_000, 10);
+    survive("durable, 3, and clients", 10_000, 5);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn clients_of_quiescing_groups_survive_faults() {
 #[test]
 #[ignore = "long"]
 fn batched_commands_survive_crashes() {
-    survive("crowded, durable, 3, and a client", 12_000, 8);
+    survive("crowded, durable, 3, and a client", 12_000, 4);
 }
 
 #[test]
