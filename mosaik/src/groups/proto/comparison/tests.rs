@@ -133,7 +133,9 @@ fn contradicted_replay_keeps_its_log_and_has_no_voice() {
         assert_eq!(verdict.contradiction.is_none(), is_sound);
         assert_eq!(judge.report().has_voice, is_sound);
         assert_eq!(judge.keeps_log(), !is_sound);
-        assert_eq!(judge.memory(), before.memory());
+        let next = Judge::new(member(0), judge.memory().clone(), 0);
+        let stored = [old, Point { state: None, ..old }, old];
+        assert!(next.expected().take(3).eq(&stored));
     }
 }
 
