@@ -102,11 +102,11 @@ where
 }
 
 /// Waits for `condition`. Prints a notice first, and diagnostics after `PATIENCE`.
-pub(super) async fn wait(
+pub(super) async fn wait<T>(
     network: &Network,
     what: impl fmt::Display,
-    condition: impl Future<Output = ()>,
-) {
+    condition: impl Future<Output = T>,
+) -> T {
     let explain = async {
         note(format_args!("waiting for {what}"));
         rt::sleep(PATIENCE).await;
@@ -118,7 +118,7 @@ pub(super) async fn wait(
     };
     tokio::select! {
         biased;
-        () = condition => {}
-        () = explain => {}
+        output = condition => output,
+        never = explain => never,
     }
 }

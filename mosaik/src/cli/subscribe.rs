@@ -49,7 +49,8 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
     };
     let mut consumer = consume(network, args, printer.state.as_ref())?;
     let what = format!("a producer of `{}`", args.topic);
-    node::wait(network, what, consumer.when().online()).await;
+    // A producer can come, deliver and leave before this task runs again. Its events stay.
+    let mut first = node::wait(network, what, consumer.next_event()).await;
     let mut left = args.count;
     while left != Some(0) && !interrupt.is_raised() {
         let due = printer.state.as_ref().map(StateFile::due);
@@ -60,7 +61,9 @@ async fn print(network: &Network, args: &Subscribe, interrupt: &Interrupt) -> an
             continue;
         }
         // No other task runs on this thread, so draining without yielding starves none.
-        let event = match (unconstrained(consumer.next_event()).now_or_never(), due) {
+        let ready = first.take().map(Some);
+        let ready = ready.or_else(|| unconstrained(consumer.next_event()).now_or_never());
+        let event = match (ready, due) {
             (Some(event), _) => event,
             (None, _) if printer.flush(&consumer)? == Reader::Gone => return Ok(End::Done),
             (None, None) => consumer.next_event().await,

@@ -9,6 +9,7 @@ mod importing;
 mod names;
 mod operating;
 mod schemas;
+mod stalls;
 mod terminal;
 mod tickets;
 mod waiting;

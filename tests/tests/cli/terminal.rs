@@ -1,7 +1,7 @@
 //! Runs the `mosaik` command as child processes with piped input and output.
 
 use std::{
-    io::{BufRead as _, BufReader, Read, Write as _},
+    io::{self, BufRead as _, BufReader, Read, Write as _},
     process::{self, ChildStdin, Command, Stdio},
     sync::mpsc,
     thread,
@@ -57,6 +57,16 @@ impl Mosaik {
 
     /// Starts `mosaik` with `variables` in place of its inherited environment options.
     pub(crate) fn start_with(world: &World, args: &[&str], variables: &[(&str, &str)]) -> Self {
+        Self::spawn(world, args, variables, io::pipe().expect("a pipe"))
+    }
+
+    /// Starts `mosaik` with its standard error on the given stream, of which the test reads the first end.
+    pub(crate) fn spawn(
+        world: &World,
+        args: &[&str],
+        variables: &[(&str, &str)],
+        stderr: (impl Read + Send + 'static, impl Into<Stdio>),
+    ) -> Self {
         let mut command = Command::new(PROGRAM);
         for variable in [
             "NETWORK",
@@ -78,13 +88,13 @@ impl Mosaik {
             .env("XDG_RUNTIME_DIR", world.runtime.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
+            .stderr(stderr.1)
             .spawn()
             .expect("the command starts");
         Self {
             stdin: process.stdin.take(),
             out: Lines::of(process.stdout.take().expect("a piped stdout")),
-            err: Lines::of(process.stderr.take().expect("a piped stderr")),
+            err: Lines::of(stderr.0),
             process,
         }
     }
