@@ -139,6 +139,11 @@ impl Entry {
         &self.record.body().software
     }
 
+    /// Whether the peer runs version 0.1.0 or 0.1.1. Both call themselves 0.1.0.
+    pub(crate) fn is_before_0_1_2(&self) -> bool {
+        self.software() == "mosaik/0.1.0"
+    }
+
     /// The smoothed round-trip time to the peer, or `None` if no connection has measured it.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt

@@ -28,8 +28,11 @@ impl Driver {
         let strangers = self.local_member.strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         for peer in strangers.keys() {
-            // The first release sends no schema, so its digests must do.
-            if self.strangers.is_dropped(peer) {
+            // The first release sends no schema, so its digests must do. A later version ends the stream
+            // in the same way if its answer times out.
+            let catalog = self.parts.peer_table.catalog();
+            let is_old = catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
+            if is_old && self.strangers.is_dropped(peer) {
                 self.end_doubt(peer);
             }
         }

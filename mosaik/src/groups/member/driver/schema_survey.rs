@@ -96,7 +96,7 @@ impl Survey {
         self.peers.get(peer)?.answer.as_ref().map(Option::as_ref)
     }
 
-    /// Whether the peer does not know the request. Other failures may pass.
+    /// Whether the peer has ended the last request without an answer.
     pub(super) fn is_dropped(&self, peer: &PeerId) -> bool {
         self.peers.get(peer).is_some_and(|asked| asked.is_dropped)
     }
