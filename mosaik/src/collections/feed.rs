@@ -27,7 +27,7 @@ use super::{
     store_layout::Stored,
 };
 use crate::{
-    groups::{Cursor, Version},
+    groups::{Cursor, TermStarts, Version},
     rt::{self, lock},
 };
 
@@ -130,6 +130,24 @@ struct FeedState<S, C> {
     state: Arc<S>,
     /// The place of `state`.
     at: Cursor,
+    /// The terms of the versions in the ring.
+    terms: TermStarts,
+}
+
+impl<S, C> FeedState<S, C> {
+    /// Whether the ring holds exactly the changes after a cursor that this node has reached.
+    fn continues(&self, from: &Cursor) -> bool {
+        let place = Cursor {
+            after: self.at.after,
+            term: self.at.term,
+            ..*from
+        };
+        // One version covers several entries, and each node groups the entries differently.
+        let position = self.ring.position_after(from.after);
+        place == self.at
+            && position.is_some_and(|at| self.ring.version_before(at) == from.after)
+            && !self.terms.has_lost(from)
+    }
 }
 
 impl<S, C> Feed<S, C> {
@@ -146,6 +164,12 @@ impl<S, C> Feed<S, C> {
     pub(super) fn add(&self, at: Cursor, state: Arc<S>, changes: &mut Changes<C>) {
         let made = changes.is_recording().then(|| changes.take());
         let mut last = lock(&self.0.last);
+        if made.is_none() {
+            last.terms.clear();
+        }
+        if let Some(term) = at.term {
+            last.terms.add(at.after, term);
+        }
         last.ring.add(at.after, made);
         (last.state, last.at) = (state, at);
     }
@@ -163,6 +187,7 @@ impl<S: Default, C> Default for Feed<S, C> {
             ring: Ring::default(),
             state: Arc::default(),
             at: Cursor::START,
+            terms: TermStarts::default(),
         };
         Self(Arc::new(FeedInner {
             last: Mutex::new(last),
@@ -212,10 +237,13 @@ fn read<C: Stored>(
             tokio::select! {
                 biased;
                 // The reason for closing is not a change, so the stream just ends.
-                next = handle.until(|| reader.next(&feed)) => break next.ok()?,
-                () = beyond_log(handle.store(), known), if is_ahead => {}
+                next = handle.until(|| reader.next(&feed, is_ahead)) => break next.ok()?,
+                () = catch_up(handle.store()), if is_ahead => {}
             }
-            reader.position = None;
+            // A version beyond the end of the log is of another history.
+            if known > handle.store().version() {
+                reader.position = None;
+            }
         };
         reader.is_resuming = false;
         let change = match next {
@@ -227,13 +255,10 @@ fn read<C: Stored>(
     changes.boxed()
 }
 
-/// Completes if the store's log ends before `version`, which is then of another history.
-async fn beyond_log(store: &Store, version: Version) {
+/// Waits until this node has applied all that the store has committed.
+async fn catch_up(store: &Store) {
     while store.refresh().await.is_err() {
         rt::sleep(RETRY).await;
-    }
-    if version <= store.version() {
-        std::future::pending::<()>().await;
     }
 }
 
@@ -244,8 +269,8 @@ struct FeedCursor {
     known: u64,
     /// Whether the feed has yielded nothing yet.
     is_resuming: bool,
-    /// Whether the consumer gave a cursor, and so must not get a change twice.
-    is_exact: bool,
+    /// The consumer's cursor, until this node has reached and checked it.
+    unchecked: Option<Cursor>,
 }
 
 enum Next<S: State> {
@@ -254,32 +279,32 @@ enum Next<S: State> {
 }
 
 impl FeedCursor {
+    /// If `is_exact`, the consumer must not get a change twice.
     fn open<S, C>(feed: &Feed<S, C>, from: Option<Cursor>, is_exact: bool) -> Self {
         feed.want();
         let last = lock(&feed.0.last);
-        // The first publication resets every feed.
-        let fits = |from: &Cursor| {
-            !is_exact
-                || last.at == Cursor::START
-                || last.at
-                    == Cursor {
-                        after: last.at.after,
-                        ..*from
-                    }
-        };
         Self {
-            position: from
-                .filter(fits)
-                .and_then(|from| last.ring.position_after(from.after)),
+            position: from.and_then(|from| last.ring.position_after(from.after)),
             known: from.map_or(0, |from| from.after),
             is_resuming: true,
-            is_exact,
+            unchecked: from.filter(|_| is_exact),
         }
     }
 
-    fn next<S: State>(&mut self, feed: &Feed<S, S::Change>) -> Option<(u64, Cursor, Next<S>)> {
+    /// `is_ahead` means that this node had not applied the version `known` when the wait began.
+    fn next<S: State>(
+        &mut self,
+        feed: &Feed<S, S::Change>,
+        is_ahead: bool,
+    ) -> Option<(u64, Cursor, Next<S>)> {
         let last = lock(&feed.0.last);
         let ring = &last.ring;
+        // The first publication resets every feed.
+        let is_reached = last.at != Cursor::START && (!is_ahead || ring.version >= self.known);
+        let from = self.unchecked.take_if(|_| is_reached);
+        if from.is_some_and(|from| !last.continues(&from)) {
+            self.position = None;
+        }
         while let Some(at) = self.position {
             let (version, change) = match ring.at(at) {
                 Ok(held) => held?,
@@ -288,10 +313,6 @@ impl FeedCursor {
             self.position = Some(at + 1);
             if *version <= self.known {
                 continue;
-            }
-            // One version covers several entries, and each node groups the entries differently.
-            if self.is_exact && self.is_resuming && ring.version_before(at) != self.known {
-                break;
             }
             let is_partial = matches!(ring.at(at + 1), Ok(Some((next, _))) if next == version);
             let cursor = Cursor {
@@ -302,7 +323,7 @@ impl FeedCursor {
             return Some((*version, cursor, Next::Change(change.clone())));
         }
         let (end, version) = ring.end();
-        (self.position, self.known) = (Some(end), version);
+        (self.position, self.known, self.unchecked) = (Some(end), version, None);
         let cursor = Cursor {
             after: ring.version_before(end),
             ..last.at

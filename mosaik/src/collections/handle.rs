@@ -327,7 +327,7 @@ macro_rules! collection {
             /// Streams the changes after `cursor`, each with the cursor to resume from.
             ///
             /// The stream starts with a `Reset` unless this node holds exactly the later changes of
-            /// the same charter and import. So [`Cursor::START`](crate::groups::Cursor::START)
+            /// the same history. So [`Cursor::START`](crate::groups::Cursor::START)
             /// always starts with a `Reset`.
             pub fn changes_from(
                 &self,

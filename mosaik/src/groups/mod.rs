@@ -73,4 +73,7 @@ pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::handle::Config;
 pub(crate) use api::options::setters;
 
+#[cfg(feature = "cli")]
+pub(crate) use member::comparison::OTHER_STATE;
+pub(crate) use proto::cursor::TermStarts;
 pub(crate) use schema::{Cursor as ConversionCursor, GroupTypes, Role};

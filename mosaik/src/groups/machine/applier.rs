@@ -673,11 +673,11 @@ impl Applier {
             let cursor = Cursor {
                 charter: Some(self.charter_id),
                 import: Some(self.import_tag()),
+                term: Some(last.term),
                 ..Cursor::bare(last.index)
             };
             self.machine.publish(cursor);
-            let term = Some(last.term);
-            self.set_settled(Some(Cursor { term, ..cursor }));
+            self.set_settled(Some(cursor));
         }
     }
 

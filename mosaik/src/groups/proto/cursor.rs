@@ -1,8 +1,13 @@
 //! The place of a follower or a feed, which stays meaningful across restores.
 
+use std::collections::VecDeque;
+
 use serde::{Deserialize, Serialize};
 
-use super::founding::charter::CharterId;
+use super::{founding::charter::CharterId, log_id::LogId};
+
+/// Maximum number of terms whose first entries are remembered.
+const MAX_TERMS: usize = 1024;
 
 /// A place in the history of a group: a version, with the charter and the import that it belongs to.
 ///
@@ -35,5 +40,36 @@ impl Cursor {
             term: None,
             is_partial: false,
         }
+    }
+}
+
+/// The first known entry of each term, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct TermStarts(VecDeque<LogId>);
+
+impl TermStarts {
+    /// Records the term of the entry at `index`. Entries must come in the order of the log.
+    pub(crate) fn add(&mut self, index: u64, term: u64) {
+        if self.0.back().is_none_or(|last| last.term < term) {
+            if self.0.len() == MAX_TERMS {
+                self.0.pop_front();
+            }
+            self.0.push_back(LogId { term, index });
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// The latest term that is known to have begun by the entry at `index`.
+    pub(crate) fn by(&self, index: u64) -> Option<u64> {
+        let mut terms = self.0.iter().rev();
+        Some(terms.find(|first| first.index <= index)?.term)
+    }
+
+    /// Whether the cursor is of entries that the group has lost.
+    pub(crate) fn has_lost(&self, cursor: &Cursor) -> bool {
+        cursor.term.is_some() && cursor.term < self.by(cursor.after)
     }
 }

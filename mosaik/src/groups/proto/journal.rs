@@ -8,7 +8,12 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{compaction::Limits, cursor::Cursor, founding::charter::CharterId, log_id::LogId};
+use super::{
+    compaction::Limits,
+    cursor::{Cursor, TermStarts},
+    founding::charter::CharterId,
+    log_id::LogId,
+};
 use crate::wire::{self, DecodeError};
 
 /// Memory for events: 128 MiB, which is more than the log of a small state takes.
@@ -26,9 +31,6 @@ const PAGE_BYTES: usize = 256 << 10;
 
 /// The approximate memory of an entry besides its events, in bytes.
 const OVERHEAD: usize = 128;
-
-/// Maximum number of terms whose first entries are remembered.
-const MAX_TERMS: usize = 1024;
 
 /// The place of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,8 +132,7 @@ pub(crate) struct Journal {
     digest: u64,
     /// Identifies the last import up to `last`.
     import: u64,
-    /// The first known entry of each term, oldest first.
-    terms: VecDeque<LogId>,
+    terms: TermStarts,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
     /// while a reader locks a settled journal.
     pub(crate) settled: Option<Cursor>,
@@ -265,29 +266,18 @@ impl Journal {
             return;
         }
         self.import = import;
-        if self.terms.back().is_none_or(|last| last.term < entry.term) {
-            if self.terms.len() == MAX_TERMS {
-                self.terms.pop_front();
-            }
-            self.terms.push_back(entry);
-        }
+        self.terms.add(entry.index, entry.term);
     }
 
-    /// The latest term that is known to have begun by the entry at `index`.
-    fn term_by(&self, index: u64) -> Option<u64> {
-        let mut terms = self.terms.iter().rev();
-        Some(terms.find(|first| first.index <= index)?.term)
-    }
-
-    /// Like `page`, but also resets a cursor of another import, or of entries that the group has lost. If `is_current`, the journal has all
-    /// entries that were committed when the cursor was made, so a cursor beyond its end is reset too.
+    /// Like `page`, but also resets a cursor of another import, or of entries that the group has lost.
+    /// If `is_current`, the journal has all entries that were committed when the cursor was made, so a
+    /// cursor beyond its end is reset too.
     pub(crate) fn resume(&self, from: Cursor, visible: u64, is_current: bool) -> (Page, Cursor) {
         let is_foreign = match from.after > self.last {
             true => is_current,
             false => from.import.is_some_and(|import| import != self.import),
         };
-        let is_lost = from.term.is_some() && from.term < self.term_by(from.after);
-        let page = match is_foreign || is_lost {
+        let page = match is_foreign || self.terms.has_lost(&from) {
             true => Page::empty(
                 true,
                 Bookmark {
@@ -302,7 +292,7 @@ impl Journal {
         let next = Cursor {
             import,
             term: if is_reached {
-                self.term_by(self.last)
+                self.terms.by(self.last)
             } else {
                 from.term
             },

@@ -4,13 +4,17 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use mosaik::{
-    Group,
-    groups::{Event, Export},
+    Group, Network,
+    collections::{Set, SetChange},
+    groups::{Cursor, Event, Export},
     sim::{Host, World},
 };
 use mosaik_tests::{machines::Counter, within};
 
-use crate::rollback::{count, explained, founded, join, leader, value};
+use crate::{
+    fleet::simulate,
+    rollback::{count, explained, founded, join, leader, value},
+};
 
 /// Counts to 10 on three members, and to 30 on two of them. One of the two then loses those commands
 /// in a power cut. Returns the host that has all commands, that has lost some, and that was away.
@@ -107,5 +111,47 @@ fn contradicted_observer_takes_the_state_of_the_group() {
         count(&lossy, &early[0], 1).await;
         explained(&world, &observer, "acknowledged commands were lost").await;
         assert_eq!(value(&watcher, &observer).await, 11);
+    });
+}
+
+#[test]
+fn feed_of_lost_entries_resumes_with_reset() {
+    simulate(1, 3, async |mut fleet| {
+        let open = |node: &Network| Set::<u64>::builder(node, "ids").founders(3).writer();
+        let sets: Vec<_> = fleet.nodes.iter().map(open).collect();
+        sets[0].when().online().voters(3).await;
+        sets[0].insert(0).await.unwrap();
+        let images: Vec<_> = fleet.hosts.iter().map(|it| it.disk().image()).collect();
+        let mut feed = sets[0].changes_from(Cursor::START);
+        feed.next().await.unwrap();
+        let mut lost = Vec::new();
+        for id in 1..10 {
+            sets[0].insert(id).await.unwrap();
+            lost.push(feed.next().await.unwrap().0);
+        }
+
+        // All disks return to a backup. The group continues under the same charter.
+        for (host, image) in fleet.hosts.iter().zip(&images) {
+            host.crash().await;
+            host.disk().restore(image);
+        }
+        for at in 0..3 {
+            fleet.nodes[at] = fleet.restart(at).await;
+        }
+        let sets: Vec<_> = fleet.nodes.iter().map(open).collect();
+        sets[0].when().online().await;
+        let mut feed = sets[0].changes_from(Cursor::START);
+        feed.next().await.unwrap();
+        sets[0].insert(100).await.unwrap();
+        let (kept, _) = feed.next().await.unwrap();
+        for id in 101..120 {
+            sets[0].insert(id).await.unwrap();
+        }
+        for cursor in lost {
+            let (_, change) = sets[0].changes_from(cursor).next().await.unwrap();
+            assert!(matches!(change, SetChange::Reset(_)), "{cursor:?}");
+        }
+        let (_, change) = sets[0].changes_from(kept).next().await.unwrap();
+        assert!(!matches!(change, SetChange::Reset(_)));
     });
 }
