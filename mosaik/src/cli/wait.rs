@@ -19,13 +19,17 @@ use super::{
     signal::{End, Interrupt},
 };
 use crate::{
-    groups::{GroupReport, MemberReport, MemberRole, Verification},
+    groups::{GroupReport, MemberReport, MemberRole, OTHER_STATE, RepairError, Verification},
     id::{GroupId, PeerId},
     network::Network,
     rt,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of comparisons, if a voter does not answer or is busy.
+const ATTEMPTS: u32 = 3;
+/// The pause between two comparisons.
+const RETRY: Duration = Duration::from_secs(1);
 /// Progress templates for members with and without a state.
 const BAR: &str = "{spinner} {prefix} {wide_bar} {pos} of {len} entries, {eta} left";
 const SPINNER: &str = "{spinner} {prefix} {msg}";
@@ -38,12 +42,21 @@ pub(super) async fn run(args: Wait, interrupt: &Interrupt) -> anyhow::Result<End
         let waiting = Box::pin(async {
             search(&network, &args.group, &mut catch_up).await?;
             catch_up.forget_goal();
-            wait(&network, &args.group, &mut catch_up).await?;
-            is_comparing = true;
-            Box::pin(compare(&network, &args)).await?;
+            for attempt in 1.. {
+                let (_, report) = wait(&network, &args.group, &mut catch_up).await?;
+                is_comparing = true;
+                match Box::pin(compare(&network, &args, &report)).await? {
+                    None => break,
+                    Some(why) if attempt == ATTEMPTS => bail!("not compared: {}", printable(&why)),
+                    Some(_) => rt::sleep(RETRY).await,
+                }
+                is_comparing = false;
+            }
             is_comparing = false;
             // A member may have been repaired meanwhile.
-            wait(&network, &args.group, &mut catch_up).await
+            let (version, report) = wait(&network, &args.group, &mut catch_up).await?;
+            check_restarts(&report)?;
+            anyhow::Ok(version)
         });
         let version = match args.timeout {
             None => waiting.await?,
@@ -90,53 +103,78 @@ async fn search(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyho
     }
 }
 
-/// Fails if a majority outvotes a member, or if a restart has changed a member's results. A member that has
-/// just started may not have been compared yet.
-async fn compare(network: &Network, args: &Wait) -> anyhow::Result<()> {
-    let groups = network.groups();
-    let found = match groups.verify(&args.group, args.key.key.as_deref()).await {
-        Ok(found) => found,
-        Err(error) => {
-            let why = error.to_string();
-            note(format_args!(
-                "the members were not compared: {}",
-                printable(&why)
-            ));
-            return Ok(());
-        }
+/// Fails if a majority outvotes a member. A member that has just started may not have been compared yet.
+/// Returns the reason if another attempt is needed.
+async fn compare(
+    network: &Network,
+    args: &Wait,
+    report: &GroupReport,
+) -> anyhow::Result<Option<String>> {
+    let catalog = network.discovery().catalog();
+    let is_old = |peer: &PeerId| catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
+    let skip = |why: &str| {
+        let why = printable(why);
+        note(format_args!("the members were not compared: {why}"));
+        Ok(None)
     };
-    let report = groups.report(&args.group).await?;
-    let places = report.best().into_iter().flat_map(|best| &best.members);
-    let voters: Vec<_> = places.filter(|it| it.voter).map(|it| it.peer).collect();
-    for member in report.answers() {
-        let Some(why) = member.changed_by_restart() else {
-            continue;
-        };
-        let said = format!("{} was {why}", member.peer.short());
-        // A single voter confirms its own results, also if they hold a clock value.
-        if voters.len() > 1 {
-            bail!(said);
+    let key = args.key.key.as_deref();
+    let found = match network.groups().verify(&args.group, key).await {
+        Ok(found) => found,
+        // To wait needs no key.
+        Err(error @ RepairError::Refused(_)) if key.is_none() => return skip(&error.to_string()),
+        Err(error @ RepairError::Refused(_)) => return Err(error.into()),
+        Err(RepairError::Failed { peer, .. }) if is_old(&peer) => {
+            return skip(&format!("{} runs a version before 0.1.2", peer.short()));
         }
-        note(format_args!("{said}"));
-    }
-    let version = found.version;
+        Err(error) => return Ok(Some(error.to_string())),
+    };
+    let (version, voters) = (found.version, voters(report));
     if let Some(peer) = outvoted(&found, &voters) {
         bail!(
             "the state of {} differs from the state of the majority at version {version}",
             peer.short()
         );
     }
-    let digests: BTreeSet<_> = found
-        .members
-        .iter()
-        .flat_map(|(_, digest)| digest)
-        .collect();
+    let mut digests = BTreeSet::new();
+    for (peer, digest) in &found.members {
+        match digest {
+            Ok(digest) => drop(digests.insert(digest)),
+            Err(why) if voters.contains(peer) && !is_old(peer) && why != OTHER_STATE => {
+                return Ok(Some(format!("{} {why}", peer.short())));
+            }
+            Err(why) => {
+                let (peer, why) = (peer.short(), printable(why));
+                note(format_args!("{peer} was not compared: it {why}"));
+            }
+        }
+    }
     if digests.len() > 1 {
         note(format_args!(
             "the members differ at version {version}, and no majority agrees; see `mosaik group verify`"
         ));
     }
+    Ok(None)
+}
+
+/// Fails if a restart has changed a member's results.
+fn check_restarts(report: &GroupReport) -> anyhow::Result<()> {
+    for member in report.answers() {
+        let Some(why) = member.changed_by_restart() else {
+            continue;
+        };
+        let said = format!("{} was {why}", member.peer.short());
+        // A single voter confirms its own results, also if they hold a clock value.
+        if voters(report).len() > 1 {
+            bail!(said);
+        }
+        note(format_args!("{said}"));
+    }
     Ok(())
+}
+
+fn voters(report: &GroupReport) -> Vec<PeerId> {
+    let places = report.best().into_iter().flat_map(|best| &best.members);
+    places.filter(|it| it.voter).map(|it| it.peer).collect()
 }
 
 /// Returns a member whose digest differs from the digest of a majority of the voters. As in a repair, a
@@ -160,14 +198,19 @@ fn missing(network: &Network, group: &str, catch_up: &CatchUp) -> String {
     catch_up.missing()
 }
 
-/// Waits until all members have caught up, and returns the version that they reached.
-async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow::Result<u64> {
+/// Waits until all members have caught up, and returns the version that they reached, with the last report.
+async fn wait(
+    network: &Network,
+    group: &str,
+    catch_up: &mut CatchUp,
+) -> anyhow::Result<(u64, GroupReport)> {
     let mut bars = Bars::default();
     loop {
         // The report fails until a member has been discovered.
         if let Ok(report) = network.groups().report(group).await {
-            let mut answers = report.parts.iter().filter_map(|it| it.answer.as_ref().ok());
-            if let Some((peer, why)) = answers.find_map(|it| Some((it.peer, it.repaired()?))) {
+            let repaired = |it: &MemberReport| Some((it.peer, it.repaired()?.to_owned()));
+            let repaired = report.answers().find_map(repaired);
+            if let Some((peer, why)) = repaired {
                 bars.clear();
                 bail!("{} was {why}", peer.short());
             }
@@ -175,7 +218,7 @@ async fn wait(network: &Network, group: &str, catch_up: &mut CatchUp) -> anyhow:
             bars.show(catch_up)?;
             if let Some(version) = catch_up.reached() {
                 bars.clear();
-                return Ok(version);
+                return Ok((version, report));
             }
         }
         rt::sleep(POLL_INTERVAL).await;

@@ -87,6 +87,10 @@ async fn members_that_differ_fail_verify_and_wait() {
     assert_eq!(repaired.1, 0, "{repaired:#?}");
     assert_eq!(within(split.0.query(())).await.unwrap(), 11);
     assert_eq!(within(split.2.query(())).await.unwrap(), 11);
-    let verified = group(&["verify", "split"]).await;
+    let (verified, refused) = tokio::join!(
+        group(&["verify", "split"]),
+        group(&["wait", "split", "--key", "wrong"]),
+    );
     assert_eq!(verified.1, 0, "{verified:#?}");
+    assert_eq!(refused.1, 1, "{refused:#?}");
 }

@@ -16,4 +16,6 @@ pub(crate) use exchange::Informers;
 pub(crate) use pace::Turns;
 pub(crate) use review::{Review, ReviewParts, forget_digests};
 pub(crate) use shared::{Comparison, Finding, RepairOrder};
+#[cfg(feature = "cli")]
+pub(crate) use verify::OTHER_STATE;
 pub(crate) use verify::Verified;

@@ -21,6 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of members in a result.
 const MAX_MEMBERS: usize = 1024;
 
+/// The reason why a member has no digest during a deployment of new types.
+pub(crate) const OTHER_STATE: &str = "runs a program with another type of state";
+
 /// The result of a comparison on request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verified {
@@ -119,9 +122,7 @@ impl Comparison {
             let report = report.ok_or("does not answer, or runs a version before 0.1.2")?;
             let theirs = point(report).ok_or("sent no digest in time")?;
             match theirs.state.filter(|_| has_states) {
-                Some(_) if point(&own).is_some() && is_equal(report).is_none() => {
-                    Err("runs a program with another type of state")
-                }
+                Some(_) if point(&own).is_some() && is_equal(report).is_none() => Err(OTHER_STATE),
                 Some(state) => Ok(wire::mix(theirs.replies, state.digest)),
                 None => Ok(theirs.replies),
             }
