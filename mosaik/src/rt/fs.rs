@@ -267,12 +267,11 @@ impl File {
         }
     }
 
-    /// Syncs the file and drops its cached pages, so that later reads show what the disk holds.
+    /// Drops the clean pages of the file from the cache, so that later reads show what the disk holds.
     ///
     /// After a failed sync, Linux keeps the unwritten pages, marks them clean and never writes them.
-    /// On other systems this function only syncs.
+    /// On other systems this function does nothing.
     pub(crate) fn drop_cache(&self) -> io::Result<()> {
-        self.sync_data()?;
         match &self.0 {
             #[cfg(any(target_os = "linux", target_os = "android"))]
             Kind::System(file) => Ok(rustix::fs::fadvise(

@@ -77,7 +77,13 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.gate.pass(|| self.file.sync_data())
+        self.gate.pass(|| {
+            self.file.sync_data().inspect_err(|_| {
+                if let Err(error) = self.file.drop_cache() {
+                    tracing::warn!(%error, "cannot drop the database's cache after a failed sync");
+                }
+            })
+        })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

@@ -85,13 +85,15 @@ pub(super) fn open(dir: &Path) -> Result<Opened, OpenError> {
 ///
 /// The mark is written only while all syncs have succeeded. So if the mark is newer than the database, the
 /// cache of the database stays. To read the database from the disk costs the row "durable restart" 25 %.
+/// Timestamps can mislead, so the `Backend` also drops that cache as soon as a sync fails.
 fn drop_untrusted_cache(database: &Path, wal: &Path, mark: &Path) -> Result<(), OpenError> {
     // If a file is missing or has no timestamp, nothing is trusted.
     let is_synced = matches!(fs::is_written_after(mark, database), Ok(true));
     for path in [database, wal, mark] {
         let fails = |error: io::Error| OpenError::io(path, &error);
         if fs::exists(path).map_err(fails)? && !(is_synced && path == database) {
-            let dropped = File::open(path).and_then(|file| file.drop_cache());
+            let file = File::open(path).map_err(fails)?;
+            let dropped = file.sync_data().and_then(|()| file.drop_cache());
             dropped.map_err(fails)?;
         }
     }
