@@ -26,6 +26,8 @@ use crate::{
 
 /// Mean delay before the state is saved again after a failure.
 const RETRY: Duration = Duration::from_secs(10);
+/// The number of attempts after which files that cannot be read count as damaged.
+const MAX_READS: u32 = 6;
 
 impl Driver {
     /// If a leader has contradicted the replica, stops the replica and saves its state.
@@ -96,7 +98,7 @@ impl Driver {
     ) -> Result<String, DriverExit> {
         let charter_id = replica.charter_id();
         let applied = || ready(Ok(Some(replica.image_at(last)))).boxed();
-        let Some(path) = self.save_until_done(charter_id, &applied, &lost).await? else {
+        let Ok(Some(path)) = self.save_until_done(charter_id, &applied, &lost).await? else {
             return Ok(lost);
         };
         let mut said = format!("{lost}; this node's state is saved in {}", path.display());
@@ -104,7 +106,11 @@ impl Driver {
         if end > last.index + 1 {
             let files = self.stopped(charter_id, Ok(replica.store().clone()));
             let whole = || files.image_before(end).boxed();
-            if let Some(path) = self.save_until_done(charter_id, &whole, &lost).await? {
+            let saved = self.save_until_done(charter_id, &whole, &lost).await?;
+            if let Err(why) = &saved {
+                said = format!("{said}; the later entries of its log cannot be read: {why}");
+            }
+            if let Ok(Some(path)) = saved {
                 let path = path.display();
                 said = format!(
                     "{said}, and with the later entries of its log, which may have been acknowledged too, in {path}"
@@ -115,21 +121,25 @@ impl Driver {
     }
 
     /// Saves a state of the stopped replica. The driver does nothing else meanwhile, so nothing can
-    /// erase the log.
+    /// erase the log. The inner error says why the state cannot be read from the files.
     async fn save_until_done<'a>(
         &mut self,
         charter_id: CharterId,
         image: &(dyn Fn() -> BoxFuture<'a, Result<Option<Image>, String>> + Sync),
         lost: &str,
-    ) -> Result<Option<PathBuf>, DriverExit> {
+    ) -> Result<Result<Option<PathBuf>, String>, DriverExit> {
+        let mut reads = 0;
         loop {
-            let saved = match image().await {
+            let image = image().await;
+            reads += u32::from(image.is_err());
+            let saved = match image {
                 Ok(Some(image)) => self.parts.save_state(charter_id, image).await,
                 Ok(None) => Ok(None),
+                Err(why) if reads >= MAX_READS => return Ok(Err(why)),
                 Err(why) => Err(io::Error::other(why)),
             };
             let error = match saved {
-                Ok(path) => return Ok(path),
+                Ok(path) => return Ok(Ok(path)),
                 Err(error) => error,
             };
             let said = format!("{lost}; this node's state cannot be saved yet: {error}");
