@@ -170,7 +170,11 @@ fn early_value_just_before_the_switch_is_kept() {
             cluster.upgrade(0, Upgrade::Release).await.unwrap();
             cluster.world.sleep(Duration::from_millis(delay)).await;
             cluster.place(0).await;
-            cluster.world.sleep(Duration::from_secs(5)).await;
+            let is_decided = async || {
+                let schema = cluster.schema(0).await;
+                schema.number == 1 || schema.to_string().contains("early value")
+            };
+            cluster.until("switched or held", 0, is_decided).await;
             assert_eq!(cluster.memos(0).await, 1, "after {delay} ms");
             number = cluster.schema(0).await.number;
         });

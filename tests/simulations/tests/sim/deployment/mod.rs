@@ -503,3 +503,47 @@ fn store_translates_writes_transactions_and_snapshots() {
         }
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn reads_see_acknowledged_writes_across_switch_and_faults() {
+    for seed in 0..12 {
+        simulate(seed, true, [V2; 3], async |cluster| {
+            let world = &cluster.world;
+            cluster.upgrade(0, Upgrade::Hold).await.unwrap();
+            cluster.deploy(V3).await;
+            let done = AtomicBool::new(false);
+            let write_then_read = async |writer, reader| {
+                while !done.load(Relaxed) {
+                    let id = cluster.placed.load(Relaxed) + 1;
+                    cluster.place(writer).await;
+                    let orders = cluster.on(reader, |(_, desk)| desk.orders()).await.unwrap();
+                    assert!(orders.iter().any(|order| order.0 == id), "{id} is missing");
+                    world.sleep(Duration::from_millis(2)).await;
+                }
+            };
+            let fault = async {
+                let delay = world.random_duration(Duration::from_millis(150));
+                world.sleep(delay).await;
+                let at = seed as usize % 3;
+                let [victim, a, b] = [0, 1, 2].map(|n| cluster.hosts[(at + n) % 3].clone());
+                match seed % 2 {
+                    0 => victim.pause(),
+                    _ => world.partition(std::slice::from_ref(&victim), &[a, b]),
+                }
+                let length = world.random_duration(Duration::from_secs(2));
+                world.sleep(length).await;
+                victim.resume();
+                world.heal_all();
+            };
+            let is_switched = async || cluster.upgrade(0, Upgrade::Now).await == Ok(1);
+            let switch = async {
+                futures::join!(fault, cluster.until("switched", 0, is_switched));
+                world.sleep(Duration::from_millis(200)).await;
+                done.store(true, Relaxed);
+            };
+            futures::join!(write_then_read(1, 2), write_then_read(2, 0), switch);
+            assert_eq!(cluster.memos(1).await, 0);
+        });
+    }
+}
