@@ -90,7 +90,7 @@ pub(crate) struct WaitFor<'a> {
 
 impl WaitFor<'_> {
     fn is_reached(&self) -> bool {
-        self.progress.next.load(Ordering::Acquire) > self.index
+        self.progress.get() >= Some(self.index)
     }
 }
 

@@ -101,12 +101,15 @@ impl Comparison {
         self.finding.subscribe()
     }
 
-    pub(crate) fn set_status(&self, membership: Option<&Membership>, is_online: bool) {
+    /// Returns whether the status has changed.
+    pub(crate) fn set_status(&self, membership: Option<&Membership>, is_online: bool) -> bool {
         let mut inbox = lock(&self.inbox);
-        if (inbox.membership.as_ref(), inbox.is_online) != (membership, is_online) {
+        let is_new = (inbox.membership.as_ref(), inbox.is_online) != (membership, is_online);
+        if is_new {
             (inbox.membership, inbox.is_online) = (membership.cloned(), is_online);
             self.recorder.wake();
         }
+        is_new
     }
 
     /// Makes the local state a copy of the state of `from`. If `from` is this member, accepts the

@@ -308,12 +308,9 @@ impl Driver {
 
     /// The last membership that is known.
     pub(crate) fn membership(&self) -> Option<Membership> {
-        let Some(running) = &self.running else {
-            return self.recovery.membership().cloned();
-        };
-        match running.raft() {
-            Some(status) => status.membership,
-            None => running.machine().membership.map(|known| (*known).clone()),
+        match &self.running {
+            Some(running) => running.membership(),
+            None => self.recovery.membership().cloned(),
         }
     }
 }

@@ -52,6 +52,8 @@ pub(super) struct Repair {
     /// Watches the comparison of the running replica.
     findings: Option<watch::Receiver<Finding>>,
     finding: Finding,
+    /// Whether the peer sessions have changed since the comparison received them.
+    pub(super) has_new_peers: bool,
     /// The number of alarms of all replicas, and the text of the last alarm.
     pub(super) alarms: (u32, String),
     /// The number of repairs.
@@ -81,6 +83,7 @@ impl Repair {
     pub(super) fn reset(&mut self, findings: Option<watch::Receiver<Finding>>) {
         (self.findings, self.finding) = (findings, Finding::default());
         (self.damaged, self.order, self.fetch, self.fetched) = (None, None, None, None);
+        self.has_new_peers = true;
     }
 
     /// Waits for a finding, a snapshot or the end of a pause. This method is cancel safe.
@@ -249,22 +252,24 @@ impl Driver {
             self.local_member.me(),
             running.replica().comparison().clone(),
         );
-        comparison.set_status(membership.as_ref(), is_online);
-        let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
-        let sessions = self.local_member.peer_sessions().into_iter();
-        let peers = sessions.filter(|session| votes(&me) || votes(&session.member));
-        let charter_id = running.charter().charter_id;
-        let peers = peers.map(|session| {
-            let header = GroupHeader {
-                group: self.local_member.group(),
-                charter_id,
-                from: me,
-                to: session.member,
-                kind: Kind::Digests,
-            };
-            (header, session.serial, session.conn.connection.clone())
-        });
-        running.inform(peers.collect());
+        let is_new = comparison.set_status(membership.as_ref(), is_online);
+        if std::mem::take(&mut self.repair.has_new_peers) || is_new {
+            let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
+            let sessions = self.local_member.peer_sessions().into_iter();
+            let peers = sessions.filter(|session| votes(&me) || votes(&session.member));
+            let charter_id = running.charter().charter_id;
+            let peers = peers.map(|session| {
+                let header = GroupHeader {
+                    group: self.local_member.group(),
+                    charter_id,
+                    from: me,
+                    to: session.member,
+                    kind: Kind::Digests,
+                };
+                (header, session.serial, session.conn.connection.clone())
+            });
+            running.inform(peers.collect());
+        }
         let repair = &mut self.repair;
         if let Some(findings) = &mut repair.findings {
             let finding = findings.borrow_and_update().clone();

@@ -476,6 +476,8 @@ impl Driver {
     }
 
     async fn notice(&mut self, notice: Notice) -> Result<(), DriverExit> {
+        self.repair.has_new_peers |=
+            matches!(notice, Notice::PeersChanged | Notice::PeerConnected(_));
         match notice {
             Notice::PeersChanged => self.wake(),
             Notice::Quiesce {

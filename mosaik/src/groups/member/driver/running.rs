@@ -30,7 +30,7 @@ use crate::{
                 message::Input,
                 verdict::Claim,
             },
-            membership::quorum,
+            membership::{Membership, quorum},
             timing::Timing,
         },
         raft::{
@@ -92,6 +92,13 @@ impl Running {
 
     pub(super) fn raft(&self) -> Option<Status> {
         self.news.raft().map(|raft| raft.borrow().clone())
+    }
+
+    pub(super) fn membership(&self) -> Option<Membership> {
+        match self.news.raft() {
+            Some(raft) => raft.borrow().membership.clone(),
+            None => self.news.machine().borrow().membership.as_deref().cloned(),
+        }
     }
 
     pub(super) fn quiescence(&self) -> &QuiesceState {

@@ -215,13 +215,13 @@ async fn try_switch(
     if replica.is_withheld() {
         return Ok(());
     }
-    let pause = match counts {
-        true => Box::pin(pause_without_early_values(local_member, replica, counting)).await,
-        false => None,
-    };
-    if counts && pause.is_none() {
-        debug!("the last count of early values holds the switch back");
-        return Ok(());
+    let mut pause = None;
+    if counts {
+        pause = Box::pin(pause_without_early_values(local_member, replica, counting)).await;
+        if pause.is_none() {
+            debug!("the last count of early values holds the switch back");
+            return Ok(());
+        }
     }
     let sessions = local_member.peer_sessions().into_iter();
     if !sessions

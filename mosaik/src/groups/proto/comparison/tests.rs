@@ -106,7 +106,7 @@ fn whole_replay_completes_a_majority_of_two_voices() {
 }
 
 #[test]
-fn return_to_earlier_build_reports_changed_results_and_keeps_its_voice() {
+fn earlier_build_reports_changed_results() {
     let (old, later) = (point(9, 1, 1), point(12, 3, 3));
     let mut first = judge(Memory::new(false), old);
     first.review(&reports(&[(old, true)]), &voters(3));
