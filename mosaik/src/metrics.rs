@@ -57,6 +57,8 @@ pub const STREAM_MALFORMED: &str = "mosaik_stream_malformed_total";
 pub const GROUPS_ONLINE: &str = "mosaik_groups_online";
 /// Gauge: groups that this process leads.
 pub const GROUPS_LED: &str = "mosaik_groups_led";
+/// Gauge: voters that the members in this process miss, summed over their groups.
+pub const GROUP_VOTERS_MISSING: &str = "mosaik_group_voters_missing";
 /// Counter: times that a new group leader was observed, whether local or remote.
 pub const GROUP_LEADER_CHANGES: &str = "mosaik_group_leader_changes_total";
 /// Counter: descendant charters founded, or joined, after a quorum was lost.

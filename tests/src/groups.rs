@@ -1,6 +1,7 @@
 //! Simulates a group under faults, with clients on every host, and checks their history.
 
 mod odd;
+mod online;
 mod restores;
 
 use std::{
@@ -174,7 +175,8 @@ pub fn kinds() -> Vec<Kind> {
         crowds()
             .into_iter()
             .chain(failing_disks())
-            .chain(accidents()),
+            .chain(accidents())
+            .chain(broken_links()),
     );
     kinds
 }
@@ -223,6 +225,39 @@ fn accidents() -> [Kind; 3] {
             no_crash(),
         ),
         kind("durable, 3, restores", restores, hasty()),
+    ]
+}
+
+/// The campaigns in which single links break for a long time.
+fn broken_links() -> [Kind; 2] {
+    let links = Nemesis {
+        partition: 1,
+        one_way: 12,
+        degrade: 0,
+        crash: 0,
+        pause: 0,
+        clock: 0,
+        every: Duration::from_secs(6),
+        shortest: Duration::from_secs(2),
+        longest: Duration::from_secs(30),
+        duration: Duration::from_secs(25),
+        ..Nemesis::default()
+    };
+    let watched = Plan {
+        clients: 1,
+        ..plan(3, 1, 3, true)
+    };
+    let lazy = Plan {
+        lazy: true,
+        ..plan(5, 0, 3, false)
+    };
+    [
+        kind(
+            "broken links, 3, an observer and a client",
+            watched,
+            links.clone(),
+        ),
+        kind("broken links, lazy, 5", lazy, links),
     ]
 }
 
@@ -384,6 +419,22 @@ impl Handle {
         }
     }
 
+    async fn offline(&self) {
+        match self {
+            Self::Member(group) => group.when().offline().await,
+            Self::Odd(group) => group.when().offline().await,
+            Self::Client(client) => client.when().offline().await,
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        match self {
+            Self::Member(group) => group.is_leader(),
+            Self::Odd(group) => group.is_leader(),
+            Self::Client(_) => false,
+        }
+    }
+
     fn is_online(&self) -> bool {
         match self {
             Self::Member(group) => group.is_online(),
@@ -489,7 +540,8 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             schedule.carry_out(world).await;
             is_over.set(true);
         };
-        tokio::join!(faults, run.keep_restoring(&hosts, &is_over));
+        let returns = run.check_returns(schedule, &is_over);
+        tokio::join!(returns, faults, run.keep_restoring(&hosts, &is_over));
         let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;
         let last_error = run.last_error.lock().unwrap().clone();
         assert!(
@@ -626,14 +678,22 @@ impl Run {
     async fn operate(&self, group: &Handle, client: u64) {
         let key = self.world.random(0..KEYS * self.plan.at_once);
         if self.world.random(0..3) > 0 {
-            drop(self.change(group, client, key).await);
+            self.check_served(group, self.change(group, client, key))
+                .await;
             return;
         }
         let pending = self.history.invoke(client, Op::Get(key));
-        match group.query(key).await {
-            Ok(value) => pending.ok(value),
-            Err(_) => pending.failed(),
-        }
+        let query = async {
+            match group.query(key).await {
+                Ok(value) => pending.ok(value),
+                Err(error) => {
+                    pending.failed();
+                    return Err(error);
+                }
+            }
+            Ok(())
+        };
+        self.check_served(group, query).await;
     }
 
     async fn change(&self, group: &Handle, client: u64, key: u64) -> Result<(), GroupError> {

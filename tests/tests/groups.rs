@@ -2,6 +2,8 @@
 
 #[path = "groups/damaged_snapshot.rs"]
 mod damaged_snapshot;
+#[path = "groups/log.rs"]
+mod log;
 #[path = "groups/stored.rs"]
 mod stored;
 

@@ -179,7 +179,9 @@ fn member(report: &GroupReport, part: &Part) -> String {
     if reported.leads() {
         text.push_str(", leads");
     }
-    if let Some(charter) = report.charter_of(reported) {
+    if let Some(why) = reported.sickness() {
+        let _ = write!(text, ", {why}");
+    } else if let Some(charter) = report.charter_of(reported) {
         let _ = write!(text, ", charter {charter}");
     } else if let Some(behind) = report.behind(&part.peer) {
         let _ = write!(text, ", {behind} behind");

@@ -275,8 +275,16 @@ impl CatchUp {
             _ => {}
         }
         self.members.clear();
+        let voters = voters(report);
+        let votes = |peer| voters.contains(peer);
         for part in &report.parts {
             let progress = match &part.answer {
+                Ok(reported)
+                    if votes(&part.peer)
+                        && let Some(why) = reported.sickness() =>
+                {
+                    MemberProgress::Waits(format!("is sick: {why}"))
+                }
                 Ok(reported) if reported.role == MemberRole::Ended => continue,
                 Ok(reported) => self.progress(reported),
                 Err(why) => MemberProgress::Waits(format!("does not answer: {why}")),

@@ -90,7 +90,7 @@ impl Tasks {
 
     /// Boxing lets tokio's task machinery, some hundred functions, compile once instead of per
     /// future type.
-    fn spawn_boxed(&self, future: BoxFuture<'static, ()>) {
+    pub(crate) fn spawn_boxed(&self, future: BoxFuture<'static, ()>) {
         let token = self.token.clone();
         let outer: Vec<TaskTrackerToken> = self.outer.iter().map(TaskTracker::token).collect();
         let task = async move {

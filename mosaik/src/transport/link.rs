@@ -108,6 +108,11 @@ impl<T> LinkReceiver<T> {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
+    /// Whether a part of the next frame has arrived.
+    pub(crate) fn is_within_frame(&self) -> bool {
+        !self.buffer.is_empty()
+    }
+
     /// Reads until the buffer starts with a complete frame. Returns the payload length.
     async fn fill(&mut self) -> Result<Option<usize>, LinkError> {
         if self.ended {

@@ -3,7 +3,7 @@
 //! Usage: `member NETWORK DIR FOUNDERS BOOTSTRAP…`, with `-` as DIR for a volatile member. The
 //! input lines are `add N`, `deposit ACCOUNT CENTS`, `transfer FROM TO CENTS`, `break`, `count`,
 //! `balance ACCOUNT`, `total`, `leader`, `explain`, `load N` (`N` concurrent increments) and
-//! `stop`.
+//! `stop`. If `MEMBER_LOG` names a file, the log goes there.
 
 use mosaik::{Group, PeerId};
 use mosaik_tests::machines::{Booking, Counter, Ledger};
@@ -15,6 +15,16 @@ async fn main() -> anyhow::Result<()> {
     let [network, dir, founders, bootstrap @ ..] = args.as_slice() else {
         anyhow::bail!("at least three arguments, not {}", args.len());
     };
+    if let Some(path) = std::env::var_os("MEMBER_LOG") {
+        let file = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(path)?;
+        tracing_subscriber::fmt()
+            .with_ansi(false)
+            .with_writer(file)
+            .init();
+    }
     let mut builder = mosaik_tests::loopback(network)
         .founders(founders.parse()?)
         .bootstrap(bootstrap);

@@ -120,11 +120,13 @@ impl Groups {
                 }
             });
         let mut parts = join_all(asking).await;
-        parts.extend(peer_table.local_member(&id).map(|local_member| Part {
-            peer: local_member.me().peer,
-            writer: local_member.writer(),
-            answer: Ok(serve::of(&local_member).printable()),
-        }));
+        parts.extend(
+            serve::own_report(peer_table, &id).map(|(writer, report)| Part {
+                peer: report.peer,
+                writer,
+                answer: Ok(report.printable()),
+            }),
+        );
         parts.sort_by_key(|part| part.peer);
         if parts.is_empty() {
             return Err(ReportError::NotFound { name });

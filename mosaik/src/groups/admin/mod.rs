@@ -29,7 +29,7 @@ pub use file::{Export, ExportFileError, ExportHeader};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
-pub(super) use serve::{report, serve_request, serve_stopped};
+pub(super) use serve::{own_report, send_report, serve_request, serve_stopped};
 
 pub use schema::{SchemaReport, UpgradeError};
 pub use upgrade_order::Upgrade;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
-use crate::groups::api::status::{CHANGED, REPAIRED};
+use crate::groups::api::status::{CHANGED, REPAIRED, SICK};
 use crate::id::{GroupId, PeerId};
 
 /// The status of a group as its members report it, returned by
@@ -82,6 +82,12 @@ impl MemberReport {
     pub fn changed_by_restart(&self) -> Option<&str> {
         let mut notes = self.notes.iter().map(String::as_str);
         notes.find(|note| note.starts_with(CHANGED))
+    }
+
+    /// If the member's process lives but its replica does not run, returns the reason. The reason begins
+    /// with `disk full`, `storage failed` or `stopped`.
+    pub fn sickness(&self) -> Option<&str> {
+        self.notes.iter().find_map(|note| note.strip_prefix(SICK))
     }
 }
 
@@ -212,6 +218,28 @@ impl GroupReport {
         views.any(|view| view.leads() && view.online && has_quorum(view))
     }
 
+    /// Whether no member is online, and too few voters for a quorum are known to exist. A sick voter still
+    /// has its files.
+    fn lacks_voters(&self) -> bool {
+        let Some(view) = self
+            .answers()
+            .max_by_key(|it| (!it.members.is_empty(), it.version))
+        else {
+            return false;
+        };
+        let voters = || view.members.iter().filter(|place| place.voter);
+        let exists = |voter: &&Place| {
+            let part = self.parts.iter().find(|part| part.peer == voter.peer);
+            part.is_some_and(|part| match &part.answer {
+                Ok(report) => report.boot == voter.boot || report.sickness().is_some(),
+                Err(_) => true,
+            })
+        };
+        self.answers().all(|report| !report.online)
+            && voters().count() > 0
+            && voters().filter(exists).count() <= voters().count() / 2
+    }
+
     /// The voters and learners that two majorities confirm.
     ///
     /// A node confirms a member if it has the same charter and lists that member. One majority is
@@ -304,6 +332,13 @@ impl fmt::Display for GroupReport {
                 let role = if place.voter { "voter" } else { "learner" };
                 write!(f, "\n  {} {role}, not in the catalog", place.peer)?;
             }
+        }
+        if self.lacks_voters() {
+            write!(
+                f,
+                "\n  too few voters answer with their state; start the others. If they are lost for good, \
+                 `mosaik group recover` continues without them, and `mosaik group end` discards the state"
+            )?;
         }
         Ok(())
     }

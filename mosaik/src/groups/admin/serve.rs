@@ -18,11 +18,14 @@ use crate::{
     groups::{
         api::{
             error::{CharterError, Refusal},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, Phase, SICK},
         },
         member::{
-            charter_requests::CharterRequest, local_member::LocalMember, peers::PeerConnection,
-            replica::Replica, stopped::Stopped,
+            charter_requests::CharterRequest,
+            local_member::LocalMember,
+            peers::{PeerConnection, PeerTable},
+            replica::Replica,
+            stopped::Stopped,
         },
         proto::founding::charter::CharterId,
     },
@@ -74,11 +77,11 @@ impl<R: DeserializeOwned> Operator<R> {
 }
 
 /// Serves a report request. Any node that was admitted to the network may ask.
-pub(in crate::groups) async fn report(
-    local_member: &LocalMember,
+pub(in crate::groups) async fn send_report(
+    report: &MemberReport,
     halves: Halves,
 ) -> Result<(), LinkError> {
-    let report = ReportResponse::new(&of(local_member))?;
+    let report = ReportResponse::new(report)?;
     let mut link = Link::<ReportResponse, ()>::resume(halves, MAX_REPORT);
     link.tx.send(&report).await?;
     link.tx.finish().await
@@ -189,7 +192,37 @@ pub(super) async fn decide(
     requests.give(order, CharterId::from_bytes(charter)).await
 }
 
-/// Builds this node's report.
+/// Returns whether this node may vote in a group, and its report. Returns `None` if it takes no part.
+pub(in crate::groups) fn own_report(
+    peer_table: &PeerTable,
+    group: &GroupId,
+) -> Option<(bool, MemberReport)> {
+    if let Some(local_member) = peer_table.local_member(group) {
+        return Some((local_member.writer(), of(&local_member)));
+    }
+    let sickness = peer_table.sickness(group)?;
+    let report = MemberReport {
+        peer: peer_table.discovery().me().peer(),
+        boot: sickness.boot.unwrap_or(0),
+        role: match sickness.is_final {
+            true => MemberRole::Ended,
+            false => MemberRole::Opening,
+        },
+        online: false,
+        leader: None,
+        term: None,
+        charter: None,
+        version: None,
+        behind: 0,
+        durable: sickness.durable,
+        development: false,
+        resting: false,
+        members: Vec::new(),
+        notes: vec![format!("{SICK}{}", sickness.reason())],
+    };
+    Some((sickness.writer, report))
+}
+
 pub(super) fn of(local_member: &LocalMember) -> MemberReport {
     let status = local_member.shared().status().borrow().clone();
     let replica = local_member.serving().borrow().clone();
@@ -286,7 +319,8 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         Phase::Ended(why) => notes.push(format!("ended: {why}")),
         _ => {}
     }
-    let unavailable = status.unavailable.as_ref();
+    notes.extend(status.sickness.iter().map(|why| format!("{SICK}{why}")));
+    let unavailable = status.unavailable.as_ref().map(|why| status.describe(why));
     notes.extend(unavailable.map(|why| format!("not available: {why}")));
     notes.extend(
         status
@@ -297,6 +331,8 @@ fn notes(status: &GroupStatus) -> Vec<String> {
     notes.extend(status.clock.clone());
     notes.extend(status.full.clone());
     notes.extend(status.membership_notes.iter().cloned());
+    let missing = status.missing.iter();
+    notes.extend(missing.map(|(peer, why)| format!("voter {}: {why}", peer.short())));
     notes.extend(status.conflicts.iter().map(ToString::to_string));
     if status.rebuilds > 0 {
         notes.push(format!("rebuilt from its log {} times", status.rebuilds));

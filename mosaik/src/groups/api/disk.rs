@@ -24,8 +24,11 @@ pub(super) enum Disk {
     /// The storage is being opened, or no group has needed it yet.
     Opening,
     Open(Storage),
-    /// Opening failed, for the given reason.
-    OpenFailed(String),
+    /// Opening has failed.
+    OpenFailed {
+        why: String,
+        is_full: bool,
+    },
 }
 
 /// Opens the storage, and publishes its state to the groups.
@@ -79,7 +82,8 @@ impl DiskKeeper {
             Err(error) => {
                 let why = format!("{damage}; the files cannot be moved aside: {error}");
                 warn!(why, "the storage of groups cannot be replaced");
-                self.disk.send_replace(Disk::OpenFailed(why));
+                let is_full = false;
+                self.disk.send_replace(Disk::OpenFailed { why, is_full });
                 false
             }
         }
@@ -105,7 +109,8 @@ impl DiskKeeper {
             true => format!("{error}; this node rejoins once the other voters have a leader"),
             false => error.to_string(),
         };
-        self.disk.send_replace(Disk::OpenFailed(why));
+        let is_full = error.is_disk_full();
+        self.disk.send_replace(Disk::OpenFailed { why, is_full });
         heals.then_some(error)
     }
 

@@ -217,6 +217,9 @@ pub enum Unavailable {
     /// The group continues without acknowledged commands that this member had applied. The member saves
     /// its state as an export, which the text names. The leader then admits it as a new, empty member.
     CommandsLost(String),
+    /// The processes are connected, but the replicas that a call needs do not work: a disk has failed, a
+    /// replica has stopped, or a link has just broken. The text names the members.
+    NoProgress(String),
 }
 
 impl Unavailable {
@@ -232,7 +235,9 @@ impl fmt::Display for Unavailable {
             Self::NotFounded => write!(f, "it is not founded yet, or not joined yet"),
             Self::NoLeader => write!(f, "no leader is known"),
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
-            Self::NotAdmitted(why) | Self::Differs(why) => write!(f, "{why}"),
+            Self::NotAdmitted(why) | Self::Differs(why) | Self::NoProgress(why) => {
+                write!(f, "{why}")
+            }
             Self::Restoring => write!(f, "the state is being restored"),
             Self::CommandsLost(why) => write!(f, "{why}; the node then rejoins without them"),
             Self::RolledBack(why) => write!(
@@ -379,6 +384,14 @@ pub enum TransferError {
     /// The member is not running Raft at the moment.
     #[error("the group is not available: {0}")]
     Unavailable(String),
+    /// The target is absent or too far behind. This member continues to lead.
+    #[error("{} cannot take over: {why}", peer.short())]
+    NotReady {
+        /// The target.
+        peer: PeerId,
+        /// The cause.
+        why: String,
+    },
 }
 
 /// Why no descendant of a group's charter was founded.

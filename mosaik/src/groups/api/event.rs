@@ -14,7 +14,8 @@ use crate::{
     id::PeerId,
     metrics::{
         GROUP_DIFFERENCES, GROUP_LEADER_CHANGES, GROUP_REBUILDS, GROUP_REFOUNDED, GROUP_REPAIRS,
-        GROUP_ROLLBACKS, GROUP_SUPERSEDED, GROUP_VOTERS_UNFENCED, GROUPS_LED, GROUPS_ONLINE,
+        GROUP_ROLLBACKS, GROUP_SUPERSEDED, GROUP_VOTERS_MISSING, GROUP_VOTERS_UNFENCED, GROUPS_LED,
+        GROUPS_ONLINE,
     },
     rt::watch,
 };
@@ -169,6 +170,10 @@ pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
     let leads = |status: &GroupStatus| status.me.is_some() && status.me == status.leader;
     gauge(GROUPS_ONLINE, before.online, now.online);
     gauge(GROUPS_LED, leads(before), leads(now));
+    if before.missing.len() != now.missing.len() {
+        let more = now.missing.len() as f64 - before.missing.len() as f64;
+        metrics::gauge!(GROUP_VOTERS_MISSING).increment(more);
+    }
     if now.leader.is_some() && before.leader != now.leader {
         metrics::counter!(GROUP_LEADER_CHANGES).increment(1);
     }

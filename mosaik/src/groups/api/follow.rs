@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     fmt,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -26,7 +27,7 @@ use crate::{
     groups::{
         client::{
             pages::{FOLLOW, FOLLOW_FROM, next_page},
-            remote::Unanswered,
+            remote::{Detour, Dialer, Unanswered},
             session::ClientSession,
             with_cursor,
         },
@@ -35,7 +36,7 @@ use crate::{
             journal::{Bookmark, Emitted, Page, each_event},
         },
     },
-    wire,
+    rt, wire,
 };
 
 /// A state whose commands emit events. `#[mosaik::group(event = …)]` implements this trait.
@@ -85,7 +86,8 @@ impl<M: Emits> Group<M> {
     ///
     /// The replica keeps up to 128 MiB of events. After a restart, a durable replica has the events of
     /// its log, with at most 64 MiB from before its snapshot. A slow follower never delays the group,
-    /// and gets [`Followed::Reset`] instead.
+    /// and gets [`Followed::Reset`] instead. If only other members have the events, the follower takes
+    /// them from there.
     ///
     /// A version does not name its charter, so a saved version can skip the events of a new charter.
     /// Only a version beyond the end of the log is reset. Resume with [`follow_from`](Self::follow_from).
@@ -96,7 +98,7 @@ impl<M: Emits> Group<M> {
     /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
     /// another charter or import, the first step is a reset.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
-        Follower::new(self.caller(), cursor)
+        Follower::new(self.caller(), self.dialer(), cursor)
     }
 
     /// Runs one query of this group, such as `group.orders()`, and returns its answer with the cursor
@@ -126,7 +128,9 @@ impl<M: Emits> GroupClient<M> {
     /// Like [`follow`](Self::follow), from a [saved](Follower::cursor) cursor. If the cursor is of
     /// another charter or import, the first step is a reset.
     pub fn follow_from(&self, cursor: Cursor) -> Follower<M::Event> {
-        Follower::new(self.caller(), cursor)
+        let caller = self.caller();
+        let dialer = caller.connected.as_ref().map(|it| it.dialer.clone());
+        Follower::new(caller, dialer, cursor)
     }
 
     /// Runs one query of this group, such as `group.orders()`, and returns its answer with the cursor
@@ -163,9 +167,11 @@ impl<E> Follower<E> {
 }
 
 impl<E: DeserializeOwned + Send + 'static> Follower<E> {
-    fn new(caller: Caller, cursor: Cursor) -> Self {
+    fn new(caller: Caller, dialer: Option<Arc<Dialer>>, cursor: Cursor) -> Self {
         let reading = Reading {
             caller,
+            dialer,
+            detour: None,
             from: cursor,
             number: FOLLOW_FROM,
             entries: VecDeque::new(),
@@ -223,6 +229,8 @@ impl<E> fmt::Debug for Follower<E> {
 /// The state of a follower, without its type.
 struct Reading {
     caller: Caller,
+    dialer: Option<Arc<Dialer>>,
+    detour: Option<Detour>,
     from: Cursor,
     /// The query for pages, which is `FOLLOW` while an older member serves the client.
     number: u64,
@@ -254,7 +262,31 @@ impl Reading {
         .boxed()
     }
 
+    /// Returns the next page. Accepts a reset only if no other member has the events.
     async fn page(&mut self) -> Result<(Page, Cursor), GroupError> {
+        if let Some(detour) = &self.detour
+            && let Some(page) = detour.page(self.from).await
+        {
+            return Ok(page);
+        }
+        self.detour = None;
+        let (page, next) = self.own_page().await?;
+        let shared = &self.caller.shared;
+        let journal = shared.program().events();
+        if page.is_reset
+            && journal.is_some_and(|(journal, _)| !rt::lock(journal).is_replaced)
+            && let Some(dialer) = &self.dialer
+            && let Some((detour, page)) =
+                Detour::find(dialer, shared, self.from, next).boxed().await
+        {
+            self.detour = Some(detour);
+            return Ok(page);
+        }
+        Ok((page, next))
+    }
+
+    /// Returns the next page of the local replica, or of the member that serves the client.
+    async fn own_page(&mut self) -> Result<(Page, Cursor), GroupError> {
         let shared = &self.caller.shared;
         let (journal, _) = shared.program().events().ok_or_else(|| shared.gone())?;
         let mut routes = shared.routes();

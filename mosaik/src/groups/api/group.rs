@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
+        client::{group_inner::GroupInner, remote::Dialer, route::LeaderRoute, with_cursor},
         machine::{Application, Local, StateMachine},
         member::driver::Stop,
     },
@@ -234,6 +234,10 @@ impl<M> Group<M> {
         Version(self.joined.shared.progress().get().unwrap_or(0))
     }
 
+    pub(super) fn dialer(&self) -> Option<Arc<Dialer>> {
+        self.joined.dialer.clone()
+    }
+
     /// Builds conditions that wait for a state of the group.
     pub fn when(&self) -> When {
         When::new(self.joined.shared.clone(), None)
@@ -252,7 +256,8 @@ impl<M> Group<M> {
     /// Transfers leadership to a voter. Call this on the leader.
     ///
     /// # Errors
-    /// If this node is not the leader, or the peer is not a voter or does not take over in time.
+    /// If this node is not the leader, or the peer is not a voter or does not take over in time. For a
+    /// voter that is absent or behind, the call fails with [`TransferError::NotReady`] and changes nothing.
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
         let leader = self.leader();
         if leader == Some(to) {
@@ -273,6 +278,15 @@ impl<M> Group<M> {
         let Some(node) = replica.node() else {
             return Err(TransferError::NotLeader { leader });
         };
+        let missing = self.joined.shared.status().borrow().missing.clone();
+        let why = match missing.into_iter().find(|(peer, _)| *peer == to) {
+            Some((_, why)) => Some(why),
+            None if node.is_ready(&voter).await => None,
+            None => Some("it does not answer, or is behind".into()),
+        };
+        if let Some(why) = why {
+            return Err(TransferError::NotReady { peer: to, why });
+        }
         node.hand_over(voter)
             .await
             .map_err(|error| TransferError::Unavailable(error.to_string()))?;

@@ -27,13 +27,13 @@ use crate::{
     groups::{
         client::{
             group_inner::{CloseReason, GroupInner},
-            remote::{Connected, Connector, Version, close},
+            remote::{Connected, Connector, Dialer, Version, close},
         },
         machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
         member::{
             comparison::Turns,
             driver::{Driver, DriverExit, DriverParts, Stop},
-            peers::PeerTable,
+            peers::{PeerTable, Sickness},
         },
         proto::founding::message::Awaited,
         raft::Slots,
@@ -110,6 +110,8 @@ pub(crate) struct JoinedGroup {
     /// Whether this node may become a voter.
     writer: bool,
     pub(crate) stop: watch::Sender<Stop>,
+    /// `None` if the group is refused.
+    pub(crate) dialer: Option<Arc<Dialer>>,
     /// The typed state, for further handles.
     local: Arc<dyn std::any::Any + Send + Sync>,
 }
@@ -288,6 +290,7 @@ impl Groups {
             Err(why) => return self.refused(&name, options, why),
         };
         let (local, hosted) = host::<M>(&program);
+        let dialer = Some(self.dialer(&program, &resolved));
         let shared = self.host(&name, program, &resolved);
         let stop = watch::Sender::new(Stop::No);
         let joined = JoinedGroup {
@@ -295,6 +298,7 @@ impl Groups {
             options: Arc::new(options),
             writer,
             stop: stop.clone(),
+            dialer,
             local: Arc::new(local.clone()),
         };
         state.joined.insert(id, joined.clone());
@@ -334,6 +338,20 @@ impl Groups {
             resolved.options.fail_fast,
         );
         shared
+            .status()
+            .send_modify(|it| it.durable = resolved.durable);
+        // The member before this one may have stopped.
+        self.inner.peer_table.set_sickness(shared.id(), None);
+        shared
+    }
+
+    fn dialer(&self, program: &Program, resolved: &ResolvedOptions) -> Arc<Dialer> {
+        Arc::new(Dialer {
+            peer_table: self.inner.peer_table.downgrade(),
+            key: resolved.key,
+            tickets: resolved.options.tickets.clone(),
+            version: Version::of(program, resolved.terms.fingerprint),
+        })
     }
 
     /// Validates an application's program and options.
@@ -372,7 +390,7 @@ impl Groups {
         timeout: Duration,
     ) -> Caller {
         let tasks = self.inner.tasks.child();
-        let version = Version::of(&program, resolved.terms.fingerprint);
+        let dialer = self.dialer(&program, &resolved);
         let shared = GroupInner::hosting(name, self.inner.peer, program, Vec::new(), &tasks);
         shared.explained_by(
             self.inner.peer_table.discovery(),
@@ -390,16 +408,15 @@ impl Groups {
         let connector = Connector {
             shared: shared.clone(),
             peer_table: self.inner.peer_table.clone(),
-            key: resolved.key,
-            tickets: resolved.options.tickets,
-            version,
+            dialer: dialer.clone(),
+            progress: shared.progress().clone(),
             tasks: tasks.clone(),
         };
         let span = info_span!("client", name);
         tasks.spawn(connector.run().instrument(span));
         Caller {
             timeout,
-            connected: Some(Connected::new(shared.clone(), tasks)),
+            connected: Some(Connected::new(shared.clone(), dialer, tasks)),
             shared,
         }
     }
@@ -432,6 +449,7 @@ impl Groups {
             options: Arc::new(options),
             writer: false,
             stop: watch::Sender::new(Stop::Shutdown),
+            dialer: None,
             local: Arc::new(local.clone()),
         };
         Group::new(joined, local)
@@ -481,8 +499,8 @@ impl Groups {
 
     /// Waits for a group's storage, which is opened on first use and reopened after a failure.
     /// While opening fails, the group's status has the error.
-    async fn storage(&self, durable: bool, shared: &GroupInner) -> Option<Storage> {
-        if !durable {
+    async fn storage(&self, group: &DriverHandle) -> Option<Storage> {
+        if !group.resolved.durable {
             return Some(self.inner.volatile.clone());
         }
         let dir = self.inner.config.dir.clone()?;
@@ -503,9 +521,9 @@ impl Groups {
                     return Some(storage);
                 }
                 Disk::Open(_) | Disk::Opening => {}
-                Disk::OpenFailed(why) => {
-                    let dir = dir.clone();
-                    shared.wait_for(Unavailable::Storage { dir, why });
+                Disk::OpenFailed { why, is_full } => {
+                    let (dir, text) = (dir.clone(), why.clone());
+                    group.wait_for_storage(Some(Unavailable::Storage { dir, why }), is_full, &text);
                 }
             }
             open.changed().await.ok()?;
@@ -576,8 +594,7 @@ impl DriverHandle {
             let storage = async {
                 let tickets = &self.resolved.options.tickets;
                 self.groups.admitted(tickets, &self.shared).await;
-                let durable = self.resolved.durable;
-                self.groups.storage(durable, &self.shared).await
+                self.groups.storage(&self).await
             };
             let storage = tokio::select! {
                 biased;
@@ -602,16 +619,15 @@ impl DriverHandle {
                 DriverExit::Storage(why) => (why, None),
             };
             let Some(ended) = ended else {
-                let mut status = self.shared.status().borrow().clone();
                 warn!(why = text, "the group waits for its storage");
-                status.online = false;
-                status.leader = None;
-                status.unavailable = self.full(failure.as_ref(), &text);
-                status.phase = Phase::Founding(format!("storage failed: {text}"));
-                self.shared.set_status(status);
+                let full = self.full(failure.as_ref(), &text);
+                let is_full = full.is_some();
+                self.wait_for_storage(full, is_full, &text);
                 rt::sleep(rt::jitter(REOPEN)).await;
                 continue;
             };
+            let is_stopped = matches!(ended, CloseReason::Stopped(_));
+            self.set_sickness(is_stopped.then(|| format!("stopped: {text}")), true);
             match &ended {
                 CloseReason::Stopped(why) => warn!(why, "the replica stopped for good"),
                 CloseReason::Refused(why) => warn!(%why, "the group is refused"),
@@ -625,6 +641,33 @@ impl DriverHandle {
             self.shared.close(ended, text);
             return;
         }
+    }
+
+    /// Publishes a failure of the storage, to the handles and to the peers. With an `error`, calls fail at once.
+    fn wait_for_storage(&self, error: Option<Unavailable>, is_full: bool, text: &str) {
+        let kind = if is_full {
+            "disk full"
+        } else {
+            "storage failed"
+        };
+        let why = format!("{kind}: {text}");
+        let mut status = self.shared.status().borrow().clone();
+        status.wait_for_storage(error.unwrap_or_else(|| Unavailable::NoProgress(why.clone())));
+        self.shared.set_status(status);
+        self.set_sickness(Some(why), false);
+    }
+
+    fn set_sickness(&self, why: Option<String>, is_final: bool) {
+        let sickness = why.map(|why| Sickness {
+            name: self.shared.name().into(),
+            writer: self.writer,
+            durable: self.resolved.durable,
+            boot: self.shared.status().borrow().me.map(|me| me.boot),
+            is_final,
+            why,
+        });
+        let peer_table = &self.groups.inner.peer_table;
+        peer_table.set_sickness(self.shared.id(), sickness);
     }
 
     /// The error that calls return immediately while the disk is full. After other failures, calls

@@ -13,6 +13,9 @@ pub(crate) const REPAIRED: &str = "repaired since its start";
 /// The start of the note of a member whose replay has changed results that a majority had confirmed.
 pub(crate) const CHANGED: &str = "changed by its restart";
 
+/// Begins the note of a member whose replica does not run.
+pub(crate) const SICK: &str = "sick: ";
+
 /// This node's view of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupStatus {
@@ -27,6 +30,12 @@ pub(crate) struct GroupStatus {
     pub(crate) membership: Option<Membership>,
     /// Why the group is not online.
     pub(crate) unavailable: Option<Unavailable>,
+    /// Whether the other members may have a leader that this node does not know.
+    pub(crate) is_doubtful: bool,
+    /// The other voters that are not connected or do not work, each with the reason.
+    pub(crate) missing: Vec<(PeerId, String)>,
+    /// Why this member's replica has stopped, until it has recovered.
+    pub(crate) sickness: Option<String>,
     /// The number of entries that are known to be committed but are not applied locally.
     pub(crate) behind: u64,
     /// Whether this member has yet to apply entries that were committed when it joined.
@@ -116,7 +125,7 @@ impl fmt::Display for OtherCharter {
         let quorum = if self.quorum { "a" } else { "no" };
         write!(
             f,
-            "another charter of the group was met: {}, held by {}; it has {quorum} quorum, and `mosaik group end` ends it",
+            "another charter of the group was met: {}, held by {}; it has {quorum} quorum by their word, and `mosaik group show` compares the charters",
             self.charter,
             holders.join(", ")
         )
@@ -177,7 +186,16 @@ impl fmt::Display for GroupExplanation {
         writeln!(f)?;
         status.phase(f)?;
         if let Some(obstacle) = &self.obstacle {
-            writeln!(f, "  not available: {obstacle}")?;
+            let cause = obstacle.cause.iter().map(|cause| format!(": {cause}"));
+            let (lacks, cause) = (status.describe(&obstacle.lacks), cause.collect::<String>());
+            writeln!(f, "  not available: {lacks}{cause}")?;
+        }
+        if let Some(why) = status
+            .sickness
+            .as_ref()
+            .filter(|_| status.phase != Phase::Opening)
+        {
+            writeln!(f, "  has restarted its replica after: {why}")?;
         }
         if let Some(recovery) = &status.recovery {
             writeln!(f, "  recovery: {recovery}")?;
@@ -195,37 +213,7 @@ impl fmt::Display for GroupExplanation {
         if status.resting {
             writeln!(f, "  rests: nothing to do")?;
         }
-        if let Some(clock) = &status.clock {
-            writeln!(f, "  {clock}")?;
-        }
-        if let Some(full) = &status.full {
-            writeln!(f, "  {full}")?;
-        }
-        if let Some(timing) = status.timing.filter(|timing| *timing != Timing::default()) {
-            writeln!(f, "  timing: {timing}")?;
-        }
-        for reason in &status.membership_notes {
-            writeln!(f, "  {reason}")?;
-        }
-        for (peer, why) in &status.refusals {
-            writeln!(f, "  refused {}: {why}", peer.short())?;
-        }
-        for other in &status.conflicts {
-            writeln!(f, "  {other}")?;
-        }
-        if status.rebuilds > 0 {
-            writeln!(f, "  rebuilt from its log {} times", status.rebuilds)?;
-        }
-        if status.development {
-            writeln!(
-                f,
-                "  development mode: one founder is enough; say `founders = 3` for production"
-            )?;
-        }
-        if !status.durable {
-            writeln!(f, "  volatile: the log is in memory")?;
-        }
-        Ok(())
+        status.notes(f)
     }
 }
 
@@ -233,7 +221,7 @@ impl GroupExplanation {
     /// Why the group is not available. If the underlying cause is known, returns only that cause.
     pub(crate) fn cause(&self) -> Option<String> {
         let Obstacle { lacks, cause } = self.obstacle.as_ref()?;
-        Some(cause.clone().unwrap_or_else(|| lacks.to_string()))
+        Some(cause.clone().unwrap_or_else(|| self.status.describe(lacks)))
     }
 }
 
@@ -244,6 +232,67 @@ impl GroupStatus {
         self.online = false;
         self.leader = None;
         self.unavailable = None;
+        self.forget_peers();
+    }
+
+    /// Records that the replica waits for its storage.
+    pub(crate) fn wait_for_storage(&mut self, unavailable: Unavailable) {
+        (self.phase, self.unavailable) = (Phase::Opening, Some(unavailable));
+        (self.online, self.leader) = (false, None);
+        self.forget_peers();
+    }
+
+    /// Drops the knowledge that only a running replica keeps current.
+    fn forget_peers(&mut self) {
+        (self.resting, self.joining, self.behind) = (false, false, 0);
+        (self.recovery, self.sickness) = (None, None);
+        self.missing.clear();
+    }
+
+    /// Describes why the group is not available. The released variant `NoLeader` also stands for a leader
+    /// that is known, but not connected.
+    pub(crate) fn describe(&self, lacks: &Unavailable) -> String {
+        match (lacks, self.leader) {
+            (Unavailable::NoLeader, Some(leader)) => {
+                format!("the leader {} cannot be reached", leader.peer.short())
+            }
+            _ => lacks.to_string(),
+        }
+    }
+
+    fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for note in self.clock.iter().chain(&self.full) {
+            writeln!(f, "  {note}")?;
+        }
+        if let Some(timing) = self.timing.filter(|timing| *timing != Timing::default()) {
+            writeln!(f, "  timing: {timing}")?;
+        }
+        for reason in &self.membership_notes {
+            writeln!(f, "  {reason}")?;
+        }
+        for (peer, why) in &self.missing {
+            writeln!(f, "  voter {}: {why}", peer.short())?;
+        }
+        for (peer, why) in &self.refusals {
+            writeln!(f, "  refused {}: {why}", peer.short())?;
+        }
+        for other in &self.conflicts {
+            writeln!(f, "  {other}")?;
+        }
+        if self.rebuilds > 0 {
+            writeln!(f, "  rebuilt from its log {} times", self.rebuilds)?;
+        }
+        if self.development {
+            writeln!(
+                f,
+                "  development mode: one founder is enough; say `founders = 3` for production"
+            )?;
+        }
+        // A refused member has no log.
+        if !self.durable && (self.me.is_some() || !matches!(self.phase, Phase::Ended(_))) {
+            writeln!(f, "  volatile: the log is in memory")?;
+        }
+        Ok(())
     }
 
     fn membership(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -273,6 +322,7 @@ impl GroupStatus {
 
     fn phase(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.phase {
+            Phase::Opening if self.unavailable.is_some() => writeln!(f, "  waits for its storage")?,
             Phase::Opening => writeln!(f, "  opening its log")?,
             Phase::Founding(waits) => writeln!(f, "  founding: {waits}")?,
             Phase::Following { source: None } => {

@@ -19,6 +19,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, Instant, Tasks, watch},
+    transport::CONNECTION_IDLE,
 };
 
 /// The state that a group's handles share with its driver.
@@ -357,6 +358,16 @@ impl GroupInner {
         });
     }
 
+    /// Takes this node offline until its driver publishes a status again.
+    pub(crate) fn set_blocked(&self) {
+        let mut status = self.status.borrow().clone();
+        if std::mem::take(&mut status.online) {
+            let why = "this member waits for its disk or its state machine".into();
+            (status.unavailable, status.is_doubtful) = (Some(Unavailable::NoProgress(why)), true);
+            self.set_status(status);
+        }
+    }
+
     /// Publishes why this node does not take part yet.
     pub(crate) fn wait_for(&self, unavailable: Unavailable) {
         self.status.send_modify(|status| {
@@ -381,6 +392,11 @@ impl GroupInner {
             Err(_) => return Err(RecoverError::Closed),
             Ok(_) => {}
         }
+        // A group is offline some seconds before the connections to its lost voters time out.
+        let mut status = self.status.subscribe();
+        let is_decided =
+            |it: &GroupStatus| !matches!(it.unavailable, Some(Unavailable::NoProgress(_)));
+        drop(rt::timeout(CONNECTION_IDLE * 3 / 2, status.wait_for(is_decided)).await);
         let mut asked = self.asked.subscribe();
         let asking = RecoveryWaiter::new(&self.asked);
         let answered = asked.wait_for(|asked| asked.answered.0 > asking.seen);

@@ -88,6 +88,8 @@ pub(crate) enum Response {
     },
     /// A status update, pushed to clients without a request.
     Standing(GroupStatusUpdate),
+    /// A doubtful status update, for a client of version 0.1.2 or later.
+    Doubtful(GroupStatusUpdate),
 }
 
 /// The requesting end of a stream to a member. Clones share the stream.
@@ -287,6 +289,10 @@ async fn receive(
                 }
             }
             Response::Standing(now) => drop(status_updates.send_replace(Some(now))),
+            Response::Doubtful(mut now) => {
+                now.is_doubtful = true;
+                status_updates.send_replace(Some(now));
+            }
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ pub(crate) mod call_batcher;
 mod encoded;
 pub(crate) mod group_inner;
 pub(crate) mod leader_client;
+mod leader_watch;
 pub(crate) mod pages;
 pub(crate) mod pending_command;
 pub(crate) mod remote;

@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 
 use super::{
     leader_client::LeaderClient,
+    leader_watch::LeaderWatch,
     remote::{Answered, ViaMember},
 };
 use crate::{
@@ -67,22 +68,39 @@ pub(crate) struct PeerRoute {
     /// Cancelled when another route replaces this one.
     tasks: Tasks,
     open: Mutex<Option<LeaderClient>>,
+    watch: Option<LeaderWatch>,
 }
 
 impl LeaderRoute {
+    /// A node that `is_outside` the membership gets no heartbeats, and watches the link by itself.
     pub(crate) fn peer_route(
         local_member: Arc<LocalMember>,
         charter_id: CharterId,
         leader: MemberId,
+        is_outside: bool,
         tasks: &Tasks,
     ) -> Self {
+        let (pinging, woken) = (local_member.clone(), local_member.clone());
+        let ping = move || {
+            let conn = pinging.peer_session(&leader)?.conn;
+            let round_trip = conn.connection.rtt().unwrap_or_default();
+            Some((round_trip, async move { conn.flush().await }))
+        };
+        let watch =
+            is_outside.then(|| LeaderWatch::start(ping, move || woken.wake_driver(), tasks));
         Self::Peer(Arc::new(PeerRoute {
             local_member,
             charter_id,
             leader,
             tasks: tasks.child(),
             open: Mutex::new(None),
+            watch,
         }))
+    }
+
+    /// Whether the leader has left a ping unanswered.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self, Self::Peer(route) if route.watch.as_ref().is_some_and(LeaderWatch::is_silent))
     }
 
     /// Fails all pending requests on this route. The connection to a dead leader would take seconds
@@ -181,6 +199,9 @@ impl PeerRoute {
 
     /// Returns the stream to the leader, and opens a new one if it is missing or closed.
     async fn client(&self) -> Result<LeaderClient, SubmitError> {
+        if let Some(watch) = &self.watch {
+            watch.used();
+        }
         if let Ok(open) = self.open.try_lock()
             && let Some(client) = open.as_ref().filter(|open| !open.is_closed())
         {

@@ -210,7 +210,13 @@ impl ClientSession {
                 }
             };
             let sent = encoded.as_ref().map_or(query, |encoded| &encoded.bytes);
-            match Self::ask(shared, &route, sent).await {
+            let answered = tokio::select! {
+                biased;
+                answered = Self::ask(shared, &route, sent) => answered,
+                // A member on this node would hold the query after the client has left it.
+                Ok(()) = routes.changed() => continue,
+            };
+            match answered {
                 Ok(Ok(answer)) if let Some(encoded) = &encoded => {
                     let bytes = encoded
                         .results(&answer.bytes)

@@ -231,7 +231,10 @@ pub(crate) async fn serve<S: RequestHandler>(
             }
             () = &mut overdue, if !answers.bytes.is_empty() => answers.send(&mut half).await?,
             update = changed(&mut updates) => {
-                let response = Response::Standing(update);
+                let response = match update.is_doubtful {
+                    true => Response::Doubtful(update),
+                    false => Response::Standing(update),
+                };
                 half.write_all(&wire::encode_frame(&response, wire::MAX_FRAME)?).await?;
             }
             request = rx.recv(), if in_flight.has_room() => match request? {
@@ -371,7 +374,7 @@ mod tests {
                 Response::Submitted { id, result } => (id, result.map(|(at, _)| Some(at.index))),
                 Response::Read { id, result } => (id, result),
                 Response::Queried { id, result } => (id, result.map(|_| None)),
-                Response::Standing(update) => panic!("{update:?}"),
+                Response::Standing(update) | Response::Doubtful(update) => panic!("{update:?}"),
             });
         }
         sent.sort_by_key(|(id, _)| *id);

@@ -10,12 +10,20 @@ use crate::{
 pub(crate) struct StatusUpdates {
     status: watch::Receiver<GroupStatus>,
     last: GroupStatusUpdate,
+    /// Whether the client can decode a doubtful update.
+    knows_doubt: bool,
 }
 
 impl StatusUpdates {
-    pub(crate) fn new(status: watch::Receiver<GroupStatus>) -> Self {
-        let last = update(&status.borrow());
-        Self { status, last }
+    pub(crate) fn new(mut status: watch::Receiver<GroupStatus>, knows_doubt: bool) -> Self {
+        // The handshake carries no doubt, so an update follows.
+        let last = update(&status.borrow(), false);
+        status.mark_changed();
+        Self {
+            status,
+            last,
+            knows_doubt,
+        }
     }
 
     pub(crate) fn last(&self) -> &GroupStatusUpdate {
@@ -26,7 +34,7 @@ impl StatusUpdates {
     pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
         loop {
             self.status.changed().await.ok()?;
-            let now = update(&self.status.borrow_and_update());
+            let now = update(&self.status.borrow_and_update(), self.knows_doubt);
             if now != self.last {
                 self.last = now.clone();
                 return Some(now);
@@ -37,9 +45,10 @@ impl StatusUpdates {
 
 /// Omits the leader while this member is offline, because its clients cannot use that leader
 /// either.
-fn update(status: &GroupStatus) -> GroupStatusUpdate {
+fn update(status: &GroupStatus, knows_doubt: bool) -> GroupStatusUpdate {
     GroupStatusUpdate {
         leader: status.leader.filter(|_| status.online),
         membership: status.membership.clone(),
+        is_doubtful: knows_doubt && status.is_doubtful,
     }
 }

@@ -113,8 +113,8 @@ impl Gateway {
     }
 
     /// Subscribes to changes of the leader and the membership.
-    pub(crate) fn standings(&self) -> StatusUpdates {
-        StatusUpdates::new(self.local_member.shared().status().subscribe())
+    pub(crate) fn standings(&self, knows_doubt: bool) -> StatusUpdates {
+        StatusUpdates::new(self.local_member.shared().status().subscribe(), knows_doubt)
     }
 
     /// Runs `served` until it completes, the schema changes, or the replica is stopped or replaced.
@@ -311,7 +311,7 @@ impl LocalMember {
             link.tx.send(&answer).await?;
             return link.tx.finish().await;
         };
-        let (standings, gateway) = (gateway.standings(), Arc::new(gateway));
+        let (standings, gateway) = (gateway.standings(conn.knows_health()), Arc::new(gateway));
         let welcome = Welcome::Served {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),

@@ -2,7 +2,7 @@
 //!
 //! The follower sends its last applied log id. If the next entries were purged, the source first
 //! sends a snapshot. The source then streams entries as it applies them. Following does not affect
-//! the membership. If the source goes away, the follower picks another source.
+//! the membership. If the source goes away or is not online, the follower picks the next source.
 //!
 //! The follower stores the entries in its own log. To become a member, the follower starts Raft on
 //! that log, so no entry is sent twice.
@@ -20,7 +20,10 @@ use super::{
 };
 use crate::{
     groups::{
-        api::{error::Unavailable, status::GroupStatus},
+        api::{
+            error::Unavailable,
+            status::{GroupStatus, Phase},
+        },
         client::group_inner::GroupInner,
         proto::{
             compaction::{Compaction, Limits},
@@ -32,7 +35,7 @@ use crate::{
         storage::{GroupLog, Op, Record, WriteError},
     },
     id::{MemberId, PeerId},
-    rt::{self, watch},
+    rt::{self, Instant, watch},
     transport::{CloseCode, Halves, Link, LinkError},
     wire,
 };
@@ -41,8 +44,14 @@ use crate::{
 const READ_BYTES: usize = 1024 * 1024;
 /// The keep-alive interval on an idle stream.
 const TICK: Duration = Duration::from_secs(1);
-/// How long a source may be silent or lack a quorum before the follower picks another source.
+/// How late a keep-alive may be, besides two round trips, before the follower picks the next source.
+const LATE: Duration = Duration::from_millis(400);
+/// How long a source may take for one frame that has begun to arrive.
 const SILENCE: Duration = Duration::from_secs(4);
+/// How long a follower stays with a source that is not online: at first, and after it has tried all sources.
+const PATIENCE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+/// How long a follower may take to receive or to apply one frame, and still be online.
+const STALLED: Duration = Duration::from_millis(1250);
 /// The delay before trying another source, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -56,6 +65,7 @@ enum Frame {
     Entries(Vec<Record>),
     /// The sender's view of the group. Also serves as a keep-alive.
     State {
+        /// `None` while the sender is not online.
         leader: Option<MemberId>,
         /// The sender's applied index.
         applied: Option<u64>,
@@ -120,6 +130,8 @@ pub(crate) struct FollowStatus {
     pub(crate) applied: Option<u64>,
     /// Set if the source lacks a quorum.
     pub(crate) lacks: Option<MissingQuorum>,
+    /// Why the state does not advance, although the source may have a quorum.
+    pub(crate) trouble: Option<&'static str>,
     /// Set if the group has lost entries that this follower has applied. The follower has then stopped.
     pub(crate) contradiction: Option<Contradiction>,
 }
@@ -137,6 +149,14 @@ pub(crate) async fn serve(
     };
     let mut link = Link::<Frame, ()>::resume(halves, wire::MAX_FRAME);
     let mut status = node.status();
+    // The members of a superseded charter still answer calls, with an error.
+    let offers = |group: &GroupStatus| {
+        let is_serving = group.online || group.phase == Phase::Superseded;
+        (
+            group.leader.filter(|_| is_serving),
+            MissingQuorum::of(group),
+        )
+    };
     let mut group = shared.status().subscribe();
     let mut next = applied.map_or(0, |applied| applied.index + 1);
     // The follower's last entry, until this member has applied as far.
@@ -153,17 +173,11 @@ pub(crate) async fn serve(
                 _ => {}
             }
         }
-        let lacks = MissingQuorum::of(&group.borrow_and_update());
-        let state = {
-            let status = status.borrow_and_update();
-            if status.stopped.is_some() {
-                return Ok(());
-            }
-            Frame::State {
-                leader: status.leader,
-                applied: replica.progress().get(),
-                lacks: lacks.clone(),
-            }
+        let offered = offers(&group.borrow_and_update());
+        let state = Frame::State {
+            leader: offered.0,
+            applied: replica.progress().get(),
+            lacks: offered.1.clone(),
         };
         link.tx.send(&state).await?;
         // Stream applied entries until the next `State` frame is due.
@@ -176,8 +190,9 @@ pub(crate) async fn serve(
             let more = tokio::select! {
                 biased;
                 () = replica.progress().wait_for(wanted) => unverified.is_none(),
-                changed = leader_changed(&mut status, &state) => changed,
-                Ok(_) = group.wait_for(|group| MissingQuorum::of(group) != lacks) => false,
+                // An error also means that Raft has stopped.
+                _ = status.wait_for(|status| status.stopped.is_some()) => return Ok(()),
+                Ok(_) = group.wait_for(|group| offers(group) != offered) => false,
                 () = rt::sleep(TICK) => false,
             };
             if !more {
@@ -207,22 +222,6 @@ async fn refuse(mut link: Link<Frame, ()>, ours: LogId, is_later: bool) -> Resul
 fn broken(error: &dyn std::fmt::Display) -> LinkError {
     debug!(%error, "a follower cannot be served");
     LinkError::Stream(CloseCode::NotFound)
-}
-
-/// Waits until Raft stops or the leader differs from the leader in the frame. Always returns
-/// `false`.
-async fn leader_changed(
-    status: &mut watch::Receiver<crate::groups::raft::Status>,
-    reported: &Frame,
-) -> bool {
-    let Frame::State { leader, .. } = reported else {
-        return false;
-    };
-    let changed =
-        |status: &crate::groups::raft::Status| status.leader != *leader || status.stopped.is_some();
-    // An error only means that the sender was dropped.
-    drop(status.wait_for(changed).await);
-    false
 }
 
 /// Sends entries starting at `next`, or a snapshot if they were purged. Returns the next index to
@@ -283,27 +282,30 @@ pub(crate) async fn run(
             return debug!(%error, "cannot replay the followed log");
         }
     }
-    let mut tried = None;
+    let mut turn = usize::try_from(rt::random_u64() >> 33).unwrap_or(0);
+    // The number of sources in a row that were never online.
+    let mut failures = 0;
     let mut compaction = Compaction::new(Limits::default());
     loop {
         let sources = local_member.announcers(replica.charter_id());
-        // Prefer a different source than last time.
-        let others: Vec<MemberId> = sources
-            .iter()
-            .copied()
-            .filter(|s| Some(*s) != tried)
-            .collect();
-        let choice = if others.is_empty() { &sources } else { &others };
-        let random = usize::try_from(rt::random_u64() >> 32).unwrap_or(0);
-        if let Some(source) = choice.get(random % choice.len().max(1)).copied() {
-            tried = Some(source);
+        turn += 1;
+        if let Some(source) = sources.get(turn % sources.len().max(1)).copied() {
             let follower = Follower {
                 replica: &replica,
                 machine: &mut machine,
                 compaction: &mut compaction,
             };
-            match follow(&local_member, follower, source, &reported).await {
-                Ok(()) => {}
+            let mut stay = Stay {
+                source,
+                patience: PATIENCE[usize::from(failures >= sources.len())],
+                was_online: false,
+                until: None,
+            };
+            let followed = follow(&local_member, follower, &mut stay, &reported).await;
+            failures = if stay.was_online { 0 } else { failures + 1 };
+            match followed {
+                // The status keeps the reason why the last source was not online.
+                Ok(()) => continue,
                 Err(FollowError::Link(error)) => {
                     debug!(%error, source = %source, "stopped following")
                 }
@@ -351,53 +353,79 @@ struct Follower<'a> {
     compaction: &'a mut Compaction,
 }
 
+/// A follower's time with one source.
+struct Stay {
+    source: MemberId,
+    /// How long the source may be offline.
+    patience: Duration,
+    was_online: bool,
+    /// The end of the patience, while the source is not online.
+    until: Option<Instant>,
+}
+
+impl Stay {
+    fn note(&mut self, is_online: bool) {
+        if is_online {
+            (self.was_online, self.patience) = (true, PATIENCE[0]);
+        }
+        let until = self.until.unwrap_or(rt::now() + self.patience);
+        self.until = (!is_online).then_some(until);
+    }
+}
+
+/// Follows one source. Returns `Ok` if the source is not online, and there is another source.
 async fn follow(
     local_member: &LocalMember,
     mut follower: Follower<'_>,
-    source: MemberId,
+    stay: &mut Stay,
     reported: &watch::Sender<FollowStatus>,
 ) -> Result<(), FollowError> {
+    let (source, charter_id) = (stay.source, follower.replica.charter_id());
     let header = GroupHeader {
         group: local_member.group(),
-        charter_id: follower.replica.charter_id(),
+        charter_id,
         from: follower.replica.me(),
         to: source,
         kind: Kind::Follow {
             applied: follower.machine.last(),
         },
     };
-    let halves = rt::timeout(SILENCE, local_member.open(header)).await;
+    let session = local_member.peer_session(&source);
+    let rtt = session.and_then(|session| session.conn.connection.rtt());
+    let quiet = TICK + LATE + rtt.unwrap_or_default() * 2;
+    let halves = rt::timeout(quiet, local_member.open(header)).await;
     let halves = halves.map_err(|_| LinkError::Truncated)??;
     let mut link = Link::<(), Frame>::resume(halves, wire::MAX_FRAME);
-    let mut lacks_since = None;
     loop {
-        let frame = receive(&mut link).await?;
+        let has_others = || local_member.announcers(charter_id).len() > 1;
+        let leaves = stay.until.filter(|_| has_others());
+        let frame = tokio::select! {
+            biased;
+            frame = next_frame(&mut link, quiet, reported) => frame?,
+            () = rt::sleep_until(leaves.unwrap_or_else(rt::now)), if leaves.is_some() => return Ok(()),
+        };
         match frame {
             Frame::State {
                 leader,
                 applied,
                 lacks,
             } => {
-                // The source may be the only member that is cut off, so try another source after a
-                // while.
-                let since = lacks.as_ref().map(|_| lacks_since.unwrap_or_else(rt::now));
-                lacks_since = since;
-                if since.is_some_and(|since| rt::now().duration_since(since) > SILENCE) {
-                    return Err(LinkError::Stream(CloseCode::TimedOut).into());
-                }
+                stay.note(leader.is_some() && lacks.is_none());
                 let followed = FollowStatus {
                     source: Some(source),
                     leader,
                     applied,
                     lacks,
-                    contradiction: None,
+                    ..FollowStatus::default()
                 };
                 reported.send_if_modified(|before| {
                     std::mem::replace(before, followed.clone()) != followed
                 });
             }
-            Frame::Entries(records) => follower.apply_records(records).await?,
-            Frame::Snapshot(header) => follower.snapshot(&mut link, header).await?,
+            Frame::Entries(records) => watched(follower.apply_records(records), reported).await?,
+            Frame::Snapshot(header) => {
+                watched(follower.snapshot(&mut link, header), reported).await?
+            }
             Frame::Contradicts(theirs)
                 if let Some(ours) = follower.machine.last()
                     && !can_share_log(ours, theirs) =>
@@ -416,10 +444,53 @@ async fn follow(
     }
 }
 
+/// Receives the next frame. Fails if no byte arrives for the time `quiet`.
+async fn next_frame(
+    link: &mut Link<(), Frame>,
+    quiet: Duration,
+    reported: &watch::Sender<FollowStatus>,
+) -> Result<Frame, LinkError> {
+    match rt::timeout(quiet, link.rx.recv()).await {
+        Ok(frame) => frame?.ok_or(LinkError::Truncated),
+        Err(_) if link.rx.is_within_frame() => {
+            let _trouble = Trouble::report(reported, "the entries of its source arrive slowly");
+            receive(link).await
+        }
+        Err(_) => Err(LinkError::Stream(CloseCode::TimedOut)),
+    }
+}
+
 async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
     let frame = rt::timeout(SILENCE, link.rx.recv()).await;
     let frame = frame.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
     frame.ok_or(LinkError::Truncated)
+}
+
+/// Awaits `work`, and takes the follower offline if that takes long.
+async fn watched<T>(work: impl Future<Output = T>, reported: &watch::Sender<FollowStatus>) -> T {
+    let mut work = Box::pin(work);
+    if let Ok(done) = rt::timeout(STALLED, &mut work).await {
+        return done;
+    }
+    let why = "this node does not advance in the log; its disk or a command may be stuck";
+    let _trouble = Trouble::report(reported, why);
+    work.await
+}
+
+/// Keeps a follower offline until it is dropped.
+struct Trouble<'a>(&'a watch::Sender<FollowStatus>);
+
+impl<'a> Trouble<'a> {
+    fn report(reported: &'a watch::Sender<FollowStatus>, why: &'static str) -> Self {
+        reported.send_modify(|status| status.trouble = Some(why));
+        Self(reported)
+    }
+}
+
+impl Drop for Trouble<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|status| status.trouble = None);
+    }
 }
 
 impl Follower<'_> {

@@ -3,6 +3,7 @@
 //! Any task can pass an input to the founding protocol, which handles it immediately under one
 //! lock. The outputs are queued for the [driver](super::driver).
 
+mod attendance;
 mod charters;
 mod receive;
 mod ticket_admission;
@@ -13,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use attendance::Attendances;
 use charters::Claimed;
 use ticket_admission::JoinRequest;
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -33,6 +35,7 @@ use crate::{
         leader::request_server,
         machine::recorder::Gates,
         proto::{
+            absence::Attendance,
             founding::{
                 Founding,
                 charter::{Charter, CharterId, Digest, Terms},
@@ -40,6 +43,7 @@ use crate::{
                 status,
                 verdict::Claim,
             },
+            health::Health,
             log_id::LogId,
             membership::{Death, Preference},
             quiesce,
@@ -131,6 +135,7 @@ struct MemberState {
     doubted: BTreeMap<PeerId, (Connection, bool)>,
     /// The operators that wait for a switch. The admin permits limit their number.
     switch_orders: Vec<SwitchOrder>,
+    attendances: Attendances,
 }
 
 /// Receives the result of an ordered switch.
@@ -237,6 +242,7 @@ impl LocalMember {
             strangers: BTreeMap::new(),
             doubted: BTreeMap::new(),
             switch_orders: Vec::new(),
+            attendances: Attendances::default(),
         };
         let local_member = Self {
             shared,
@@ -444,6 +450,36 @@ impl LocalMember {
     /// Waits until the driver may have work to do.
     pub(crate) async fn news(&self) {
         self.news.notified().await;
+    }
+
+    /// Makes the driver take a turn.
+    pub(crate) fn wake_driver(&self) {
+        self.news.notify_one();
+    }
+
+    /// Returns the state of a peer's process. Returns `Restarted` once for each crash.
+    pub(crate) fn attendance(&self, peer: &PeerId) -> Attendance {
+        let mut core = self.core();
+        let is_connected = core.peer_sessions.contains_key(peer);
+        core.attendances.take(peer, is_connected)
+    }
+
+    /// Returns the health of a connected member. Returns `None` if it runs a version before 0.1.2.
+    pub(crate) fn health(&self, member: &MemberId, charter_id: CharterId) -> Option<Arc<Health>> {
+        let core = self.core();
+        let session = core.peer_sessions.get(&member.peer)?;
+        (session.member == *member && session.conn.knows_health())
+            .then(|| core.attendances.health(member, charter_id))
+    }
+
+    /// Whether any peer has reported a health that is not the default.
+    pub(crate) fn has_unhealthy_peers(&self) -> bool {
+        self.core().attendances.has_reports()
+    }
+
+    pub(crate) fn is_connected(&self, member: &MemberId) -> bool {
+        let core = self.core();
+        (core.peer_sessions.get(&member.peer)).is_some_and(|session| session.member == *member)
     }
 
     /// Takes the next output of the founding protocol.

@@ -133,12 +133,23 @@ pub(crate) struct Journal {
     /// Identifies the last import up to `last`.
     import: u64,
     terms: TermStarts,
+    /// Whether local followers may have seen wrong events before this journal began. They must then reset,
+    /// and not continue with the events of another member.
+    pub(crate) is_replaced: bool,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
     /// while a reader locks a settled journal.
     pub(crate) settled: Option<Cursor>,
 }
 
 impl Journal {
+    /// An empty journal in place of a journal with wrong events.
+    pub(crate) fn replaced() -> Self {
+        Self {
+            is_replaced: true,
+            ..Self::default()
+        }
+    }
+
     /// Adds an event of the entry that is being applied.
     pub(crate) fn emit(&mut self, schema: &Bytes, event: &[u8]) {
         let (events, known) = &mut self.pending;

@@ -1,5 +1,6 @@
 //! The decision logic of groups, free of tasks, clocks and sockets.
 
+pub(crate) mod absence;
 pub(crate) mod blob;
 pub(crate) mod clock;
 pub(crate) mod compaction;
@@ -8,7 +9,9 @@ pub(crate) mod cursor;
 pub(crate) mod fencing;
 pub(crate) mod founding;
 pub(crate) mod group_time;
+pub(crate) mod health;
 pub(crate) mod journal;
+pub(crate) mod links;
 pub(crate) mod log_id;
 pub(crate) mod log_size_index;
 pub(crate) mod membership;

@@ -105,17 +105,17 @@ impl Timing {
     }
 }
 
-/// Decides when a follower can adopt a faster timing than the one measured at founding.
+/// Decides when a follower adopts another timing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Remeasure {
-    /// The time since which measurements have allowed a faster timing, and the slowest timing
+    /// The time since which measurements have called for another timing, and the slowest timing
     /// measured in that period.
-    faster: Option<(Duration, Timing)>,
+    pending: Option<(Duration, Timing)>,
 }
 
 impl Remeasure {
     /// Records a measurement, or its absence. If all measurements for a few seconds were at least
-    /// twice as fast as `current`, returns the timing to adopt. `turn` is the number of members
+    /// twice as fast as `current`, or all twice as slow, returns the timing to adopt. `turn` is the number of members
     /// that switch before this member.
     pub(crate) fn measured(
         &mut self,
@@ -124,11 +124,14 @@ impl Remeasure {
         measured: Option<Timing>,
         turn: u32,
     ) -> Option<Timing> {
-        let Some(measured) = measured.filter(|timing| timing.is_faster_than(&current)) else {
-            self.faster = None;
+        let differs = |it: &Timing| it.is_faster_than(&current) || current.is_faster_than(it);
+        let Some(measured) = measured.filter(differs) else {
+            self.pending = None;
             return None;
         };
-        let (since, slowest) = self.faster.get_or_insert((now, measured));
+        self.pending
+            .take_if(|(_, before)| (*before < current) != (measured < current));
+        let (since, slowest) = self.pending.get_or_insert((now, measured));
         if slowest.election_max < measured.election_max {
             *slowest = measured;
         }
@@ -136,7 +139,7 @@ impl Remeasure {
         if now.saturating_sub(since) < STABLE_FOR + STAGGER * turn {
             return None;
         }
-        self.faster = None;
+        self.pending = None;
         Some(slowest)
     }
 }

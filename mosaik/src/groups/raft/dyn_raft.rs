@@ -5,7 +5,7 @@ use std::fmt;
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, ready},
-    stream::{BoxStream, Stream},
+    stream::{self, BoxStream, Stream},
 };
 use openraft::{
     ChangeMembers, EmptyNode, LinearizerOption, Precondition, Raft,
@@ -21,7 +21,10 @@ use openraft::{
     type_config::alias::{OneshotReceiverOf, SnapshotOf, WatchReceiverOf},
 };
 
-use super::types::{Proposal, RaftVote, Types};
+use super::{
+    log_filter::Quiet,
+    types::{Proposal, RaftVote, Types},
+};
 use crate::{
     groups::snapshot::{format::Snapshot, image::Image},
     id::MemberId,
@@ -138,7 +141,22 @@ pub(super) trait DynRaft: fmt::Debug + Send + Sync + 'static {
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>>;
 }
 
-impl<SM> DynRaft for Raft<Types, SM>
+/// A Raft whose methods run under the [log filter](super::log_filter).
+pub(super) struct QuietRaft<SM>
+where
+    SM: RaftStateMachine<Types>,
+{
+    pub(super) raft: Raft<Types, SM>,
+    pub(super) quiet: Quiet,
+}
+
+impl<SM: RaftStateMachine<Types>> fmt::Debug for QuietRaft<SM> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("QuietRaft").finish_non_exhaustive()
+    }
+}
+
+impl<SM> DynRaft for QuietRaft<SM>
 where
     SM: RaftStateMachine<Types, SnapshotData = Snapshot> + SnapshotSource,
 {
@@ -146,28 +164,32 @@ where
         &self,
         requests: BoxStream<'static, AppendEntriesRequest<Types>>,
     ) -> BoxStream<'static, Result<StreamAppendResult<Types>, Fatal<Types>>> {
-        boxed(self.stream_append(requests))
+        let quiet = self.quiet.clone();
+        let mut answers = boxed(quiet.run(|| self.raft.stream_append(requests)));
+        boxed(stream::poll_fn(move |cx| {
+            quiet.run(|| answers.poll_next_unpin(cx))
+        }))
     }
 
     fn vote(
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, RaftError<Types>>> {
-        Box::pin(Self::vote(self, request))
+        self.quiet.boxed(self.raft.vote(request))
     }
 
     fn pre_vote(
         &self,
         request: VoteRequest<Types>,
     ) -> BoxFuture<'_, Result<VoteResponse<Types>, RaftError<Types>>> {
-        Box::pin(Self::pre_vote(self, request))
+        self.quiet.boxed(self.raft.pre_vote(request))
     }
 
     fn transfer(
         &self,
         request: TransferLeaderRequest<Types>,
     ) -> BoxFuture<'_, Result<TransferLeaderResponse<Types>, Fatal<Types>>> {
-        Box::pin(self.handle_transfer_leader(request))
+        self.quiet.boxed(self.raft.handle_transfer_leader(request))
     }
 
     fn install(
@@ -175,33 +197,35 @@ where
         vote: RaftVote,
         snapshot: SnapshotOf<Types, Snapshot>,
     ) -> BoxFuture<'_, Result<SnapshotResponse<Types>, Fatal<Types>>> {
-        Box::pin(self.install_full_snapshot(vote, snapshot))
+        self.quiet
+            .boxed(self.raft.install_full_snapshot(vote, snapshot))
     }
 
     fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Proposed, Fatal<Types>>> {
-        Box::pin(async move {
+        self.quiet.boxed(async move {
             let (responder, proposed) = ProgressResponder::complete_only();
-            self.client_write_ff(proposal, Some(responder)).await?;
+            self.raft.client_write_ff(proposal, Some(responder)).await?;
             Ok(proposed)
         })
     }
 
     fn read(&self, option: LinearizerOption) -> BoxFuture<'_, Read> {
-        Box::pin(async move {
-            let (read, _applied) = self.get_read_log_id(option).await?;
+        self.quiet.boxed(async move {
+            let (read, _applied) = self.raft.get_read_log_id(option).await?;
             Ok(read)
         })
     }
 
     fn heartbeat(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        Box::pin(async move { self.trigger().heartbeat().await })
+        self.quiet
+            .boxed(async move { self.raft.trigger().heartbeat().await })
     }
 
     fn initialize(
         &self,
         members: std::collections::BTreeSet<MemberId>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, InitializeError<Types>>>> {
-        Box::pin(Self::initialize(self, members))
+        self.quiet.boxed(self.raft.initialize(members))
     }
 
     fn change(
@@ -209,63 +233,72 @@ where
         members: Members,
         preconditions: Vec<Precondition<Types>>,
     ) -> BoxFuture<'_, Result<(), RaftError<Types, ClientWriteError<Types>>>> {
-        Box::pin(async move {
-            let changed = self.change_membership_if(members, false, preconditions);
+        self.quiet.boxed(async move {
+            let changed = self
+                .raft
+                .change_membership_if(members, false, preconditions);
             changed.await.map(drop)
         })
     }
 
     fn hand_over(&self, to: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        Box::pin(async move { self.trigger().transfer_leader(to).await })
+        self.quiet
+            .boxed(async move { self.raft.trigger().transfer_leader(to).await })
     }
 
     fn retry(&self, member: MemberId) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        Box::pin(async move { self.trigger().reset_backoff([member]).await })
+        self.quiet
+            .boxed(async move { self.raft.trigger().reset_backoff([member]).await })
     }
 
     fn image(&self) -> BoxFuture<'_, Result<Option<Image>, Fatal<Types>>> {
-        Box::pin(self.with_state_machine(|machine| ready(machine.image()).boxed()))
+        self.quiet.boxed(
+            self.raft
+                .with_state_machine(|machine| ready(machine.image()).boxed()),
+        )
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        Box::pin(async move { self.trigger().snapshot().await })
+        self.quiet
+            .boxed(async move { self.raft.trigger().snapshot().await })
     }
 
     fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), Fatal<Types>>> {
-        Box::pin(async move { self.trigger().purge_log(upto).await })
+        self.quiet
+            .boxed(async move { self.raft.trigger().purge_log(upto).await })
     }
 
     fn tick(&self, on: bool) {
-        self.runtime_config().tick(on);
+        self.quiet.run(|| self.raft.runtime_config().tick(on));
     }
 
     fn elect(&self, on: bool) {
-        self.runtime_config().elect(on);
+        self.quiet.run(|| self.raft.runtime_config().elect(on));
     }
 
     fn metrics(&self) -> WatchReceiverOf<Types, RaftMetrics<Types>> {
-        Self::metrics(self)
+        self.raft.metrics()
     }
 
     fn positions(&self) -> WatchReceiverOf<Types, RaftDataMetrics<Types>> {
-        self.data_metrics()
+        self.raft.data_metrics()
     }
 
     fn role_metrics(&self) -> WatchReceiverOf<Types, RaftServerMetrics<Types>> {
-        self.server_metrics()
+        self.raft.server_metrics()
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            if let Err(error) = self.shutdown().await {
+        self.quiet.boxed(async move {
+            if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(?error, "raft did not shut down cleanly");
             }
         })
     }
 
     fn why_stopped(&self) -> BoxFuture<'_, Fatal<Types>> {
-        Box::pin(async move {
-            match self.with_raft_state(|_| ()).await {
+        self.quiet.boxed(async move {
+            match self.raft.with_raft_state(|_| ()).await {
                 Ok(()) => Fatal::Stopped,
                 Err(fatal) => fatal,
             }

@@ -199,6 +199,11 @@ impl Heartbeat {
         }
     }
 
+    /// When the last message of a leader arrived.
+    pub(super) fn last_led(&self) -> Option<Instant> {
+        lock(&self.led).last
+    }
+
     /// Returns the longest gap between leader messages since the last call, or `None` if no such
     /// message ever arrived.
     pub(super) fn longest_pause(&self) -> Option<Duration> {
@@ -251,9 +256,13 @@ pub(super) async fn run_heartbeats(
             return;
         }
         let term = status.borrow().term;
-        let began = rt::now();
+        let (mut began, mut last) = (rt::now(), rt::now());
         loop {
             let now = rt::now();
+            // A leader that has stalled has asked nobody, so the missing answers prove nothing.
+            if now.duration_since(std::mem::replace(&mut last, now)) > timing.election_min {
+                began = now;
+            }
             let (age, alone) = {
                 let status = status.borrow();
                 let membership = status.membership.as_ref();

@@ -46,9 +46,13 @@ impl<T: Copy + Ord> LastContact<T> {
         *at = now.max(*at);
     }
 
-    /// Removes members that no longer vote, so that the map stays bounded.
+    pub(super) fn get(&self, member: &MemberId) -> Option<T> {
+        lock(&self.last).get(member).copied()
+    }
+
+    /// Removes former members, so that the map stays bounded.
     pub(super) fn forget_others(&self, membership: &Membership) {
-        lock(&self.last).retain(|member, _| membership.votes(member));
+        lock(&self.last).retain(|it, _| membership.votes(it) || membership.learners.contains(it));
     }
 }
 

@@ -12,6 +12,7 @@
 //! - [`early_commit`] halves the messages that small groups need for a commit.
 //! - [`compact`] triggers snapshots, and [`rewrite`] replaces a damaged snapshot.
 //! - [`power_cut`] restricts votes after a power cut, and [`contradiction`] notices lost entries.
+//! - [`log_filter`] keeps openraft's messages out of the application's log.
 
 mod compact;
 mod contradiction;
@@ -22,6 +23,7 @@ mod heartbeat;
 mod last_contact;
 mod latest_stream;
 mod log;
+mod log_filter;
 mod machine;
 mod network;
 mod node;

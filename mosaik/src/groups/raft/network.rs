@@ -32,6 +32,7 @@ use tokio::sync::Semaphore;
 use super::{
     favourite::Candidate,
     heartbeat::Heartbeat,
+    log_filter::LogFilter,
     pipeline::{self, AppendStream},
     power_cut::Caution,
     snapshot::{self, MAX_SNAPSHOTS},
@@ -100,11 +101,12 @@ pub(crate) enum OpenStreamError {
 /// few at a time. Electing all at once would make the elections time out.
 const MAX_PRE_VOTES: usize = 64;
 
-/// Concurrency limits that all groups of a node share.
+/// The concurrency limits and the log filter that all groups of a node share.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pub(super) snapshots: Arc<Semaphore>,
     pre_votes: Arc<Semaphore>,
+    pub(super) log_filter: LogFilter,
 }
 
 impl Default for Slots {
@@ -112,6 +114,7 @@ impl Default for Slots {
         Self {
             snapshots: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
             pre_votes: Arc::new(Semaphore::new(MAX_PRE_VOTES)),
+            log_filter: LogFilter::default(),
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     compact,
-    dyn_raft::{self, DynRaft, Members, SnapshotSource},
+    dyn_raft::{self, DynRaft, Members, QuietRaft, SnapshotSource},
     heartbeat::{Heartbeat, run_election_backoff, run_heartbeats},
     last_contact::SentAt,
     latest_stream::LatestWins,
@@ -48,7 +48,7 @@ use crate::{
         storage::{LogId, MAX_PAYLOAD},
     },
     id::{GroupId, MemberId},
-    rt::{self, Tasks, watch},
+    rt::{self, Instant, Tasks, watch},
 };
 
 /// Maximum number of entries per replication request.
@@ -172,6 +172,7 @@ impl Node {
         let may_lack_entries = config.is_after_power_cut && log.last().is_some();
         let caution = Arc::new(Caution::new(may_lack_entries));
         let heartbeat = Arc::new(Heartbeat::default());
+        let quiet = slots.log_filter.current();
         let network = Network::new(NetworkContext {
             me,
             timing,
@@ -182,7 +183,8 @@ impl Node {
             caution: caution.clone(),
         });
         let switched_at = machine.switched_at();
-        let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine).await;
+        let raft = Raft::new(me, raft_config, network.clone(), log.clone(), machine);
+        let raft = quiet.boxed(raft).await;
         let raft = raft.map_err(|error| StartError::Storage(error.to_string()))?;
         if log.is_volatile() {
             heartbeat.early_commit.begin(raft.server_metrics());
@@ -191,7 +193,7 @@ impl Node {
             me,
             group: config.group,
             charter_id: config.charter_id,
-            core: Box::new(raft),
+            core: Box::new(QuietRaft { raft, quiet }),
             log,
             store,
             turns: LatestWins::default(),
@@ -501,6 +503,30 @@ impl Node {
     /// message ever arrived.
     pub(crate) fn longest_pause(&self) -> Option<Duration> {
         self.inner.heartbeat.longest_pause()
+    }
+
+    /// When the last message of a leader arrived.
+    pub(crate) fn last_led(&self) -> Option<Instant> {
+        self.inner.heartbeat.last_led()
+    }
+
+    /// When a member last answered this leader.
+    pub(crate) fn last_answer(&self, member: &MemberId) -> Option<Instant> {
+        self.inner.heartbeat.last_contact.get(member)
+    }
+
+    /// Waits until a member has answered a new heartbeat, and has stored the log as it is now. Returns
+    /// `false` if that takes too long for a transfer of leadership.
+    pub(crate) async fn is_ready(&self, member: &MemberId) -> bool {
+        self.inner.heartbeat.ask();
+        let (began, last) = (rt::now(), self.server().log.last());
+        let is_ready = |status: &Status| {
+            let stored = status.replication.get(member).copied().flatten();
+            stored >= last.map(|last| last.index) && self.last_answer(member) >= Some(began)
+        };
+        let mut status = self.status();
+        let ready = rt::timeout(self.confirmation_limit(), status.wait_for(is_ready)).await;
+        matches!(ready, Ok(Ok(_)))
     }
 
     /// The number of requests so far that created no log entry.

@@ -29,6 +29,7 @@ use openraft::{
 use openraft_rt_tokio::TokioRuntime as Tokio;
 use tokio::sync::oneshot;
 
+use super::log_filter::Quiet;
 use crate::rt::{self, Tasks, watch};
 
 /// The runtime of all Rafts.
@@ -59,7 +60,7 @@ impl AsyncRuntime for Runtime {
     {
         let (result_tx, joined) = oneshot::channel();
         let tasks = Tasks::current().unwrap_or_else(|| Tasks::new(tracing::Span::none()));
-        tasks.spawn(run(future, result_tx));
+        tasks.spawn_boxed(Quiet::inherited().boxed(run(future, result_tx)));
         JoinHandle(joined)
     }
 

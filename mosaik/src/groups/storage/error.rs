@@ -77,6 +77,10 @@ impl OpenError {
         !matches!(self, Self::Io { .. } | Self::Format { .. })
     }
 
+    pub(crate) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io { kind, .. } if is_full(*kind))
+    }
+
     pub(super) fn damaged(path: &Path, reason: impl ToString) -> Self {
         Self::Damaged {
             path: path.into(),

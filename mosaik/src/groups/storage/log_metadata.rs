@@ -28,6 +28,8 @@ pub(crate) const DIGESTS_KEY: u8 = 9;
 pub(crate) const KERNEL_KEY: u8 = 16;
 /// A copy of the group's `.types` file, once the log holds values.
 pub(crate) const TYPES_KEY: u8 = 17;
+/// The last round trip to each other voter, if the charter has a slow timing.
+pub(crate) const ROUND_TRIPS_KEY: u8 = 18;
 
 /// Returns the id of the charter that the log belongs to, if recorded.
 pub(crate) fn charter_id(metadata: &BTreeMap<u8, Bytes>) -> Option<CharterId> {
@@ -65,6 +67,7 @@ mod tests {
             DIGESTS_KEY,
             KERNEL_KEY,
             TYPES_KEY,
+            ROUND_TRIPS_KEY,
         ];
         assert_eq!(
             std::collections::BTreeSet::from(metadata).len(),

@@ -230,7 +230,7 @@ fn blocked_newcomers_name_forgotten_disk() {
         let holder = format!("held by {}", hosts[2].peer().short());
         for member in &new {
             member.explained(&world, &holder).await;
-            member.explained(&world, "mosaik group end counter").await;
+            member.explained(&world, "mosaik group show counter").await;
         }
         new[0].end(old.charter().await).await.unwrap();
         within(new[0].group.when().online()).await;

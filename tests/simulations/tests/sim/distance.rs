@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use mosaik::{
-    Group,
+    Group, Network,
     sim::{Conditions, World},
 };
-use mosaik_tests::machines::Counter;
+use mosaik_tests::{machines::Counter, within};
 
-use crate::three_voters::Trio;
+use crate::{fleet::simulate, three_voters::Trio};
 
 fn set_latency(world: &World, latency: Duration) {
     world.set_conditions(Conditions {
@@ -140,4 +140,41 @@ fn failover_speeds_up_when_latency_drops() {
             assert_eq!(other.query(()).await.unwrap(), 20);
         });
     }
+}
+
+#[test]
+fn stored_round_trips_give_the_timing_until_fresh_ones_replace_them() {
+    simulate(1, 3, async |fleet| {
+        let world = fleet.world;
+        let join = |node: &Network| node.groups().builder::<Counter>("g").founders(3).join();
+        let is_slow = |group: &Group<Counter>| group.explain().to_string().contains("timing: ");
+        let until = async |groups: &[Group<Counter>], slow| {
+            while !groups
+                .iter()
+                .all(|it| it.is_online() && is_slow(it) == slow)
+            {
+                world.sleep(Duration::from_millis(50)).await;
+            }
+        };
+        set_latency(world, Duration::from_millis(100));
+        let groups: Vec<_> = fleet.nodes.iter().map(join).collect();
+        within(until(&groups, true)).await;
+        set_latency(world, Duration::from_millis(1));
+        until(&groups, false).await;
+
+        // One voter stays away.
+        fleet.hosts[2].crash().await;
+        let restart = async || [fleet.restart(0).await, fleet.restart(1).await];
+        let nodes = restart().await;
+        let groups = nodes.each_ref().map(join);
+        within(groups[0].execute(1)).await.unwrap();
+        assert!(!groups.iter().any(is_slow));
+
+        // The machines have moved apart.
+        set_latency(world, Duration::from_millis(200));
+        let nodes = restart().await;
+        let groups = nodes.each_ref().map(join);
+        until(&groups, true).await;
+        assert_eq!(within(groups[0].execute(1)).await.unwrap(), 2);
+    });
 }

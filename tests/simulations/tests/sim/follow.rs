@@ -159,6 +159,32 @@ fn events_before_snapshot_survive_restart_while_readable() {
 }
 
 #[test]
+#[ignore = "long"]
+fn follower_takes_events_from_the_member_that_has_them() {
+    const COMMANDS: u64 = 80;
+    simulate(1, 3, async |fleet| {
+        let first = wider::Archive::join(&fleet.nodes[0]);
+        for _ in 0..COMMANDS {
+            first.store(" ".repeat(900 << 10)).await.unwrap();
+            fleet.world.sleep(Duration::from_millis(200)).await;
+        }
+        // The second member joins by snapshot, and serves the client on its node.
+        let second = wider::Archive::join(&fleet.nodes[1]);
+        second.when().online().voters(2).await;
+        second.store(String::new()).await.unwrap();
+        let client = wider::Archive::connect(&fleet.nodes[1]);
+        for mut follower in [second.follow(Version::ZERO), client.follow(Version::ZERO)] {
+            for number in 1..=COMMANDS + 1 {
+                expect(&mut follower, number).await;
+            }
+        }
+        fleet.hosts[0].crash().await;
+        let step = second.follow(Version::ZERO).recv().await;
+        assert!(matches!(step, Ok(Followed::Reset(_))), "{step:?}");
+    });
+}
+
+#[test]
 fn observer_follows_events() {
     simulate(1, 4, async |fleet| {
         let [member, _second, _third] = [0, 1, 2].map(|at| Sequencer::join(&fleet.nodes[at]));

@@ -220,3 +220,10 @@ fn observer_detects_lost_quorum() {
         assert_eq!(within(observer.execute(1)).await.unwrap(), 2);
     });
 }
+
+#[test]
+#[ignore = "long"]
+fn groups_survive_broken_links() {
+    survive("broken links, 3, an observer and a client", 30_000, 4);
+    survive("broken links, lazy, 5", 31_000, 3);
+}

@@ -18,6 +18,7 @@ use crate::{
 
 /// Counts to 10 on three members, and to 30 on two of them. One of the two then loses those commands
 /// in a power cut. Returns the host that has all commands, that has lost some, and that was away.
+/// Each handle after the third is an observer, which receives all commands.
 async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
     let leads = leader(hosts, groups);
     let [full, lossy, away] = [0, 1, 2].map(|n| hosts[(leads + n) % 3].clone());
@@ -28,6 +29,9 @@ async fn lose_entries(hosts: &[Host], groups: &[Group<Counter>]) -> [Host; 3] {
     let image = lossy.disk().image();
     away.crash().await;
     count(&full, &groups[leads], 20).await;
+    for observer in &groups[3..] {
+        within(observer.when().reaches(groups[leads].version())).await;
+    }
     full.crash().await;
     lossy.crash().await;
     lossy.disk().restore(&image);
@@ -105,6 +109,7 @@ fn contradicted_observer_takes_the_state_of_the_group() {
         let options = network.groups().builder::<Counter>("counter").founders(3);
         let observer = watcher.run(async move { options.observe() }).await.unwrap();
         within(observer.when().online()).await;
+        let groups = [groups, vec![observer.clone()]].concat();
         let [_, lossy, away] = lose_entries(&hosts, &groups).await;
         let early = [join(&world, &lossy).await, join(&world, &away).await];
         within(early[0].when().online()).await;

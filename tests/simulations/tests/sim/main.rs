@@ -17,6 +17,7 @@ mod foreign_types;
 mod forgotten;
 mod groups;
 mod healing;
+mod health;
 mod hidden_changes;
 mod history;
 mod import;

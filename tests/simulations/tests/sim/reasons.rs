@@ -25,12 +25,18 @@ const LONG: Duration = Duration::from_secs(30);
 pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
+    /// The lines that contain `words`.
+    pub(crate) fn lines(&self, words: &str) -> Vec<String> {
+        let text = String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned();
+        let lines = text.lines().filter(|line| line.contains(words));
+        lines.map(ToOwned::to_owned).collect()
+    }
+
     /// The warning lines that contain `words`.
     pub(crate) fn warnings(&self, words: &str) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.0.lock().unwrap()).into_owned();
-        let lines = text.lines().filter(|line| line.contains("WARN"));
-        let lines = lines.filter(|line| line.contains(words));
-        lines.map(ToOwned::to_owned).collect()
+        let mut lines = self.lines(words);
+        lines.retain(|line| line.contains("WARN"));
+        lines
     }
 }
 
@@ -244,7 +250,7 @@ fn fail_fast_call_without_quorum_fails_at_once() {
         }
         hosts[1].crash().await;
         hosts[2].crash().await;
-        within(groups[0].when().offline()).await;
+        crate::rollback::explained(&world, &groups[0], "voters needed").await;
         let no_quorum = async {
             loop {
                 let began = world.elapsed();

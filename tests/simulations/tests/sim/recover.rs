@@ -144,7 +144,7 @@ fn development_mode_survivor_recovers_state() {
             let (gone, left) = (&members[seed as usize % 2], &members[1 - seed as usize % 2]);
             let refounded = left.refounded();
             gone.host.crash().await;
-            within(left.group.when().offline()).await;
+            crate::rollback::explained(&world, &left.group, "voters needed").await;
             let began = world.elapsed();
             assert_eq!(within(refounded).await, 1, "the lost voter may be alive");
             let took = (world.elapsed() - began).as_secs_f64();

@@ -5,13 +5,14 @@
 //!
 //! Five members and a client run in separate network namespaces, joined by a bridge, and update
 //! registers continuously. Each member also transfers money with transactions in a store. Leaders
-//! are killed, paused, or disconnected in one or both directions. The network is partitioned, disks
-//! fill up, all members are killed at once, and members are restarted in turn.
+//! are killed, paused, or disconnected in one or both directions. The network is partitioned, single
+//! links break, disks fill up, all members are killed at once, and members are restarted in turn.
 //!
 //! At the end, these properties must hold:
 //! - The clients' history is linearizable.
 //! - Every acknowledged command is applied, and no command is applied twice.
 //! - The minority side of a partition acknowledged no operation that started during the partition.
+//! - While single links are broken, no host that can be served pauses for long.
 //! - No operation failed during the rolling restart.
 //! - The transactions are strictly serializable.
 //!

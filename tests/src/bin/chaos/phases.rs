@@ -2,7 +2,7 @@
 
 use std::{thread::sleep, time::Duration};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use rustix::process::Signal;
 
 use super::{
@@ -64,6 +64,15 @@ impl Run {
         self.phase("leader stopped, and continued", Self::freeze_leader)?;
         self.phase("split 2|4, leader and client alone", |run, leader| {
             run.split(&[leader, MEMBERS])
+        })?;
+        self.phase("one link broken", |run, leader| {
+            run.break_links(leader, &[(0, 1)], &[])
+        })?;
+        self.phase("a bridge: one member reaches all", |run, leader| {
+            run.break_links(leader, &[(0, 3), (0, 4), (1, 3), (1, 4)], &[])
+        })?;
+        self.phase("a ring: each reaches two", |run, leader| {
+            run.break_links(leader, &[(0, 2), (0, 3), (1, 3), (1, 4), (2, 4)], &[2, 3])
         })?;
         self.phase("client killed, and started again", |run, _| {
             run.cluster.kill(&[MEMBERS])?;
@@ -137,6 +146,37 @@ impl Run {
         self.cut_off(smaller)?;
         self.cluster.mute(smaller, &larger, false)?;
         self.cluster.mute(&larger, smaller, false)
+    }
+
+    /// Breaks links between members, which are counted from the leader. All hosts but the `stranded`
+    /// members must be served meanwhile, and the lead may move only once.
+    fn break_links(
+        &mut self,
+        leader: usize,
+        links: &[(usize, usize)],
+        stranded: &[usize],
+    ) -> anyhow::Result<()> {
+        let host = |n: &usize| (leader + n) % MEMBERS;
+        let set = |cluster: &Cluster, mute| {
+            links.iter().try_for_each(|(a, b)| {
+                cluster.mute(&[host(a)], &[host(b)], mute)?;
+                cluster.mute(&[host(b)], &[host(a)], mute)
+            })
+        };
+        let served = Self::others(&stranded.iter().map(host).collect::<Vec<_>>());
+        set(&self.cluster, true)?;
+        let broken = now();
+        self.cluster.progress(&served)?;
+        let settled = self.cluster.leader(leader, &[])?;
+        sleep(FAULT);
+        self.cluster.progress(&served)?;
+        let last = self.cluster.leader(settled, &[])?;
+        ensure!(
+            last == settled,
+            "the lead has moved again, from {settled} to {last}"
+        );
+        self.window().served = Some((served, broken, now()));
+        set(&self.cluster, false)
     }
 
     /// Records that `smaller` is isolated and must acknowledge nothing, while the other hosts

@@ -1,6 +1,6 @@
 //! Checks the recorded history of a run.
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::{collections::BTreeSet, fmt::Write as _, ops::Range};
 
 use anyhow::{Context as _, ensure};
 use mosaik::sim::history::{Operation, OperationId, check_exactly_once, check_linearizable};
@@ -15,6 +15,11 @@ use super::{
 /// Maximum time without an acknowledgement, in milliseconds. The limit tolerates a busy machine but
 /// detects a leader that is never replaced.
 const LONGEST: u64 = 20_000;
+/// While links are broken, the maximum time without an acknowledgement on a host that can be served, in
+/// milliseconds. A connection times out after 4 s, and the lead moves 2 s later.
+const LONGEST_ON_HOST: u64 = 12_000;
+/// While links are broken, the maximum time without an acknowledgement on any host, in milliseconds.
+const LONGEST_WITH_LEADER: u64 = 3_000;
 
 /// The time span of one phase, from before the fault until the group is healthy again.
 #[derive(Debug)]
@@ -26,6 +31,8 @@ pub(crate) struct Window {
     pub(crate) end: u64,
     /// The isolated hosts, and the start and end of their isolation.
     pub(crate) cut_off: Option<(Vec<usize>, u64, u64)>,
+    /// The hosts that must be served while links are broken, and the start and end of that time.
+    pub(crate) served: Option<(Vec<usize>, u64, u64)>,
     /// Whether every operation started in this window must succeed.
     pub(crate) flawless: bool,
 }
@@ -38,19 +45,30 @@ impl Window {
             begin: now(),
             end: u64::MAX,
             cut_off: None,
+            served: None,
             flawless: false,
         }
     }
 
-    /// Returns the longest time without an acknowledgement in this window, in nanoseconds.
-    fn silence(&self, acknowledged: &BTreeSet<u64>) -> u64 {
-        let within = acknowledged.range(self.begin..self.end).copied();
-        let (mut longest, mut last) = (0, self.begin);
-        for at in within.chain([self.end]) {
-            longest = longest.max(at - last);
-            last = at;
-        }
-        longest
+    /// Checks the pauses while links were broken, and returns the longest pause of one host.
+    fn check_served(&self, asked: &[RecordedOp]) -> anyhow::Result<Option<u64>> {
+        let Some((hosts, since, until)) = &self.served else {
+            return Ok(None);
+        };
+        let all = silence(asked.iter(), *since..*until);
+        ensure!(
+            all < LONGEST_WITH_LEADER,
+            "{}: all paused for {all} ms",
+            self.name
+        );
+        let of = |host: &usize| silence(asked.iter().filter(|it| it.host == *host), *since..*until);
+        let longest = hosts.iter().map(of).max();
+        ensure!(
+            longest < Some(LONGEST_ON_HOST),
+            "{}: a host paused for {longest:?} ms",
+            self.name
+        );
+        Ok(longest)
     }
 
     /// Checks that no operation both started and succeeded on a host while it was isolated.
@@ -91,6 +109,19 @@ impl Window {
     }
 }
 
+/// Returns the longest time without an acknowledgement in a span of nanoseconds, in milliseconds.
+fn silence<'a>(asked: impl Iterator<Item = &'a RecordedOp>, span: Range<u64>) -> u64 {
+    let answered = asked.filter(|asked| asked.operation.ret().is_some());
+    let times = answered.filter_map(|asked| asked.operation.completed());
+    let times: BTreeSet<u64> = times.filter(|at| span.contains(at)).collect();
+    let (mut longest, mut last) = (0, span.start);
+    for at in times.into_iter().chain([span.end]) {
+        longest = longest.max(at - last);
+        last = at;
+    }
+    longest / 1_000_000
+}
+
 /// Checks all guarantees and prints each phase's longest time without an acknowledgement.
 pub(crate) fn check(
     mode: &str,
@@ -108,14 +139,14 @@ pub(crate) fn check(
         unknown.is_empty(),
         "nobody knows what became of {unknown:?}"
     );
-    let answered = asked.iter().filter(|asked| asked.operation.ret().is_some());
-    let times = answered.filter_map(|asked| asked.operation.completed());
-    let acknowledged: BTreeSet<u64> = times.collect();
     let mut text = format!("{mode}:\n");
     writeln!(text, "  {:<42} {:>22}", "", "nothing acknowledged for")?;
     for window in windows {
-        let millis = window.silence(&acknowledged) / 1_000_000;
+        let millis = silence(asked.iter(), window.begin..window.end);
         writeln!(text, "  {:<42} {millis:>19} ms", window.name)?;
+        if let Some(millis) = window.check_served(&asked)? {
+            writeln!(text, "    {:<40} {millis:>19} ms", "on one host")?;
+        }
         window.check_cut_off(&asked)?;
         window.check_flawless(&asked)?;
         ensure!(millis < LONGEST, "{}: too long", window.name);

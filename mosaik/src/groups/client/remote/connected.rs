@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use super::connector::Dialer;
 use crate::{
     groups::{
         client::group_inner::{CloseReason, GroupInner},
@@ -32,13 +33,18 @@ pub(crate) async fn close(shared: Arc<GroupInner>, limit: Duration) {
 /// Guards a client's connection. Dropping the guard closes the session and the connection.
 pub(crate) struct Connected {
     shared: Arc<GroupInner>,
+    pub(crate) dialer: Arc<Dialer>,
     /// The tasks that run the connection.
     tasks: Tasks,
 }
 
 impl Connected {
-    pub(crate) fn new(shared: Arc<GroupInner>, tasks: Tasks) -> Arc<Self> {
-        Arc::new(Self { shared, tasks })
+    pub(crate) fn new(shared: Arc<GroupInner>, dialer: Arc<Dialer>, tasks: Tasks) -> Arc<Self> {
+        Arc::new(Self {
+            shared,
+            dialer,
+            tasks,
+        })
     }
 }
 

@@ -1,12 +1,12 @@
 //! Keeps a client connected to a member.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tracing::{debug, info};
 
 use super::{
-    member_selection::{Current, Decision, MemberSelection, ordered},
+    member_selection::{Current, Decision, MemberSelection, PATIENCE, ordered},
     message::{End, GroupStatusUpdate, Hello, ServedSchema, Version, Welcome},
     pinned_charter::PinnedCharter,
     via_member::{MemberRoute, ViaMember},
@@ -18,10 +18,11 @@ use crate::{
             status::{GroupStatus, Phase},
         },
         client::{group_inner::GroupInner, leader_client::LeaderClient},
+        machine::applied_index::AppliedIndex,
         member::{
             client_server::{Gateway, MAX_GREETING},
             local_member::LocalMember,
-            peers::{Header, PeerConnection, PeerTable},
+            peers::{Header, PeerConnection, PeerTable, WeakPeerTable},
         },
         proto::{founding::charter::CharterId, membership::quorum},
         schema::Translation,
@@ -40,22 +41,39 @@ const WATCH: Duration = Duration::from_millis(100);
 /// How long a member may be silent while requests are pending. If four round trips take longer,
 /// that time applies instead.
 const SILENCE: Duration = Duration::from_millis(500);
+/// How long an idle connection may be quiet before the client sends a ping. All clients of a node share
+/// the ping, which replaces the connection's keep-alive.
+const IDLE: Duration = Duration::from_millis(700);
+
+/// The credentials with which a node connects to the members of a group.
+pub(crate) struct Dialer {
+    pub(crate) peer_table: WeakPeerTable,
+    pub(crate) key: [u8; 32],
+    pub(crate) tickets: RequiredTickets,
+    pub(crate) version: Version,
+}
+
+impl fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Dialer").finish_non_exhaustive()
+    }
+}
 
 /// Keeps a client connected to a member.
 pub(crate) struct Connector {
     pub(crate) shared: Arc<GroupInner>,
     pub(crate) peer_table: PeerTable,
-    pub(crate) key: [u8; 32],
-    pub(crate) tickets: RequiredTickets,
-    pub(crate) version: Version,
+    pub(crate) dialer: Arc<Dialer>,
+    /// Advances with the versions in the answers.
+    pub(crate) progress: Arc<AppliedIndex>,
     pub(crate) tasks: Tasks,
 }
 
 /// The member that serves the client now.
-struct Served {
-    remote: Arc<ViaMember>,
+pub(super) struct Served {
+    pub(super) remote: Arc<ViaMember>,
     standing: watch::Receiver<Option<GroupStatusUpdate>>,
-    now: GroupStatusUpdate,
+    pub(super) now: GroupStatusUpdate,
     since: Instant,
     /// The tasks that keep the route open.
     tasks: Tasks,
@@ -73,7 +91,14 @@ impl Served {
             peer: self.remote.member.peer,
             leader: self.now.leader.map(|leader| leader.peer),
             since: self.since,
+            is_doubtful: self.now.is_doubtful,
         }
+    }
+
+    /// Whether this member is online under another leader than `doubted`.
+    fn is_better(&self, doubted: Option<PeerId>) -> bool {
+        let leader = self.now.leader.map(|leader| leader.peer);
+        leader.is_some() && leader != doubted && !self.now.is_doubtful
     }
 
     /// Waits for a status update. Returns `false` if the member no longer serves the client.
@@ -93,7 +118,7 @@ impl Served {
 
 /// Why a member does not serve the client.
 #[derive(Debug, thiserror::Error)]
-enum Unserved {
+pub(super) enum Unserved {
     /// The member is unreachable, or serves no clients at the moment.
     #[error("{0}")]
     Away(String),
@@ -264,7 +289,8 @@ impl Connector {
                 Decision::Wait(until) => until,
                 Decision::Connect(peer) => {
                     known.selection.dials(rt::now(), peer);
-                    dials.push(connector.clone().dial(peer, local_member));
+                    let doubted = current.filter(|current| current.is_doubtful);
+                    dials.push(connector.clone().dial(peer, local_member, doubted));
                     continue;
                 }
             };
@@ -273,6 +299,12 @@ impl Connector {
                 serves = changed(known.served.as_mut()) => {
                     if !serves {
                         known.lost();
+                    } else if let Some(current) = current.filter(|it| it.is_doubtful)
+                        && known.served.as_ref().is_some_and(|it| it.is_better(None))
+                    {
+                        // The doubt has passed.
+                        dials.clear();
+                        known.selection.connected(rt::now(), current.peer);
                     }
                 }
                 Some((peer, outcome)) = dials.next() => {
@@ -297,16 +329,32 @@ impl Connector {
         }
     }
 
+    /// Connects to a member. If the serving member is `doubted`, waits for the election, so that the client
+    /// moves as soon as the other members have a leader.
     fn dial(
         self: Arc<Self>,
         peer: PeerId,
         own: Option<Arc<LocalMember>>,
+        doubted: Option<Current>,
     ) -> BoxFuture<'static, (PeerId, Result<Served, Unserved>)> {
-        async move { (peer, self.connect(peer, own.as_ref()).await) }.boxed()
+        let dialed = async move {
+            let mut served = self.connect(peer, own.as_ref()).await?;
+            let Some(Current { leader, .. }) = doubted else {
+                return Ok(served);
+            };
+            let elected = async { while !served.is_better(leader) && served.changed().await {} };
+            // The check below covers a time-out.
+            let _ = rt::timeout(PATIENCE, elected).await;
+            match served.is_better(leader) || leader.is_none() {
+                true => Ok(served),
+                false => Err(Unserved::Away("it has no other leader".into())),
+            }
+        };
+        dialed.map(move |outcome| (peer, outcome)).boxed()
     }
 
     /// The other nodes that hold the group's state, with their charter ids.
-    fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, CharterId)> {
+    pub(super) fn holders(&self, catalog: &crate::discovery::Catalog) -> Vec<(PeerId, CharterId)> {
         let group = self.shared.id();
         let holders = catalog.iter().filter_map(|entry| {
             let held = entry.group(group)?.charter?;
@@ -315,7 +363,7 @@ impl Connector {
         holders.collect()
     }
 
-    async fn connect(
+    pub(super) async fn connect(
         &self,
         peer: PeerId,
         own: Option<&Arc<LocalMember>>,
@@ -350,7 +398,7 @@ impl Connector {
             .unusable_methods()
             .next()
             .filter(|_| !is_related);
-        if why.is_some() || schema.is_named != self.version.named {
+        if why.is_some() || schema.is_named != self.dialer.version.named {
             info!(why, "the types of a member do not fit this client");
             return Err(Unserved::Refused(refusal));
         }
@@ -373,10 +421,10 @@ impl Connector {
         gateway: Gateway,
         own: Option<&Arc<LocalMember>>,
     ) -> Result<Served, Unserved> {
-        if own.is_some_and(|local_member| *local_member.key() != self.key) {
+        if own.is_some_and(|local_member| *local_member.key() != self.dialer.key) {
             return Err(Unserved::Refused(Refusal::Key));
         }
-        let translation = match gateway.compare(&self.version) {
+        let translation = match gateway.compare(&self.dialer.version) {
             Ok(()) if self.needs_schema() => {
                 self.translation(&gateway.schema(), Refusal::Machine)?
             }
@@ -384,7 +432,7 @@ impl Connector {
             Err(refusal) => self.translation(&gateway.schema(), refusal)?,
         };
         let tasks = self.tasks.child();
-        let (mut standings, gateway) = (gateway.standings(), Arc::new(gateway));
+        let (mut standings, gateway) = (gateway.standings(true), Arc::new(gateway));
         let (status_tx, standing) = watch::channel(None);
         let now = standings.last().clone();
         let serving = gateway.clone();
@@ -452,15 +500,17 @@ impl Connector {
         };
         let opened = self.peer_table.open_to(peer, &header).await;
         let (peer_connection, halves) = opened.map_err(|error| Unserved::away(&error))?;
-        let admitted = peer_connection.admissions.admit(group, &self.tickets);
+        let admitted = peer_connection
+            .admissions
+            .admit(group, &self.dialer.tickets);
         admitted.map_err(|why| match why {
             NotAdmitted::Unknown => Unserved::Away("it is not in the catalog any more".into()),
             NotAdmitted::Denied(denial) => Unserved::Away(format!("it has {denial}")),
         })?;
         let mut link = Link::<Hello, Welcome>::resume(halves, MAX_GREETING);
         let hello = Hello {
-            version: self.version.clone(),
-            proof: peer_connection.proof_as(&self.key, End::Client, group),
+            version: self.dialer.version.clone(),
+            proof: peer_connection.proof_as(&self.dialer.key, End::Client, group),
         };
         let failed = |error| match (error, &refusal) {
             (error @ (LinkError::Connection(_) | LinkError::Stream(CloseCode::NotFound)), _)
@@ -477,7 +527,7 @@ impl Connector {
                 standing,
                 proof,
             }) => {
-                if proof != peer_connection.proof_as(&self.key, End::Member, group)
+                if proof != peer_connection.proof_as(&self.dialer.key, End::Member, group)
                     || member.peer != peer
                 {
                     return Err(Unserved::Refused(Refusal::Key));
@@ -515,7 +565,7 @@ impl Connector {
             member,
             route,
             translation,
-            progress: self.shared.progress().clone(),
+            progress: self.progress.clone(),
         };
         Served {
             remote: Arc::new(remote),
@@ -547,6 +597,10 @@ impl Connector {
             now.membership = served.now.membership.clone();
             now.online = now.leader.is_some();
             now.unavailable = known.lacks_quorum(served);
+            if !now.online {
+                let member = served.remote.member.peer.short();
+                now.membership_notes = vec![format!("{member} is not online itself")];
+            }
         } else {
             now.recovery = known.waits.clone();
             let refused = known.refused();
@@ -568,14 +622,19 @@ impl Connector {
     }
 }
 
-/// Disconnects from a member that is silent while requests are pending. The connection to a dead
-/// node would take seconds to time out.
+/// Disconnects from a member that does not answer a ping. The connection to a dead node would take
+/// seconds to time out.
 async fn detect_silence(forwarding: LeaderClient, peer_connection: PeerConnection, tasks: Tasks) {
     while !forwarding.is_closed() {
         rt::sleep(WATCH).await;
         let rtt = peer_connection.connection.rtt().unwrap_or_default();
         let silence = SILENCE.max(rtt.saturating_mul(4));
-        if !forwarding.is_idle() && rt::timeout(silence, peer_connection.flush()).await.is_err() {
+        let is_due = !forwarding.is_idle() || peer_connection.last_contact().elapsed() >= IDLE;
+        if is_due
+            && rt::timeout_awake(silence, peer_connection.flush())
+                .await
+                .is_none()
+        {
             debug!("a member is silent");
             break;
         }

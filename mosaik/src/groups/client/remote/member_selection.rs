@@ -5,7 +5,7 @@
 //! exponential back-off.
 //!
 //! A member that knows no leader for [`PATIENCE`] may be partitioned, so the client tries other
-//! members until one knows a leader. If an attempt is slow, the next attempt starts in parallel.
+//! members until one knows a leader. A member that doubts its leader gets no such patience. If an attempt is slow, the next attempt starts in parallel.
 //! This follows D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -18,7 +18,7 @@ use crate::{
 
 /// How long a member may have no leader before its client tries another member. This is the
 /// duration of an election.
-const PATIENCE: Duration = Duration::from_millis(750);
+pub(super) const PATIENCE: Duration = Duration::from_millis(750);
 /// Initial back-off after a member fails.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum back-off.
@@ -64,6 +64,8 @@ pub(crate) struct Current {
     pub(crate) leader: Option<PeerId>,
     /// The time at which `leader` last changed.
     pub(crate) since: Instant,
+    /// Whether other members may have another leader.
+    pub(crate) is_doubtful: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +90,10 @@ impl MemberSelection {
         self.tried.retain(|peer, _| listed(peer));
         let everybody = || own.into_iter().chain(members.iter().copied()).collect();
         let wanted: Vec<PeerId> = match current {
-            None => everybody(),
+            None
+            | Some(Current {
+                is_doubtful: true, ..
+            }) => everybody(),
             Some(current) => match current.leader {
                 Some(leader) if leader == current.peer || own == Some(current.peer) => Vec::new(),
                 Some(leader) => vec![leader],
@@ -165,6 +170,7 @@ mod tests {
 
     fn served(by: u8, leader: Option<u8>, since: Instant) -> Option<Current> {
         Some(Current {
+            is_doubtful: false,
             peer: peer(by),
             leader: leader.map(peer),
             since,

@@ -99,6 +99,9 @@ pub(crate) type ServedSchema = (SchemaTag, GroupSchema);
 pub(crate) struct GroupStatusUpdate {
     pub(crate) leader: Option<MemberId>,
     pub(crate) membership: Option<Membership>,
+    /// Whether other members may have another leader. The variant of the response carries this flag.
+    #[serde(skip)]
+    pub(crate) is_doubtful: bool,
 }
 
 /// The result of a query. The outer error calls for a retry; the inner error is final.

@@ -12,15 +12,18 @@
 //!
 //! [`pinned_charter`] decides which charter may serve a client, and [`member_selection`] chooses
 //! the member. [`connector`] connects the client, and `member::client_server` is the member's side.
+//! [`detour`] fetches events from another member.
 
 mod connected;
 mod connector;
+mod detour;
 mod member_selection;
 pub(crate) mod message;
 mod pinned_charter;
 mod via_member;
 
 pub(crate) use connected::{Connected, close};
-pub(crate) use connector::Connector;
+pub(crate) use connector::{Connector, Dialer};
+pub(crate) use detour::Detour;
 pub(crate) use message::{Answer, Answered, End, GroupStatusUpdate, Unanswered, Version, proof};
 pub(crate) use via_member::ViaMember;

@@ -41,21 +41,23 @@ impl Driver {
         let mut refusals = self.local_member.refusals();
         let refused = self.membership_changes.refused.clone();
         refusals.extend(refused.map(|why| (me.peer, why)));
+        let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
+        let online = unavailable.is_none() && is_current && !superseded;
         let status = GroupStatus {
             me: Some(me),
             phase: self.phase(membership.as_ref()),
-            online: unavailable.is_none() && is_caught_up && behind < MAX_ONLINE_LAG && !superseded,
+            online,
             leader,
             term,
+            is_doubtful: self.health.judged.is_doubtful
+                || (unavailable.is_some() && leader.is_some()),
+            missing: self.missing(membership.as_ref()),
+            sickness: self.health.sickness.clone().filter(|_| !online),
             unavailable,
-            behind: if is_caught_up && behind < MAX_ONLINE_LAG {
-                0
-            } else {
-                behind
-            },
+            behind: if is_current { 0 } else { behind },
             joining: self.running.is_some() && !is_caught_up && !superseded,
+            membership_notes: self.notes(membership.as_ref()),
             membership,
-            membership_notes: self.notes(),
             refusals,
             conflicts: self.conflicts.others(),
             development: self.parts.resolved.founders == 1,
@@ -89,10 +91,11 @@ impl Driver {
         self.parts.shared.set_status(status);
     }
 
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self, membership: Option<&Membership>) -> Vec<String> {
         let reasons = self.membership_changes.reasons.iter();
         (self.repair.notes())
             .chain(reasons.map(ToString::to_string))
+            .chain(self.link_notes(membership))
             .chain(self.version_trouble())
             .chain(self.schema_notes())
             .chain(self.power_cut_note())
@@ -109,7 +112,7 @@ impl Driver {
         ended.then_some(charter_id)
     }
 
-    /// Returns advice for a node outside the membership whose charter has ended or lacks a quorum.
+    /// Describes the wait of a node outside the membership whose charter has ended or lacks a quorum.
     /// No new charter is founded while that charter is announced.
     fn waits_for_charter(&self) -> Option<String> {
         if let Some(charter) = self.follows_ended() {
@@ -122,8 +125,8 @@ impl Driver {
         followed.lacks?;
         let (charter, source) = (running.charter().charter_id, followed.source?);
         Some(format!(
-            "charter {charter}, held by {source}, has no quorum. Start its other voters, found it anew with `mosaik group \
-             recover`, or end it with `mosaik group end {} --charter {charter}`",
+            "charter {charter}, held by {source}, has no quorum as far as that member knows; `mosaik group show {}` \
+             asks all members",
             self.parts.shared.name()
         ))
     }
@@ -131,7 +134,7 @@ impl Driver {
     /// Reads both from one status, so that a deposed leader never sees itself with the next term.
     fn leader_and_term(&self) -> (Option<MemberId>, Option<u64>) {
         let running = self.running.as_ref();
-        match running.and_then(|running| running.raft()) {
+        match running.and_then(|running| running.raft_status()) {
             Some(raft) => (raft.leader, Some(raft.term)),
             None => (running.and_then(|running| running.leader()), None),
         }
@@ -142,7 +145,7 @@ impl Driver {
         let Some(running) = &self.running else {
             return 0;
         };
-        let known = match running.raft() {
+        let known = match running.raft_status() {
             Some(status) => status.committed.map(|at| at.index + 1),
             None => running.followed().applied.map(|index| index + 1),
         };
@@ -201,7 +204,7 @@ impl Driver {
             return Some(lacks.into());
         }
         let me = self.local_member.me();
-        let follows = running.is_some_and(|running| running.raft().is_none());
+        let follows = running.is_some_and(|running| running.raft_status().is_none());
         if let (Some(membership), false) = (membership, follows) {
             let quorum = quorum(membership, &self.live());
             if !membership.voters.is_empty() && !quorum.reached() {
@@ -212,8 +215,12 @@ impl Driver {
                 });
             }
         }
-        let reachable = leader
-            .filter(|leader| *leader == me || self.local_member.peer_session(leader).is_some());
-        reachable.is_none().then_some(Unavailable::NoLeader)
+        if let Some(why) = running.and_then(|running| running.followed().trouble) {
+            return Some(Unavailable::NoProgress(why.into()));
+        }
+        match leader.filter(|leader| *leader == me || self.local_member.is_connected(leader)) {
+            Some(leader) => self.why_no_progress(leader).map(Unavailable::NoProgress),
+            None => Some(Unavailable::NoLeader),
+        }
     }
 }

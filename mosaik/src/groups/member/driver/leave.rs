@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::run::{Driver, Stop};
 use crate::{
     groups::{
         member::peers::{Control, LastMembership, LeaveReason},
+        proto::membership::quorum,
         storage::{self, LogId},
     },
     rt,
@@ -47,8 +48,26 @@ impl Driver {
                 return false;
             }
         }
+        if self.is_needed_for_quorum() {
+            let group = self.parts.shared.name();
+            warn!(group, "this shutdown leaves the group without a quorum");
+        }
         info!("member stopping");
         true
+    }
+
+    /// Whether the group has a quorum of working voters only with this member. A member without peers
+    /// leaves nobody behind.
+    fn is_needed_for_quorum(&self) -> bool {
+        let (Some(membership), mut live) = (self.membership(), self.live()) else {
+            return false;
+        };
+        let has_peers = live.len() > 1;
+        let missing = self.parts.shared.status().borrow().missing.clone();
+        live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
+        let has_quorum = quorum(&membership, &live).reached();
+        live.remove(&self.local_member.me());
+        has_peers && has_quorum && !quorum(&membership, &live).reached()
     }
 
     /// Returns the last known membership and log id. Entries appended after that id may hold a

@@ -84,7 +84,7 @@ impl Driver {
     /// Makes the followers of events reset, because they have seen events of the lost entries.
     fn forget_events(&self) {
         if let Some((journal, _)) = self.parts.shared.program().events() {
-            *rt::lock(journal) = Journal::default();
+            *rt::lock(journal) = Journal::replaced();
         }
     }
 

@@ -16,7 +16,8 @@ use crate::{
         api::error::Refusal,
         member::{local_member::PeerSession, peers::Control},
         proto::membership::{
-            self, Facts, FailureDetector, Membership, Preference, Program, Role, View, quorum,
+            self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, View,
+            quorum,
         },
         raft::{self, ChangeError, Status},
     },
@@ -241,6 +242,7 @@ impl Driver {
                 leaving: left,
                 preference: session.map_or(Preference::Neutral, |it| self.repair.preference(it)),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
+                reach: self.reach(member),
             };
             facts.insert(*member, known);
         }
@@ -257,6 +259,7 @@ impl Driver {
                 leaving: stop == super::run::Stop::Leave,
                 preference: self.parts.resolved.preference(),
                 program: Program::Current,
+                reach: Reach::Equal,
             },
         );
         View {

@@ -38,6 +38,8 @@ pub(in crate::groups) struct QuiesceState {
     began: Instant,
     /// The watch that was last registered with the peer table.
     watch: Watch,
+    /// Whether the group has quiesced since the last call of `take_rest`.
+    has_rested: bool,
 }
 
 impl QuiesceState {
@@ -53,11 +55,17 @@ impl QuiesceState {
             awake: None,
             began: rt::now(),
             watch: Watch::default(),
+            has_rested: false,
         }
     }
 
     pub(crate) fn is_quiesced(&self) -> bool {
         self.quiesce.is_quiesced()
+    }
+
+    /// Returns whether the group has quiesced since the last call.
+    pub(crate) fn take_rest(&mut self) -> bool {
+        std::mem::take(&mut self.has_rested)
     }
 
     /// The time by which the protocol must be polled again.
@@ -111,6 +119,17 @@ impl Driver {
         self.quiesce(Event::Activity);
     }
 
+    /// Wakes this member after missing node heartbeats, and asks the leader for Raft heartbeats. A learner
+    /// sends no pre-vote that would wake the leader.
+    pub(crate) fn on_silence(&mut self) {
+        self.quiesce(Event::Silent);
+        if let Some(running) = &self.running
+            && let Some(leader) = running.leader()
+        {
+            self.send_quiesce_message(running.replica(), leader, Message::WakeUp);
+        }
+    }
+
     pub(crate) fn on_quiesce_message(
         &mut self,
         charter_id: CharterId,
@@ -142,6 +161,7 @@ impl Driver {
         let quiescence = running.quiesce_mut();
         let now = quiescence.now();
         let outputs = quiescence.quiesce.handle(now, &facts, event);
+        quiescence.has_rested |= outputs.contains(&Output::Pause);
         quiescence.count(&self.parts.peer_table);
         for output in outputs {
             match output {
@@ -184,7 +204,7 @@ impl Driver {
     fn is_settled(&self, status: &Status, others: &BTreeSet<MemberId>) -> bool {
         let last = status.last.map(|last| last.index);
         let holds = |member: &MemberId| {
-            self.local_member.peer_session(member).is_some()
+            self.local_member.is_connected(member)
                 && status.replication.get(member).copied().flatten() == last
         };
         let is_final = status

@@ -605,7 +605,7 @@ impl Driver {
         }
     }
 
-    /// Returns advice for the operator of a charter that has yielded to `other`.
+    /// Describes the wait of a charter that has yielded to `other`.
     fn why_yields(&self, ours: CharterId, other: CharterId) -> String {
         let name = self.parts.shared.name();
         let has = match self.conflicts.serves(other) {
@@ -613,9 +613,8 @@ impl Driver {
             false => "had a quorum when it was met",
         };
         format!(
-            "charter {other} of the group {has}, and this one, {ours}, has none. Export the state here if it is wanted, then \
-             `mosaik group end {name} --charter {ours}` has this node join the other. `mosaik group recover` founds this one \
-             anew"
+            "charter {other} of the group {has}, and this one, {ours}, has none as far as this member knows. An \
+             operator must choose between them; `mosaik group show {name}` asks all members"
         )
     }
 

@@ -129,9 +129,14 @@ impl Repair {
         damaged.is_some_and(|(charter, _)| charter.charter_id == charter_id)
     }
 
+    /// Whether a peer is out of service.
+    pub(super) fn is_out(&self, member: &MemberId) -> bool {
+        self.finding.out.contains(member)
+    }
+
     /// A peer's wish to lead. A peer that is out of service must not lead.
     pub(super) fn preference(&self, session: &PeerSession) -> Preference {
-        match self.finding.out.contains(&session.member) {
+        match self.is_out(&session.member) {
             true => Preference::Avoid,
             false => session.preference,
         }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::PathBuf,
+    pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -10,9 +11,19 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
-    catch_up::CatchUp, membership::MembershipChanges, quiesce::QuiesceState, recover::Recovery,
-    repair::Repair, running::Running, schema_survey::Survey, split_brain::SplitBrain,
-    timing::Measured, types, upgrade_state::Upgrading, versions::Versions,
+    catch_up::CatchUp,
+    health_state::{Checkup, RollCall},
+    membership::MembershipChanges,
+    quiesce::QuiesceState,
+    recover::Recovery,
+    repair::Repair,
+    running::Running,
+    schema_survey::Survey,
+    split_brain::SplitBrain,
+    timing::Measured,
+    types,
+    upgrade_state::Upgrading,
+    versions::Versions,
 };
 use crate::{
     groups::{
@@ -31,7 +42,6 @@ use crate::{
                 charter::{Charter, CharterId},
                 message::{Awaited, Input, Output, Record, Timer},
             },
-            quiesce::Event,
             rollback::{DiskState, Extent, Rollback},
         },
         raft::Slots,
@@ -51,6 +61,8 @@ const QUIET_TICK: Duration = Duration::from_secs(10);
 const FAST_TICK: Duration = Duration::from_millis(20);
 /// The delay that limits how often events run the loop.
 const PACE: Duration = Duration::from_millis(2);
+/// How long the work of one turn may take before the member goes offline.
+const BLOCKED: Duration = Duration::from_secs(1);
 /// Maximum number of replica rebuilds without progress before the driver stops.
 const MAX_REBUILDS: u32 = 3;
 
@@ -190,6 +202,8 @@ pub(crate) struct Driver {
     pub(super) kept: Option<CharterId>,
     pub(super) recovery: Recovery,
     pub(super) repair: Repair,
+    pub(super) health: Checkup,
+    pub(super) roll_call: RollCall,
     pub(super) measured: Measured,
     pub(super) asked: watch::Receiver<RecoveryRequests>,
     timers: BTreeMap<(Instant, u64), Timer>,
@@ -254,6 +268,7 @@ impl Driver {
         let local_member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
         local_member.set_may_found(parts.founding_ban().is_none());
         parts.peer_table.add(&local_member);
+        let sickness = parts.peer_table.sickness(&parts.shared.id());
         Ok(Self {
             awaited: parts.shared.awaited(),
             asked: parts.shared.asked().subscribe(),
@@ -271,7 +286,9 @@ impl Driver {
             kept: None,
             recovery: Recovery::restore(&state),
             repair: Repair::default(),
-            measured: Measured::new(),
+            health: Checkup::new(sickness.map(|it| it.why)),
+            roll_call: RollCall::new(),
+            measured: Measured::restore(&state),
             timers: BTreeMap::new(),
             timers_set: 0,
             rebuilds: (0, None),
@@ -320,7 +337,24 @@ impl Driver {
         self.parts.shared.set_status(status);
     }
 
+    /// Does the pending work, and waits for more. While the work waits for the disk, nobody judges the
+    /// group, so this member is not online.
     async fn turn(&mut self) -> Result<(), DriverExit> {
+        let shared = self.parts.shared.clone();
+        {
+            let mut work = pin!(self.work());
+            match rt::timeout(BLOCKED, &mut work).await {
+                Ok(done) => done?,
+                Err(_) => {
+                    shared.set_blocked();
+                    work.await?;
+                }
+            }
+        }
+        self.wait().await
+    }
+
+    async fn work(&mut self) -> Result<(), DriverExit> {
         // This must run before a notice can erase the log.
         Box::pin(self.check_history()).await?;
         while let Some(output) = self.local_member.next_output() {
@@ -346,13 +380,15 @@ impl Driver {
         self.remeasure().await?;
         self.judge_clock();
         self.arbitrate();
+        self.call_roll();
         self.plan();
         self.poll_quiesce();
+        self.check_health();
         self.describe();
         if *self.parts.stop.borrow() != Stop::No && self.leave() {
             return Err(DriverExit::Asked);
         }
-        self.wait().await
+        Ok(())
     }
 
     /// Waits for the next event or timer.
@@ -369,7 +405,8 @@ impl Driver {
         };
         let tick = rt::now() + tick;
         let refresh = rest.and_then(QuiesceState::deadline);
-        let until = timer.into_iter().chain(refresh).fold(tick, Instant::min);
+        let deadlines = [timer, refresh, self.health.deadline()];
+        let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
         let mut failure = self.parts.storage.failure();
         let Self {
             local_member,
@@ -476,8 +513,11 @@ impl Driver {
     }
 
     async fn notice(&mut self, notice: Notice) -> Result<(), DriverExit> {
-        self.repair.has_new_peers |=
-            matches!(notice, Notice::PeersChanged | Notice::PeerConnected(_));
+        if matches!(notice, Notice::PeersChanged | Notice::PeerConnected(_)) {
+            self.repair.has_new_peers = true;
+            self.roll_call.has_new_peers = true;
+            self.health.has_new_peers = true;
+        }
         match notice {
             Notice::PeersChanged => self.wake(),
             Notice::Quiesce {
@@ -485,7 +525,7 @@ impl Driver {
                 from,
                 message,
             } => self.on_quiesce_message(charter_id, from, message),
-            Notice::Silent => self.quiesce(Event::Silent),
+            Notice::Silent => self.on_silence(),
             Notice::PeerConnected(member) => {
                 self.wake();
                 let node = self

@@ -94,6 +94,11 @@ impl Running {
         self.news.raft().map(|raft| raft.borrow().clone())
     }
 
+    /// Borrows Raft's status. Raft waits while the guard is held.
+    pub(super) fn raft_status(&self) -> Option<watch::Ref<'_, Status>> {
+        self.news.raft().map(|raft| raft.borrow())
+    }
+
     pub(super) fn membership(&self) -> Option<Membership> {
         match self.news.raft() {
             Some(raft) => raft.borrow().membership.clone(),
@@ -203,6 +208,9 @@ impl Driver {
         let tasks = self.parts.tasks.nested();
         let (machine, parts, review) = self.open_machine(&charter, store)?;
         let is_new = self.log.ends() == (None, None);
+        if self.parts.resolved.timing.is_none() {
+            self.measured.resume(&charter);
+        }
         let node = self
             .start_node(self.measured.timing(&charter), machine, &parts, &tasks)
             .await?;
@@ -508,9 +516,8 @@ impl Driver {
     fn route(&self, replica: Arc<Replica>, leader: Option<MemberId>) {
         let shared = &self.parts.shared;
         let charter_id = replica.charter_id();
-        let reachable = leader.filter(|leader| {
-            *leader == replica.me() || self.local_member.peer_session(leader).is_some()
-        });
+        let reachable = leader
+            .filter(|leader| *leader == replica.me() || self.local_member.is_connected(leader));
         let current = shared.routes().borrow().clone();
         let known = current.as_ref().ok().and_then(Option::as_ref);
         let known = known.map(|route| (route.charter_id(), route.leader()));
@@ -525,6 +532,7 @@ impl Driver {
                     self.local_member.clone(),
                     charter_id,
                     leader,
+                    replica.node().is_none(),
                     &self.parts.tasks,
                 )
             }
@@ -564,7 +572,7 @@ impl MemberConnections for PeerStreams {
             kind: Kind::Raft(purpose),
         };
         Box::pin(async move {
-            if local_member.peer_session(&to).is_none() {
+            if !local_member.is_connected(&to) {
                 return Err(OpenStreamError::Down);
             }
             let (send, (recv, ahead)) = local_member.open(header).await?;

@@ -3,10 +3,13 @@
 //!
 //! The leader shortens its heartbeat interval immediately. A follower restarts Raft, because
 //! openraft reads its timing only at startup. The follower keeps its log, state and membership.
+//!
+//! A member stores its last round trip to each voter. These values give the timing after a restart, and
+//! stand in for a voter that is absent. If fresh round trips are much longer, a follower slows down again.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use tracing::info;
+use tracing::{info, warn};
 
 use super::run::{Driver, DriverExit, Stop};
 use crate::{
@@ -16,9 +19,15 @@ use crate::{
             timing::{Remeasure, Timing},
         },
         raft::Role,
+        storage::{GroupState, Op, log_metadata::ROUND_TRIPS_KEY},
     },
+    id::PeerId,
     rt::{self, Instant},
+    wire,
 };
+
+/// A change between two round trips below this length is not stored.
+const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
 /// The timing measurements since the group was founded.
 pub(super) struct Measured {
@@ -26,14 +35,33 @@ pub(super) struct Measured {
     remeasure: Remeasure,
     /// A timing that overrides the given charter's own timing.
     faster: Option<(CharterId, Timing)>,
+    /// The round trip to each other voter, as the log metadata has it.
+    stored: BTreeMap<PeerId, Duration>,
 }
 
 impl Measured {
-    pub(super) fn new() -> Self {
+    pub(super) fn restore(state: &GroupState) -> Self {
+        let stored = state.metadata.get(&ROUND_TRIPS_KEY).and_then(|bytes| {
+            let decoded = wire::decode(bytes);
+            decoded
+                .inspect_err(|error| warn!(%error, "cannot read the stored round trips"))
+                .ok()
+        });
         Self {
+            stored: stored.unwrap_or_default(),
             began: rt::now(),
             remeasure: Remeasure::default(),
             faster: None,
+        }
+    }
+
+    /// Takes the timing from the stored round trips, when Raft first starts for a charter.
+    pub(super) fn resume(&mut self, charter: &Charter) {
+        let stored = Timing::measured(self.stored.values().copied());
+        let is_first = self.faster.is_none_or(|(of, _)| of != charter.charter_id);
+        if is_first && !self.stored.is_empty() {
+            let is_faster = stored.is_faster_than(&charter.timing);
+            self.faster = is_faster.then_some((charter.charter_id, stored));
         }
     }
 
@@ -47,16 +75,26 @@ impl Measured {
 }
 
 impl Driver {
-    /// Switches to a faster timing if round trips have been short for a while.
+    /// Switches to another timing if round trips have been much shorter or longer for a while.
     pub(super) async fn remeasure(&mut self) -> Result<(), DriverExit> {
-        let Some(timing) = self.faster_timing() else {
+        let Some(round_trips) = self.round_trips() else {
+            return Ok(());
+        };
+        let measured = round_trips.values().copied().collect::<Option<Vec<_>>>();
+        if measured.is_some() {
+            let known = round_trips
+                .into_iter()
+                .filter_map(|(peer, it)| Some((peer, it?)));
+            self.store_round_trips(known.collect()).await?;
+        }
+        let Some(timing) = self.next_timing(measured.map(Timing::measured)) else {
             return Ok(());
         };
         let Some(running) = &self.running else {
             return Ok(());
         };
         let charter = running.charter().clone();
-        info!(%timing, "round trips are shorter, using a faster timing");
+        info!(%timing, "the round trips have changed, and so does the timing");
         self.measured.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
             return self.start_raft(charter, None).await;
@@ -69,13 +107,50 @@ impl Driver {
         Ok(())
     }
 
-    fn faster_timing(&mut self) -> Option<Timing> {
+    /// Returns the fresh or else the stored round trip to each other voter. Returns `None` if the timing
+    /// cannot change.
+    fn round_trips(&self) -> Option<BTreeMap<PeerId, Option<Duration>>> {
         let running = self.running.as_ref()?;
         let is_declared = self.parts.resolved.timing.is_some();
         let stops = *self.parts.stop.borrow() != Stop::No;
         if is_declared || stops || running.charter().timing <= Timing::default() {
             return None;
         }
+        let me = running.replica().me();
+        let membership = running.membership().filter(|it| it.votes(&me))?;
+        let others = membership.configs().flatten().filter(|other| **other != me);
+        let round_trips = others.map(|other| {
+            let fresh = self
+                .local_member
+                .peer_session(other)
+                .and_then(|it| it.conn.round_trip());
+            (
+                other.peer,
+                fresh.or(self.measured.stored.get(&other.peer).copied()),
+            )
+        });
+        Some(round_trips.collect())
+    }
+
+    /// Stores the round trips if the voters have changed, or a round trip has doubled or halved.
+    async fn store_round_trips(
+        &mut self,
+        now: BTreeMap<PeerId, Duration>,
+    ) -> Result<(), DriverExit> {
+        let stored = &self.measured.stored;
+        let is_near = |(a, b): (&Duration, &Duration)| *a.max(b) <= NEGLIGIBLE.max(*a.min(b) * 2);
+        if stored.keys().eq(now.keys()) && stored.values().zip(now.values()).all(is_near) {
+            return Ok(());
+        }
+        let bytes = wire::encode(&now).map_err(|error| DriverExit::Halted(error.to_string()))?;
+        self.measured.stored = now;
+        self.write(vec![Op::SetMetadata(ROUND_TRIPS_KEY, Some(bytes.into()))])
+            .await
+    }
+
+    /// Returns the timing to switch to, given the timing that the round trips call for.
+    fn next_timing(&mut self, measured: Option<Timing>) -> Option<Timing> {
+        let running = self.running.as_ref()?;
         let (node, me) = (running.replica().node()?, running.replica().me());
         let status = running.raft()?;
         let leads = status.role == Role::Leader;
@@ -84,14 +159,7 @@ impl Driver {
             false => node.timing(),
         };
         let membership = status.membership.as_ref()?;
-        if current <= Timing::default() || !membership.votes(&me) {
-            return None;
-        }
-        let others = membership.configs().flatten().filter(|other| **other != me);
-        let round_trips =
-            others.map(|other| self.local_member.peer_session(other)?.conn.round_trip());
-        let round_trips: Option<Vec<Duration>> = round_trips.collect();
-        let measured = round_trips.map(Timing::measured);
+        let measured = measured.map(|timing| timing.min(running.charter().timing));
         if leads {
             // The followers may use shorter timeouts than this member did as a follower.
             return measured.filter(|timing| timing.is_faster_than(&current));
@@ -100,7 +168,7 @@ impl Driver {
         // treat the leader as failed.
         let beats = |timing: &Timing| {
             let pause = node.longest_pause();
-            pause.is_some_and(|pause| pause <= timing.election_min)
+            *timing > current || pause.is_some_and(|pause| pause <= timing.election_min)
         };
         let followers = membership
             .configs()

@@ -26,7 +26,11 @@ impl LocalMember {
     pub(crate) fn received(&self, conn: &PeerConnection, message: Control) {
         let peer = conn.connection.peer();
         match message {
-            Control::Present(presence) => self.present(conn, &presence),
+            Control::Present(presence) => {
+                // A replica that has started again reports only a health that is not the default.
+                self.core().attendances.forget_health(&peer);
+                self.present(conn, &presence);
+            }
             Control::Absent {
                 boot,
                 leave_reason,
@@ -52,6 +56,21 @@ impl LocalMember {
                 message,
                 ..
             } => self.quiesce(conn, charter_id, (from, to), message),
+            Control::Health {
+                charter_id,
+                from: boot,
+                health,
+                ..
+            } => {
+                let from = MemberId { peer, boot };
+                self.core().attendances.set_health(from, charter_id, health);
+                self.news.notify_one();
+            }
+            // The peer table holds the reason.
+            Control::Sick { .. } => {
+                self.core().notices.push_back(Notice::PeersChanged);
+                self.news.notify_one();
+            }
             // These messages do not belong to a group.
             Control::Beat | Control::Echo { .. } | Control::Echoed { .. } | Control::Clock(_) => {}
             // Only the first release sends this message. Each charter decides for itself.
@@ -125,6 +144,10 @@ impl LocalMember {
             return;
         }
         core.rolled_back_peers.remove(&member.peer);
+        if presence.writer {
+            let process = (member.boot, found.map(|found| found.process));
+            core.attendances.arrived(member.peer, process);
+        }
         let peer_session = PeerSession {
             member,
             writer: presence.writer,
@@ -197,6 +220,7 @@ impl LocalMember {
         let mut core = self.core();
         core.strangers.remove(&peer);
         core.remove_join_request(peer, boot);
+        core.attendances.departed(&peer);
         let disk_rollback = core.rolled_back_peers.get(&peer);
         if disk_rollback.is_some_and(|(known, _)| *known == member) {
             core.rolled_back_peers.remove(&peer);
@@ -269,6 +293,7 @@ impl LocalMember {
             && let Some(peer_session) = core.peer_sessions.remove(&peer)
         {
             core.lose(peer_session.member);
+            core.attendances.forget_health(&peer);
         }
         drop(core);
         self.news.notify_one();

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -29,6 +29,8 @@ pub(crate) struct PeerConnection {
     clocks: Clocks,
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
+    /// Whether the peer has sent [`Control::GREETING`].
+    has_greeted: Arc<AtomicBool>,
     pub(super) pings: PingTracker,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,
@@ -51,6 +53,7 @@ impl PeerConnection {
             control,
             clocks,
             last_contact: Arc::new(Mutex::new(rt::now())),
+            has_greeted: Arc::default(),
             pings: PingTracker::default(),
             admissions: Arc::new(admissions),
             uses: Uses::default(),
@@ -83,6 +86,15 @@ impl PeerConnection {
 
     pub(super) fn record_contact(&self) {
         *lock(&self.last_contact) = rt::now();
+    }
+
+    /// Whether the peer knows the messages about health, which came with version 0.1.2.
+    pub(crate) fn knows_health(&self) -> bool {
+        self.has_greeted.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_greeting(&self) {
+        self.has_greeted.store(true, Ordering::Relaxed);
     }
 
     /// Queues a control message. Closes the connection if the queue is full.

@@ -13,6 +13,7 @@ use crate::{
                 charter::{Charter, CharterId, Terms},
                 message::Message,
             },
+            health::Health,
             log_id::LogId,
             membership::Preference,
             quiesce,
@@ -179,9 +180,24 @@ pub(crate) enum Control {
     },
     /// A clock probe or its reply.
     Clock(clocks::Message),
+    /// The sender's health has changed. Needs a receiver that has sent [`Control::GREETING`].
+    Health {
+        group: GroupId,
+        charter_id: CharterId,
+        /// The sender's incarnation.
+        from: u64,
+        health: Arc<Health>,
+    },
+    /// The sender's replica does not run, for the given reason. Without a reason, the sender has recovered.
+    /// Needs a receiver that has sent [`Control::GREETING`].
+    Sick { group: GroupId, why: Option<String> },
 }
 
 impl Control {
+    /// The first message of a node of version 0.1.2 or later. An earlier version ignores this message,
+    /// because no ping has the number 0. It would close the connection after a message that it does not know.
+    pub(super) const GREETING: Self = Self::Echoed { question: 0 };
+
     pub(crate) fn group(&self) -> Option<GroupId> {
         match self {
             Self::Beat | Self::Echo { .. } | Self::Echoed { .. } | Self::Clock(_) => None,
@@ -196,6 +212,8 @@ impl Control {
             | Self::RolledBack { group, .. }
             | Self::Survivor { group, .. }
             | Self::Quiesce { group, .. }
+            | Self::Health { group, .. }
+            | Self::Sick { group, .. }
             | Self::Verdict { group, .. } => Some(*group),
         }
     }

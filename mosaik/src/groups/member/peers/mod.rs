@@ -18,6 +18,7 @@ mod node_heartbeat;
 mod ping;
 mod presences;
 mod serve;
+mod sickness;
 mod table;
 mod ticket_expiry;
 
@@ -28,4 +29,5 @@ pub(crate) use message::{
     Control, GroupHeader, Header, Kind, LastMembership, LeaveReason, Presence, Report, proof,
 };
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
-pub(crate) use table::PeerTable;
+pub(crate) use sickness::Sickness;
+pub(crate) use table::{PeerTable, WeakPeerTable};

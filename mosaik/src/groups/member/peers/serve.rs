@@ -103,6 +103,11 @@ async fn stream(
     };
     // Keeps the connection open while this stream is served.
     let conn = peer_table.conn(connection).map(PeerConnection::in_use);
+    if let Header::Report { .. } = header
+        && let Some(report) = admin::own_report(peer_table, &group)
+    {
+        return admin::send_report(&report.1, halves).await;
+    }
     if let Some(local_member) = peer_table.local_member(&group) {
         match header {
             Header::Group(header)
@@ -126,7 +131,6 @@ async fn stream(
             Header::Order { .. } if let Some(conn) = conn.clone() => {
                 return admin::serve_request(&local_member, &conn, halves).await;
             }
-            Header::Report { .. } => return admin::report(&local_member, halves).await,
             _ => {}
         }
     } else if let (Header::Order { .. }, Some(conn)) = (header, &conn)

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
@@ -17,7 +17,9 @@ use super::{
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
     presences::Presences,
-    serve, ticket_expiry,
+    serve,
+    sickness::{Sickness, Sicknesses},
+    ticket_expiry,
 };
 use crate::{
     discovery::{Catalog, Discovery, GroupInfo},
@@ -37,6 +39,16 @@ const ANNOUNCE_PACE: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug)]
 pub(crate) struct PeerTable {
     inner: Arc<Inner>,
+}
+
+/// A handle that does not keep the node's connections alive.
+#[derive(Clone, Debug)]
+pub(crate) struct WeakPeerTable(Weak<Inner>);
+
+impl WeakPeerTable {
+    pub(crate) fn upgrade(&self) -> Option<PeerTable> {
+        self.0.upgrade().map(|inner| PeerTable { inner })
+    }
 }
 
 #[derive(Debug)]
@@ -62,6 +74,7 @@ struct State {
     local_members: BTreeMap<GroupId, Arc<LocalMember>>,
     /// The members that a fatal error has stopped. They only serve exports.
     stopped: BTreeMap<GroupId, Arc<Stopped>>,
+    sick: BTreeMap<GroupId, Sickness>,
     links: BTreeMap<PeerId, Link>,
 }
 
@@ -70,6 +83,7 @@ struct State {
 struct Link {
     conn: PeerConnection,
     presences: Presences,
+    sick: Sicknesses,
 }
 
 impl PeerTable {
@@ -127,6 +141,10 @@ impl PeerTable {
         if flushed.is_err() {
             tracing::debug!("timed out flushing control messages");
         }
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakPeerTable {
+        WeakPeerTable(Arc::downgrade(&self.inner))
     }
 
     pub(super) fn pool(&self) -> &Pool {
@@ -249,6 +267,32 @@ impl PeerTable {
         };
     }
 
+    /// The sickness of this node's member.
+    pub(crate) fn sickness(&self, group: &GroupId) -> Option<Sickness> {
+        self.state().sick.get(group).cloned()
+    }
+
+    /// Announces the sickness of this node's member, or its end.
+    pub(crate) fn set_sickness(&self, group: GroupId, sickness: Option<Sickness>) {
+        let mut state = self.state();
+        if state.sick.get(&group) == sickness.as_ref() {
+            return;
+        }
+        for link in state.links.values().filter(|it| it.conn.knows_health()) {
+            link.conn.send(Sickness::message(group, sickness.as_ref()));
+        }
+        match sickness {
+            Some(sickness) => state.sick.insert(group, sickness),
+            None => state.sick.remove(&group),
+        };
+        self.announce();
+    }
+
+    /// The sickness that a connected peer has named.
+    pub(crate) fn sickness_of(&self, peer: &PeerId, group: &GroupId) -> Option<String> {
+        self.state().links.get(peer)?.sick.get(group).cloned()
+    }
+
     /// Registers a local member, announces it to all connected peers, and passes it their known
     /// presences.
     pub(crate) fn add(&self, local_member: &Arc<LocalMember>) {
@@ -342,7 +386,17 @@ impl PeerTable {
                 .claim()
                 .map(|claim| *claim.charter.charter_id.as_bytes()),
         });
-        if let Err(error) = self.inner.discovery.set_groups(groups.collect()) {
+        let mut groups: Vec<_> = groups.collect();
+        let state = self.state();
+        let sick = (state.sick.iter())
+            .filter(|(id, _)| !local_members.iter().any(|it| it.group() == **id));
+        groups.extend(sick.map(|(_, sickness)| GroupInfo {
+            name: sickness.name.clone(),
+            writer: sickness.writer,
+            charter: None,
+        }));
+        drop(state);
+        if let Err(error) = self.inner.discovery.set_groups(groups) {
             warn!(%error, "groups cannot be announced");
         }
     }
@@ -376,8 +430,10 @@ impl PeerTable {
         let link = Link {
             conn: conn.clone(),
             presences: Presences::default(),
+            sick: Sicknesses::default(),
         };
-        // Send the clock probe first, so that the peer's clock is known for its sessions.
+        conn.send(Control::GREETING);
+        // Send the clock probe before the presences, so that the peer's clock is known for its sessions.
         conn.send(self.inner.clocks.meet(conn.connection.peer()));
         let mut state = self.state();
         for local_member in state.local_members.values() {
@@ -412,6 +468,7 @@ impl PeerTable {
         let State {
             local_members,
             links,
+            sick,
             ..
         } = &mut *state;
         let current = |link: &&mut Link| link.conn.is_on(&conn.connection);
@@ -432,6 +489,9 @@ impl PeerTable {
             .is_some_and(|group| local_members.contains_key(&group));
         link.presences.remember(&message, takes_part);
         conn.record_contact();
+        if let Control::Sick { group, why } = &message {
+            link.sick.set(*group, why.as_deref());
+        }
         match message {
             Control::Clock(message) => {
                 let answer = self.inner.clocks.received(conn.connection.peer(), message);
@@ -440,6 +500,12 @@ impl PeerTable {
                 }
             }
             Control::Echo { question } => conn.send(Control::Echoed { question }),
+            Control::Echoed { question: 0 } => {
+                conn.record_greeting();
+                for (group, sickness) in sick {
+                    conn.send(Sickness::message(*group, Some(sickness)));
+                }
+            }
             Control::Echoed { question } => conn.pings.acknowledge(question),
             message => {
                 if let Some(local_member) =

@@ -29,7 +29,7 @@ pub(crate) use plan::{Change, Step, explain, plan};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
 pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
-pub(crate) use view::{Facts, Membership, Options, Preference, Program, Role, View};
+pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, View};
 #[cfg(test)]
 use {
     quorum::{Quorum, majority, provably_dead},

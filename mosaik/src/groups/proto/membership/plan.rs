@@ -7,7 +7,7 @@
 //! 3. Change the voters in one joint change: replace, then grow or shrink.
 //! 4. Drop learners that are gone.
 //! 5. Add new learners.
-//! 6. Transfer leadership to a voter with a higher preference.
+//! 6. Transfer leadership to a voter that reaches more voters, or has a higher preference.
 //!
 //! Every step has its own precondition and no step undoes another. So without new events the
 //! membership converges.
@@ -138,13 +138,13 @@ fn successor(view: &View) -> Option<MemberId> {
     let voters = view.membership.voters.iter().copied();
     voters
         .filter(|m| *m != view.leader && view.health(m) == MemberHealth::Live && view.caught_up(m))
-        .min_by_key(|m| (Reverse(view.preference(m)), *m))
+        .min_by_key(|m| (Reverse(view.fitness(m)), *m))
 }
 
-/// Transfers leadership to a voter that declared a higher preference than the leader.
+/// Transfers leadership to a voter that is better suited than the leader.
 fn transfer_leadership(view: &View, reasons: &mut Vec<Reason>) -> Option<Step> {
     let to = successor(view)?;
-    if view.preference(&to) <= view.preference(&view.leader) {
+    if view.fitness(&to) <= view.fitness(&view.leader) {
         return None;
     }
     if let Some(tried) = view.last_hand_over

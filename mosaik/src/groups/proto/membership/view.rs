@@ -21,7 +21,7 @@ pub(crate) const FEWEST: usize = 3;
 /// Limit on how many entries a learner may lag the commit index and still become a voter. This is
 /// one append batch, so the missing entries are already in flight, whatever the load and latency.
 pub(crate) const CAUGHT_UP: u64 = 1024;
-/// Delay between attempts to transfer leadership to a voter with a higher preference.
+/// Delay between attempts to transfer leadership to a voter that is better suited.
 pub(crate) const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
 /// How long a leaving leader waits for its successor's election before it retries the transfer.
 pub(crate) const HAND_OVER_TIME: Duration = Duration::from_millis(200);
@@ -98,6 +98,17 @@ pub(crate) enum Program {
     Outdated,
 }
 
+/// How the voters that a member reaches compare with the voters that the leader reaches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Reach {
+    /// The member lacks a link that the leader has, or does not work.
+    Worse,
+    #[default]
+    Equal,
+    /// The member reaches the same voters, and a voter that the leader has not reached for a while.
+    Better,
+}
+
 /// The leader's knowledge about one member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Facts {
@@ -119,6 +130,7 @@ pub(crate) struct Facts {
     pub(crate) leaving: bool,
     pub(crate) preference: Preference,
     pub(crate) program: Program,
+    pub(crate) reach: Reach,
 }
 
 /// The group options that affect membership.
@@ -284,6 +296,12 @@ impl View {
     pub(crate) fn preference(&self, member: &MemberId) -> Preference {
         let facts = self.facts.get(member);
         facts.map(|facts| facts.preference).unwrap_or_default()
+    }
+
+    /// How well a member is suited to lead. The links count before the preference.
+    pub(crate) fn fitness(&self, member: &MemberId) -> (Reach, Preference) {
+        let reach = self.facts.get(member).map(|facts| facts.reach);
+        (reach.unwrap_or_default(), self.preference(member))
     }
 
     /// The minimum voter count at any time: the smallest of three, the target, and the number of

@@ -51,6 +51,7 @@ fn live() -> Facts {
         leaving: false,
         preference: Preference::Neutral,
         program: Program::Current,
+        reach: Reach::Equal,
     }
 }
 

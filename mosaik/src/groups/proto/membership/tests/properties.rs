@@ -53,6 +53,7 @@ fn facts() -> impl Strategy<Value = Facts> {
                     leaving,
                     preference,
                     program,
+                    ..live()
                 }
             },
         )

@@ -1,0 +1,345 @@
+//! Judges whether a group works, from the contact between its replicas and from their progress.
+//!
+//! A connection proves only that a process lives. Its disk may be full, or its replica may have stopped.
+//! So the leader judges every member, and a follower judges the leader and itself. The leader sends its
+//! [`Verdict`] to the other members.
+//!
+//! A verdict only decides whether a handle is online. It never fails a call, and never begins a recovery.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    log_id::LogId,
+    membership::{Membership, quorum},
+    timing::Timing,
+};
+use crate::id::MemberId;
+
+/// The number of leases after which a member without contact has failed: 1 s on one site.
+const SILENT_AFTER: u32 = 4;
+/// The number of leases after which a member without progress has failed: 1.25 s on one site.
+const STALLED_AFTER: u32 = 5;
+
+/// The facts that a member sends to the other writers when they change. A healthy member on one site has
+/// the default, and sends nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Health {
+    /// The voters to which the member has no connection.
+    pub(crate) unreached: BTreeSet<MemberId>,
+    /// The end of the member's log, while links are missing and no leader serves the member.
+    pub(crate) last: Option<LogId>,
+    /// The verdict of a leader.
+    pub(crate) verdict: Verdict,
+    /// The timing of a leader, unless it is the default.
+    pub(crate) timing: Option<Timing>,
+}
+
+/// The result of one member's judgement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    /// The members that do not work.
+    pub(crate) failing: BTreeMap<MemberId, Fault>,
+    /// Whether the leader lacks a majority of working voters.
+    pub(crate) lacks_majority: bool,
+}
+
+/// Why a member does not work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Fault {
+    /// No Raft message has arrived from the member.
+    Silent,
+    /// The member has entries to store or to apply, and does not advance.
+    Stalled,
+}
+
+impl Fault {
+    /// The predicate of a sentence about the member.
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Silent => "does not answer",
+            Self::Stalled => "does not advance in the log",
+        }
+    }
+}
+
+impl Verdict {
+    /// Why this verdict keeps the member `me` from serving calls, if it does.
+    pub(crate) fn obstacle(&self, me: MemberId, leader: MemberId) -> Option<String> {
+        let name = leader.peer.short();
+        if self.lacks_majority {
+            let others = self.failing.iter().filter(|(it, _)| **it != leader);
+            let faults =
+                others.map(|(it, fault)| format!("{} {}", it.peer.short(), fault.describe()));
+            let faults = faults.collect::<Vec<_>>().join(", ");
+            return Some(format!(
+                "the leader {name} has no working majority: {faults}"
+            ));
+        }
+        let cause = "its disk or a command may be stuck";
+        Some(match (self.failing.get(&leader), self.failing.get(&me)) {
+            (Some(Fault::Silent), _) => format!("the leader {name} does not answer"),
+            (Some(Fault::Stalled), _) => format!("the leader {name} applies no entries; {cause}"),
+            (None, Some(Fault::Silent)) => {
+                format!("the leader {name} gets no answer from this member")
+            }
+            (None, Some(Fault::Stalled)) => {
+                format!("this member does not advance in the log; {cause}")
+            }
+            (None, None) => return None,
+        })
+    }
+}
+
+/// One member's knowledge at one instant. Times are measured on one monotonic clock.
+pub(crate) struct Facts<'a> {
+    pub(crate) now: Duration,
+    pub(crate) me: MemberId,
+    pub(crate) leader: MemberId,
+    pub(crate) term: u64,
+    /// The leader's timing.
+    pub(crate) timing: Timing,
+    pub(crate) membership: &'a Membership,
+    /// The index of the last entry in the local log.
+    pub(crate) last: Option<u64>,
+    /// The index of the last entry that this member has applied.
+    pub(crate) applied: Option<u64>,
+    /// On the leader, the index of the last entry that each member has stored.
+    pub(crate) stored: &'a BTreeMap<MemberId, Option<u64>>,
+    /// Returns the time of the last Raft message from a member.
+    pub(crate) contact: &'a dyn Fn(&MemberId) -> Option<Duration>,
+}
+
+/// The output of [`Monitor::judge`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Judgement {
+    pub(crate) verdict: Verdict,
+    /// Whether the leader's lease has expired, so that another leader may exist.
+    pub(crate) is_doubtful: bool,
+    /// The time by which the member must judge again.
+    pub(crate) deadline: Option<Duration>,
+}
+
+/// Tracks the contact and the progress of members under one leader.
+#[derive(Debug, Default)]
+pub(crate) struct Monitor {
+    led: Option<(u64, MemberId)>,
+    tracks: BTreeMap<MemberId, Track>,
+}
+
+#[derive(Debug)]
+struct Track {
+    contact: Duration,
+    position: Option<u64>,
+    /// Since when the member has been at `position` with later entries before it.
+    waits_since: Option<Duration>,
+}
+
+impl Monitor {
+    /// Ends a quiescence, in which node heartbeats have replaced Raft's messages. `contact` returns the
+    /// time of the last message from a member's node.
+    pub(crate) fn resume(&mut self, contact: impl Fn(&MemberId) -> Option<Duration>) {
+        for (member, track) in &mut self.tracks {
+            track.contact = track.contact.max(contact(member).unwrap_or_default());
+            track.waits_since = None;
+        }
+    }
+
+    /// Judges the members. Must not be called while the group is quiesced.
+    pub(crate) fn judge(&mut self, facts: &Facts<'_>) -> Judgement {
+        let Facts { now, me, .. } = *facts;
+        let leads = facts.leader == me;
+        let led = Some((facts.term, facts.leader));
+        if std::mem::replace(&mut self.led, led) != led {
+            self.tracks.clear();
+        }
+        // A shorter declared timing makes elections faster, but a short stall must not make a group flap.
+        let lease = facts
+            .timing
+            .election_max
+            .max(Timing::default().election_max);
+        let watched = match leads {
+            true => facts.membership.members(),
+            false => BTreeSet::from([me, facts.leader]),
+        };
+        self.tracks.retain(|member, _| watched.contains(member));
+        let mut judged = Judgement::default();
+        let mut has_passed = |time: Duration| {
+            let next = if time > now { time } else { now + lease };
+            judged.deadline = Some(judged.deadline.map_or(next, |known| known.min(next)));
+            time <= now
+        };
+        let (mut failing, mut late) = (BTreeMap::new(), BTreeSet::new());
+        for member in &watched {
+            let track = self.tracks.entry(*member).or_insert(Track {
+                contact: now,
+                position: None,
+                waits_since: None,
+            });
+            track.update(member, facts);
+            if *member != me && leads && has_passed(track.contact + lease) {
+                late.insert(*member);
+            }
+            let mut waits = track.waits_since.iter();
+            if *member != me && has_passed(track.contact + lease * SILENT_AFTER) {
+                failing.insert(*member, Fault::Silent);
+            } else if waits.any(|since| has_passed(*since + lease * STALLED_AFTER)) {
+                failing.insert(*member, Fault::Stalled);
+            }
+        }
+        let lacks_majority = |without: BTreeSet<MemberId>| {
+            !without.is_empty() && !quorum(facts.membership, &(&watched - &without)).reached()
+        };
+        let others = failing.keys().copied().filter(|it| *it != me);
+        judged.verdict.lacks_majority = leads && lacks_majority(others.collect());
+        judged.verdict.failing = failing;
+        judged.is_doubtful = lacks_majority(late);
+        judged
+    }
+}
+
+impl Track {
+    fn update(&mut self, member: &MemberId, facts: &Facts<'_>) {
+        let position = if *member == facts.me {
+            facts.applied
+        } else {
+            let contact = (facts.contact)(member).unwrap_or_default();
+            self.contact = self.contact.max(contact);
+            match *member == facts.leader {
+                true => facts.last,
+                false => facts.stored.get(member).copied().flatten(),
+            }
+        };
+        let has_moved = std::mem::replace(&mut self.position, position) != position;
+        let since = self.waits_since.filter(|_| !has_moved);
+        self.waits_since = (position < facts.last).then(|| since.unwrap_or(facts.now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Fault::*, *};
+    use crate::id::PeerId;
+
+    fn n(n: u8) -> MemberId {
+        MemberId {
+            peer: PeerId::from_bytes([n; 32]),
+            boot: 1,
+        }
+    }
+
+    /// Member 1 of three voters leads, and its log ends at index 9. Each member has a time of its last
+    /// message and a position.
+    fn judge(monitor: &mut Monitor, me: u8, now: u64, members: [(u64, u64); 3]) -> Judgement {
+        let membership = Membership {
+            log_id: LogId { term: 1, index: 0 },
+            committed: true,
+            leaving: None,
+            voters: (1..=3).map(n).collect(),
+            learners: BTreeSet::new(),
+        };
+        let members: BTreeMap<_, _> = (1..).map(n).zip(members).collect();
+        monitor.judge(&Facts {
+            now: Duration::from_millis(now),
+            me: n(me),
+            leader: n(1),
+            term: 1,
+            timing: Timing::default(),
+            membership: &membership,
+            last: Some(9),
+            applied: Some(members[&n(me)].1),
+            stored: &members.iter().map(|(it, at)| (*it, Some(at.1))).collect(),
+            contact: &|member| Some(Duration::from_millis(members[member].0)),
+        })
+    }
+
+    #[test]
+    fn members_fail_by_silence_or_standstill() {
+        for (me, now, members, failing, is_out) in [
+            (1, 999, [(0, 9), (0, 9), (0, 9)], vec![], false),
+            (
+                1,
+                1000,
+                [(0, 9), (990, 9), (0, 9)],
+                vec![(3, Silent)],
+                false,
+            ),
+            (1, 1000, [(0, 9); 3], vec![(2, Silent), (3, Silent)], true),
+            (
+                1,
+                1249,
+                [(0, 9), (1240, 5), (0, 9)],
+                vec![(3, Silent)],
+                false,
+            ),
+            (
+                1,
+                1250,
+                [(0, 9), (1240, 5), (0, 9)],
+                vec![(2, Stalled), (3, Silent)],
+                true,
+            ),
+            (
+                1,
+                1250,
+                [(0, 9), (1240, 6), (0, 9)],
+                vec![(3, Silent)],
+                false,
+            ),
+            (
+                1,
+                1250,
+                [(0, 5), (1240, 9), (1240, 9)],
+                vec![(1, Stalled)],
+                true,
+            ),
+            (2, 1000, [(0, 9); 3], vec![(1, Silent)], true),
+            (2, 1250, [(1240, 9), (0, 9), (0, 5)], vec![], false),
+            (
+                2,
+                1250,
+                [(1240, 9), (0, 5), (0, 9)],
+                vec![(2, Stalled)],
+                true,
+            ),
+        ] {
+            let mut monitor = Monitor::default();
+            judge(&mut monitor, me, 0, [(0, 5); 3]);
+            let verdict = judge(&mut monitor, me, now, members).verdict;
+            let failing = failing.into_iter().map(|(it, fault)| (n(it), fault));
+            assert_eq!(verdict.failing, failing.collect(), "{me} {now} {members:?}");
+            assert_eq!(
+                verdict.obstacle(n(me), n(1)).is_some(),
+                is_out,
+                "{verdict:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn leader_doubts_after_its_lease() {
+        let mut monitor = Monitor::default();
+        let first = judge(&mut monitor, 1, 0, [(0, 9); 3]);
+        assert_eq!(first.deadline, Some(Duration::from_millis(250)));
+        assert!(!judge(&mut monitor, 1, 300, [(0, 9), (100, 9), (0, 9)]).is_doubtful);
+        let late = judge(&mut monitor, 1, 350, [(0, 9), (100, 9), (0, 9)]);
+        assert!(late.is_doubtful && !late.verdict.lacks_majority);
+    }
+
+    #[test]
+    fn node_heartbeats_count_during_quiescence() {
+        let mut monitor = Monitor::default();
+        judge(&mut monitor, 1, 0, [(0, 9); 3]);
+        monitor.resume(|_| Some(Duration::from_secs(60)));
+        let mut lacks = |now| {
+            judge(&mut monitor, 1, now, [(0, 9); 3])
+                .verdict
+                .lacks_majority
+        };
+        assert_eq!([lacks(60_999), lacks(61_000)], [false, true]);
+    }
+}

@@ -1,0 +1,202 @@
+//! Groups that lose their working majority while their processes live.
+
+use std::io::ErrorKind;
+
+use futures::{FutureExt as _, StreamExt as _};
+use mosaik::groups::{GroupError, TransferError, Unavailable};
+use mosaik_tests::groups::rests;
+
+use super::*;
+
+impl Site {
+    /// Checks that all handles from `first` on are offline in time, and stay offline.
+    async fn check_offline(&self, first: usize) {
+        let is_offline = || self.online()[first..].iter().all(|it| !it);
+        self.within(OFFLINE_WITHIN, "offline", is_offline).await;
+        self.check_for(6, "offline", is_offline).await;
+    }
+
+    async fn check_recovery(&self) {
+        self.world.heal_all();
+        self.hosts.iter().for_each(|host| host.disk().repair());
+        self.until("online", || self.online().iter().all(|it| *it))
+            .await;
+        within(self.client.execute(1)).await.unwrap();
+    }
+}
+
+#[test]
+fn full_disks_take_all_handles_offline_and_are_named() {
+    for full in [[1, 2], [0, 1]] {
+        simulate(1, 3, async |site| {
+            for at in full {
+                site.hosts[at]
+                    .disk()
+                    .fail_writes(Some(ErrorKind::StorageFull));
+            }
+            let sound = 3 - full[0] - full[1];
+            assert!(site.voters[sound].execute(1).now_or_never().is_none());
+            tokio::select! {
+                () = site.check_offline(0) => {}
+                result = site.voters[sound].execute(1) => panic!("{result:?}"),
+            }
+            let named = format!("voter {}: disk full", site.name(1));
+            site.until_explained(sound, &named).await;
+            let own = site.voters[1].explain().to_string();
+            assert!(
+                !own.contains("volatile") && !own.contains("founding"),
+                "{own}"
+            );
+            let report = site.nodes[4].groups().report("counter").await.unwrap();
+            let sick = report.answers().filter_map(|it| it.sickness());
+            assert_eq!(
+                sick.filter(|it| it.starts_with("disk full")).count(),
+                2,
+                "{report}"
+            );
+            assert!(!report.best().unwrap().online, "{report}");
+            assert!(!report.to_string().contains("recover"), "{report}");
+            site.check_recovery().await;
+            site.until("forgotten", || !site.explain().contains("disk full"))
+                .await;
+        });
+    }
+}
+
+#[test]
+fn stalled_disks_take_all_handles_offline() {
+    simulate(1, 3, async |site| {
+        for host in &site.hosts[1..3] {
+            host.disk().stall(Duration::from_secs(9));
+        }
+        let (result, ()) = tokio::join!(site.client.execute(1), site.check_offline(0));
+        assert_eq!(result.unwrap(), 1);
+        site.check_recovery().await;
+    });
+}
+
+#[test]
+fn cut_off_leader_takes_its_side_offline() {
+    for is_resting in [false, true] {
+        simulate(2, 5, async |site| {
+            if is_resting {
+                site.until("at rest", || site.voters.iter().all(rests))
+                    .await;
+            }
+            // One follower, the observer and the client stay with the leader.
+            let stays = [0, 1, 5, 6];
+            let side = stays.map(|at| site.hosts[at].clone());
+            site.world.partition(&side, &site.hosts[2..5]);
+            let is_offline = || stays.iter().all(|at| !site.online()[*at]);
+            site.within(OFFLINE_WITHIN, "offline", is_offline).await;
+            site.check_for(8, "offline", is_offline).await;
+            let explained = site.explain();
+            assert!(
+                !explained.contains("no leader is known\n  leader:"),
+                "{explained}"
+            );
+            assert!(!explained.contains("group recover"), "{explained}");
+            site.check_recovery().await;
+        });
+    }
+}
+
+#[test]
+fn idle_observer_and_client_notice_a_power_cut() {
+    simulate(2, 3, async |site| {
+        site.until("at rest", || site.voters.iter().all(rests))
+            .await;
+        site.world.partition(&site.hosts[..3], &site.hosts[3..]);
+        site.check_offline(3).await;
+    });
+}
+
+#[test]
+fn short_stall_makes_nothing_flap() {
+    simulate(2, 3, async |site| {
+        let members = site.voters.iter().chain([&site.observer]);
+        let events = members.map(Group::events).chain([site.client.events()]);
+        let mut events = futures::stream::select_all(events);
+        let stalls = async {
+            for stalled in [0..1, 1..3, 0..3, 3..5, 0..5] {
+                within(site.client.execute(1)).await.unwrap();
+                site.hosts[stalled.clone()].iter().for_each(Host::pause);
+                site.world.sleep(Duration::from_millis(300)).await;
+                site.hosts[stalled].iter().for_each(Host::resume);
+                site.check_for(2, "online", || !site.online().contains(&false))
+                    .await;
+            }
+        };
+        site.check_for(1, "led", || site.voters[0].is_leader())
+            .await;
+        while let Some(Some(_)) = events.next().now_or_never() {}
+        tokio::select! {
+            () = stalls => {}
+            event = events.next() => panic!("{event:?}"),
+        }
+    });
+}
+
+#[test]
+fn verdict_fails_no_call_fast() {
+    simulate(1, 3, async |site| {
+        let open = |node: &Network| {
+            node.groups()
+                .builder::<Counter>("fast")
+                .founders(3)
+                .fail_fast(true)
+                .join()
+        };
+        let groups: Vec<_> = site.nodes[..3].iter().map(open).collect();
+        within(groups[0].when().online().voters(3)).await;
+        within(groups[0].execute(1)).await.unwrap();
+        let leader = groups.iter().position(Group::is_leader).unwrap();
+        for at in (0..3).filter(|at| *at != leader) {
+            site.hosts[at]
+                .disk()
+                .fail_writes(Some(ErrorKind::StorageFull));
+        }
+        groups[leader].execute(1).await.unwrap_err();
+        let began = site.world.elapsed();
+        let failed = groups[leader].query(()).await;
+        assert!(
+            site.world.elapsed() > began + Duration::from_secs(5),
+            "{failed:?}"
+        );
+        assert!(
+            matches!(
+                failed,
+                Err(GroupError::Unavailable(Unavailable::NoProgress(_)))
+            ),
+            "{failed:?}"
+        );
+    });
+}
+
+#[test]
+fn transfer_to_absent_or_lagging_voter_is_refused() {
+    for (stalls, after, within_millis) in
+        [(false, 0, 600), (false, 6, 1), (true, 0, 600), (true, 2, 1)]
+    {
+        simulate(1, 3, async |site| {
+            match stalls {
+                true => site.hosts[1].disk().stall(Duration::from_secs(20)),
+                false => site.cut(&[(1, 0), (1, 2)]),
+            }
+            let (leader, term) = (&site.voters[0], site.voters[0].leader_term());
+            within(leader.execute(1)).await.unwrap();
+            site.check_for(after, "led", || leader.is_leader()).await;
+            let began = site.world.elapsed();
+            let refused = leader.transfer_leadership(site.hosts[1].peer()).await;
+            assert!(
+                matches!(refused, Err(TransferError::NotReady { .. })),
+                "{refused:?}"
+            );
+            assert!(site.world.elapsed() < began + Duration::from_millis(within_millis));
+            site.check_for(2, "led", || {
+                leader.is_online() && leader.leader_term() == term
+            })
+            .await;
+        });
+    }
+}

@@ -1,0 +1,142 @@
+//! A handle is online only while its calls are served, and the group says what is wrong.
+
+mod links;
+mod log;
+mod majority;
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use mosaik::{
+    Group, Network,
+    groups::{GroupBuilder, GroupClient},
+    sim::{Host, World},
+};
+use mosaik_tests::{machines::Counter, within};
+
+/// Each handle must be offline this long after its group has stopped working.
+const OFFLINE_WITHIN: Duration = Duration::from_millis(1500);
+
+/// Durable voters, of which the first leads, with an observer and a client on the last two hosts.
+struct Site {
+    world: World,
+    hosts: Vec<Host>,
+    nodes: Vec<Network>,
+    voters: Vec<Group<Counter>>,
+    observer: Group<Counter>,
+    client: GroupClient<Counter>,
+}
+
+fn counter(node: &Network) -> GroupBuilder<Counter> {
+    node.groups().builder("counter").founders(3)
+}
+
+async fn start(world: &World, host: &Host) -> Network {
+    let builder = host.builder("health", &world.hosts()).data_dir("/data");
+    host.run(builder.build()).await.unwrap().unwrap()
+}
+
+/// Runs `test` on a site with `voters` voters, once for each of `seeds` seeds.
+fn simulate(seeds: u64, voters: usize, test: impl AsyncFn(Site)) {
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        let world = World::new(seed);
+        world.run(Box::pin(async {
+            test(Site::new(&world, voters).await).await
+        }));
+    }
+}
+
+impl Site {
+    async fn new(world: &World, count: usize) -> Self {
+        let hosts = world.make_hosts(count + 2);
+        let nodes = join_all(hosts.iter().map(|host| start(world, host))).await;
+        let site = Self {
+            world: world.clone(),
+            voters: nodes[..count].iter().map(|it| counter(it).join()).collect(),
+            observer: counter(&nodes[count]).observe(),
+            client: counter(&nodes[count + 1]).connect(),
+            hosts,
+            nodes,
+        };
+        within(site.voters[0].when().online().voters(count)).await;
+        site.lead(0).await;
+        within(site.client.execute(0)).await.unwrap();
+        site
+    }
+
+    /// Moves the lead to a voter, and waits until all handles are online.
+    async fn lead(&self, at: usize) {
+        let to = self.hosts[at].peer();
+        within(async {
+            while !self.voters[at].is_leader() {
+                // Only the leader succeeds.
+                join_all(self.voters.iter().map(|it| it.transfer_leadership(to))).await;
+                self.world.sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        self.until("all online", || self.online().iter().all(|it| *it))
+            .await;
+    }
+
+    /// Whether each voter, the observer and the client are online.
+    fn online(&self) -> Vec<bool> {
+        let members = self.voters.iter().chain([&self.observer]);
+        members
+            .map(Group::is_online)
+            .chain([self.client.is_online()])
+            .collect()
+    }
+
+    fn name(&self, at: usize) -> String {
+        self.hosts[at].peer().short()
+    }
+
+    fn cut(&self, links: &[(usize, usize)]) {
+        for (a, b) in links {
+            self.world.cut(&self.hosts[*a], &self.hosts[*b]);
+        }
+    }
+
+    async fn until(&self, what: &str, holds: impl Fn() -> bool) {
+        self.within(Duration::from_secs(60), what, holds).await;
+    }
+
+    async fn within(&self, limit: Duration, what: &str, holds: impl Fn() -> bool) {
+        let deadline = self.world.elapsed() + limit;
+        while !holds() {
+            assert!(
+                self.world.elapsed() < deadline,
+                "not {what}: {}",
+                self.explain()
+            );
+            self.world.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Checks that a condition holds for `seconds`.
+    async fn check_for(&self, seconds: u64, what: &str, holds: impl Fn() -> bool) {
+        for _ in 0..seconds * 100 {
+            assert!(holds(), "not {what}: {}", self.explain());
+            self.world.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    async fn until_explained(&self, at: usize, words: &str) {
+        let is_said = || self.voters[at].explain().to_string().contains(words);
+        self.until(words, is_said).await;
+    }
+
+    fn explain(&self) -> String {
+        let members = self
+            .voters
+            .iter()
+            .chain([&self.observer])
+            .map(Group::explain);
+        members
+            .chain([self.client.explain()])
+            .map(|it| it.to_string())
+            .collect()
+    }
+}

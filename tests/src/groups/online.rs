@@ -1,0 +1,120 @@
+//! Checks that "online" is true, and that it comes back.
+
+use std::{cell::Cell, collections::BTreeMap, pin::pin, time::Duration};
+
+use mosaik::{
+    groups::GroupError,
+    sim::{Fault, Schedule},
+};
+
+use super::{Handle, Run};
+
+/// A call must be served if its handle stays online for this long.
+const SERVED_WITHIN: Duration = Duration::from_secs(2);
+/// A node that reaches a leader which is online must be online within this time. A new connection can take
+/// two time-outs of a dial.
+const BACK_WITHIN: Duration = Duration::from_secs(15);
+/// The interval of both checks.
+const STEP: Duration = Duration::from_millis(100);
+
+impl Run {
+    /// Awaits a call. Panics if the handle stays online, and the call is not served meanwhile.
+    pub(super) async fn check_served(
+        &self,
+        handle: &Handle,
+        call: impl Future<Output = Result<(), GroupError>>,
+    ) {
+        let began = self.world.elapsed();
+        let (mut call, mut stays) = (Box::pin(call), pin!(self.stays_online(handle)));
+        let (has_stayed, result) = tokio::select! {
+            biased;
+            result = &mut call => (result.is_err() && stays.await, Some(result)),
+            has_stayed = &mut stays => (has_stayed, None),
+        };
+        assert!(
+            !has_stayed || !self.is_on_one_site(),
+            "a call at {began:?} was not served ({result:?}), though its handle was online: {}\n{}",
+            handle.explain(),
+            self.explain()
+        );
+        if result.is_none() {
+            // The history has the outcome.
+            drop(call.await);
+        }
+    }
+
+    /// Whether the handle is online for `SERVED_WITHIN`. A pause of the process starts that time again.
+    async fn stays_online(&self, handle: &Handle) -> bool {
+        let waited = async {
+            let mut since = self.world.elapsed();
+            while self.world.elapsed() < since + SERVED_WITHIN {
+                let before = self.world.elapsed();
+                self.world.sleep(STEP).await;
+                if self.world.elapsed() > before + STEP * 2 {
+                    since = self.world.elapsed();
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = handle.offline() => false,
+            () = waited => true,
+        }
+    }
+
+    /// Whether the group has the timing of one site. With a slower timing, the bounds grow.
+    fn is_on_one_site(&self) -> bool {
+        !self.explain().contains("timing:")
+    }
+
+    /// Until the faults are over, checks that each node which reaches a working leader is online in time.
+    pub(super) async fn check_returns(&self, schedule: &Schedule, is_over: &Cell<bool>) {
+        let began = self.world.elapsed();
+        // Since when each host has been offline, although it could be online.
+        let mut waiting = BTreeMap::new();
+        while !is_over.get() {
+            self.world.sleep(STEP).await;
+            let now = self.world.elapsed() - began;
+            let handles = self.handles.lock().unwrap().clone();
+            let leaders = handles
+                .iter()
+                .filter(|(_, it)| it.is_leader() && it.is_online());
+            for (host, handle) in &handles {
+                let mut leaders = leaders.clone();
+                if handle.is_online()
+                    || leaders.all(|(leader, _)| is_hindered(schedule, now, host, leader))
+                {
+                    waiting.remove(host);
+                    continue;
+                }
+                let since = *waiting.entry(host.clone()).or_insert(now);
+                assert!(
+                    now < since + BACK_WITHIN || !self.is_on_one_site(),
+                    "{host} has reached the leader since {since:?}, and is not online: {}",
+                    self.explain()
+                );
+            }
+        }
+    }
+}
+
+/// Whether a fault at the time `now` affects one of two hosts, or the link between them.
+fn is_hindered(schedule: &Schedule, now: Duration, a: &String, b: &String) -> bool {
+    let is_link = |from, to| [from, to] == [a, b] || [from, to] == [b, a];
+    let mut steps = schedule.steps().iter();
+    steps.any(|step| {
+        (step.at..=step.at + step.lasts).contains(&now)
+            && match &step.fault {
+                Fault::Partition(side) => side.contains(a) != side.contains(b),
+                Fault::OneWay(from, to) | Fault::Degrade(Some((from, to)), _) => is_link(from, to),
+                Fault::Clock(..) => false,
+                Fault::Crash(host)
+                | Fault::Pause(host)
+                | Fault::DiskStall(host)
+                | Fault::DiskError(host)
+                | Fault::DiskFull(host)
+                | Fault::SyncError(host) => host == a || host == b,
+                _ => true,
+            }
+    })
+}
