@@ -218,8 +218,8 @@ impl GroupReport {
         views.any(|view| view.leads() && view.online && has_quorum(view))
     }
 
-    /// Whether no member is online, and too few voters for a quorum are known to exist. A sick voter still
-    /// has its files.
+    /// Whether no member is online, and too few voters for a quorum are known to exist. A durable voter
+    /// that is sick still has its files.
     fn lacks_voters(&self) -> bool {
         let Some(view) = self
             .answers()
@@ -231,7 +231,10 @@ impl GroupReport {
         let exists = |voter: &&Place| {
             let part = self.parts.iter().find(|part| part.peer == voter.peer);
             part.is_some_and(|part| match &part.answer {
-                Ok(report) => report.boot == voter.boot || report.sickness().is_some(),
+                Ok(report) => match report.sickness() {
+                    Some(_) => report.durable,
+                    None => report.boot == voter.boot,
+                },
                 Err(_) => true,
             })
         };

@@ -42,6 +42,8 @@ pub(super) struct DiskKeeper {
     pub(super) tasks: Tasks,
     /// The damage that was found first since the storage was last open.
     pub(super) damage: Option<OpenError>,
+    /// The last error since the storage was last open. A repeated error is not logged.
+    pub(super) refused: Option<OpenError>,
 }
 
 impl DiskKeeper {
@@ -51,7 +53,7 @@ impl DiskKeeper {
             Ok(storage) => storage,
             Err(error) => return self.refuse(error),
         };
-        self.damage = None;
+        (self.damage, self.refused) = (None, None);
         let mut failure = storage.failure();
         self.disk.send_replace(Disk::Open(storage.clone()));
         let failed = async {
@@ -99,7 +101,9 @@ impl DiskKeeper {
 
     /// Publishes why the storage does not open. Returns the error if the logs should be replaced.
     fn refuse(&mut self, error: OpenError) -> Option<OpenError> {
-        warn!(%error, "the storage of groups cannot be opened");
+        if self.refused.replace(error.clone()).as_ref() != Some(&error) {
+            warn!(%error, "the storage of groups cannot be opened");
+        }
         if error.is_damage() && self.damage.is_none() {
             metrics::counter!(GROUP_LOGS_DAMAGED).increment(1);
             self.damage = Some(error.clone());

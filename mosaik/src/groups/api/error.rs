@@ -233,7 +233,7 @@ impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotFounded => write!(f, "it is not founded yet, or not joined yet"),
-            Self::NoLeader => write!(f, "no leader is known"),
+            Self::NoLeader => write!(f, "no leader is known, or its answer is late"),
             Self::NoMember => write!(f, "no member that holds its state can be reached"),
             Self::NotAdmitted(why) | Self::Differs(why) | Self::NoProgress(why) => {
                 write!(f, "{why}")

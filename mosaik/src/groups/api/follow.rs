@@ -169,6 +169,7 @@ impl<E> Follower<E> {
 impl<E: DeserializeOwned + Send + 'static> Follower<E> {
     fn new(caller: Caller, dialer: Option<Arc<Dialer>>, cursor: Cursor) -> Self {
         let reading = Reading {
+            discards: discards(&caller),
             caller,
             dialer,
             detour: None,
@@ -226,11 +227,18 @@ impl<E> fmt::Debug for Follower<E> {
     }
 }
 
+fn discards(caller: &Caller) -> Option<u64> {
+    let (journal, _) = caller.shared.program().events()?;
+    Some(rt::lock(journal).discards)
+}
+
 /// The state of a follower, without its type.
 struct Reading {
     caller: Caller,
     dialer: Option<Arc<Dialer>>,
     detour: Option<Detour>,
+    /// The discards of the local journal, at the start or at the last reset.
+    discards: Option<u64>,
     from: Cursor,
     /// The query for pages, which is `FOLLOW` while an older member serves the client.
     number: u64,
@@ -272,9 +280,9 @@ impl Reading {
         self.detour = None;
         let (page, next) = self.own_page().await?;
         let shared = &self.caller.shared;
-        let journal = shared.program().events();
         if page.is_reset
-            && journal.is_some_and(|(journal, _)| !rt::lock(journal).is_replaced)
+            && let now = discards(&self.caller)
+            && std::mem::replace(&mut self.discards, now) == now
             && let Some(dialer) = &self.dialer
             && let Some((detour, page)) =
                 Detour::find(dialer, shared, self.from, next).boxed().await

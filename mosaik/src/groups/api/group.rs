@@ -257,7 +257,7 @@ impl<M> Group<M> {
     ///
     /// # Errors
     /// If this node is not the leader, or the peer is not a voter or does not take over in time. For a
-    /// voter that is absent or behind, the call fails with [`TransferError::NotReady`] and changes nothing.
+    /// voter that is absent or behind, the call fails with [`TransferError::NotReady`], and the lead stays.
     pub async fn transfer_leadership(&self, to: PeerId) -> Result<(), TransferError> {
         let leader = self.leader();
         if leader == Some(to) {
@@ -279,9 +279,11 @@ impl<M> Group<M> {
             return Err(TransferError::NotLeader { leader });
         };
         let missing = self.joined.shared.status().borrow().missing.clone();
+        // Only a new entry shows whether the voter's disk works.
+        let write = Box::pin(async { replica.fence().await.is_ok() });
         let why = match missing.into_iter().find(|(peer, _)| *peer == to) {
             Some((_, why)) => Some(why),
-            None if node.is_ready(&voter).await => None,
+            None if node.is_ready(&voter, write).await => None,
             None => Some("it does not answer, or is behind".into()),
         };
         if let Some(why) = why {

@@ -540,6 +540,7 @@ impl Groups {
             marker: self.inner.marker.clone(),
             tasks: self.inner.tasks.clone(),
             damage: None,
+            refused: None,
         };
         while !lock(&self.inner.state).stopping {
             if let Some(damage) = keeper.serve().await

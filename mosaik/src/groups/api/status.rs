@@ -204,7 +204,7 @@ impl fmt::Display for GroupExplanation {
         status.membership(f)?;
         if status.behind > 0 {
             writeln!(f, "  catching up: {} entries behind", status.behind)?;
-        } else if status.joining {
+        } else if status.joining && status.unavailable.is_none() {
             writeln!(
                 f,
                 "  catching up: waits to hear from the leader how far the log is"

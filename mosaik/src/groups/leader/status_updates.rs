@@ -1,5 +1,10 @@
 //! The changes of leader and membership that the request server pushes to clients.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
 use crate::{
     groups::{api::status::GroupStatus, client::remote::GroupStatusUpdate},
     rt::watch,
@@ -10,12 +15,15 @@ use crate::{
 pub(crate) struct StatusUpdates {
     status: watch::Receiver<GroupStatus>,
     last: GroupStatusUpdate,
-    /// Whether the client can decode a doubtful update.
-    knows_doubt: bool,
+    /// Set once the client is known to decode a doubtful update. Its greeting may arrive after its request.
+    knows_doubt: Arc<AtomicBool>,
 }
 
 impl StatusUpdates {
-    pub(crate) fn new(mut status: watch::Receiver<GroupStatus>, knows_doubt: bool) -> Self {
+    pub(crate) fn new(
+        mut status: watch::Receiver<GroupStatus>,
+        knows_doubt: Arc<AtomicBool>,
+    ) -> Self {
         // The handshake carries no doubt, so an update follows.
         let last = update(&status.borrow(), false);
         status.mark_changed();
@@ -34,7 +42,8 @@ impl StatusUpdates {
     pub(crate) async fn next(&mut self) -> Option<GroupStatusUpdate> {
         loop {
             self.status.changed().await.ok()?;
-            let now = update(&self.status.borrow_and_update(), self.knows_doubt);
+            let knows_doubt = self.knows_doubt.load(Ordering::Relaxed);
+            let now = update(&self.status.borrow_and_update(), knows_doubt);
             if now != self.last {
                 self.last = now.clone();
                 return Some(now);

@@ -128,7 +128,7 @@ impl Applier {
     ) -> Self {
         let applier = Self::unreset(machine, charter_id, known);
         if let Some(mut journal) = applier.journal() {
-            *journal = Journal::replaced();
+            journal.discard();
             journal.lose();
         }
         applier

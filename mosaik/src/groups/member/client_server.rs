@@ -1,6 +1,9 @@
 //! Serves the commands and queries of clients that are not members.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -113,7 +116,7 @@ impl Gateway {
     }
 
     /// Subscribes to changes of the leader and the membership.
-    pub(crate) fn standings(&self, knows_doubt: bool) -> StatusUpdates {
+    pub(crate) fn standings(&self, knows_doubt: Arc<AtomicBool>) -> StatusUpdates {
         StatusUpdates::new(self.local_member.shared().status().subscribe(), knows_doubt)
     }
 
@@ -311,7 +314,10 @@ impl LocalMember {
             link.tx.send(&answer).await?;
             return link.tx.finish().await;
         };
-        let (standings, gateway) = (gateway.standings(conn.knows_health()), Arc::new(gateway));
+        let (standings, gateway) = (
+            gateway.standings(conn.has_greeted.clone()),
+            Arc::new(gateway),
+        );
         let welcome = Welcome::Served {
             charter_id: gateway.replica.charter_id(),
             member: gateway.replica.me(),

@@ -10,7 +10,9 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
+use tokio::task::coop::{consume_budget, unconstrained};
 use tracing::debug;
 
 use super::{
@@ -48,10 +50,14 @@ const TICK: Duration = Duration::from_secs(1);
 const LATE: Duration = Duration::from_millis(400);
 /// How long a source may take for one frame that has begun to arrive.
 const SILENCE: Duration = Duration::from_secs(4);
-/// How long a follower stays with a source that is not online: at first, and after it has tried all sources.
-const PATIENCE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+/// How long a follower stays with a source that is not online.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// The patience after all sources were tried, and none was online.
+const LONG_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a follower may take to receive or to apply one frame, and still be online.
 const STALLED: Duration = Duration::from_millis(1250);
+/// How long frames may wait for a follower without a break, before the follower is offline.
+const BEHIND: Duration = Duration::from_secs(5);
 /// The delay before trying another source, with ±50% jitter.
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -126,6 +132,8 @@ pub(crate) struct FollowStatus {
     /// The member being followed.
     pub(crate) source: Option<MemberId>,
     pub(crate) leader: Option<MemberId>,
+    /// The last leader that the source has named. Calls still go there while the source is not online.
+    pub(crate) last_leader: Option<MemberId>,
     /// The source's applied index.
     pub(crate) applied: Option<u64>,
     /// Set if the source lacks a quorum.
@@ -297,9 +305,14 @@ pub(crate) async fn run(
             };
             let mut stay = Stay {
                 source,
-                patience: PATIENCE[usize::from(failures >= sources.len())],
+                patience: if failures < sources.len() {
+                    PATIENCE
+                } else {
+                    LONG_PATIENCE
+                },
                 was_online: false,
                 until: None,
+                busy_since: None,
             };
             let followed = follow(&local_member, follower, &mut stay, &reported).await;
             failures = if stay.was_online { 0 } else { failures + 1 };
@@ -361,15 +374,50 @@ struct Stay {
     was_online: bool,
     /// The end of the patience, while the source is not online.
     until: Option<Instant>,
+    /// Since when the next frame has always been waiting.
+    busy_since: Option<Instant>,
 }
 
 impl Stay {
     fn note(&mut self, is_online: bool) {
         if is_online {
-            (self.was_online, self.patience) = (true, PATIENCE[0]);
+            (self.was_online, self.patience) = (true, PATIENCE);
         }
         let until = self.until.unwrap_or(rt::now() + self.patience);
         self.until = (!is_online).then_some(until);
+    }
+
+    /// Receives the next frame. Fails if no byte arrives for the time `quiet`.
+    async fn next_frame(
+        &mut self,
+        link: &mut Link<(), Frame>,
+        quiet: Duration,
+        reported: &watch::Sender<FollowStatus>,
+    ) -> Result<Frame, LinkError> {
+        consume_budget().await;
+        let waiting = unconstrained(link.rx.recv()).now_or_never();
+        self.busy_since = waiting
+            .is_some()
+            .then(|| self.busy_since.unwrap_or_else(rt::now));
+        let is_behind = self
+            .busy_since
+            .is_some_and(|since| since.elapsed() > BEHIND);
+        set_trouble(
+            reported,
+            is_behind.then_some("this node is too slow for the log"),
+        );
+        let frame = match waiting {
+            Some(frame) => Ok(frame),
+            None => rt::timeout(quiet, link.rx.recv()).await,
+        };
+        match frame {
+            Ok(frame) => frame?.ok_or(LinkError::Truncated),
+            Err(_) if link.rx.is_within_frame() => {
+                set_trouble(reported, Some("the entries of its source arrive slowly"));
+                receive(link).await
+            }
+            Err(_) => Err(LinkError::Stream(CloseCode::TimedOut)),
+        }
     }
 }
 
@@ -401,7 +449,7 @@ async fn follow(
         let leaves = stay.until.filter(|_| has_others());
         let frame = tokio::select! {
             biased;
-            frame = next_frame(&mut link, quiet, reported) => frame?,
+            frame = stay.next_frame(&mut link, quiet, reported) => frame?,
             () = rt::sleep_until(leaves.unwrap_or_else(rt::now)), if leaves.is_some() => return Ok(()),
         };
         match frame {
@@ -411,15 +459,12 @@ async fn follow(
                 lacks,
             } => {
                 stay.note(leader.is_some() && lacks.is_none());
-                let followed = FollowStatus {
-                    source: Some(source),
-                    leader,
-                    applied,
-                    lacks,
-                    ..FollowStatus::default()
-                };
-                reported.send_if_modified(|before| {
-                    std::mem::replace(before, followed.clone()) != followed
+                reported.send_if_modified(|status| {
+                    let before = status.clone();
+                    let last_leader = leader.or(status.last_leader).filter(|_| lacks.is_none());
+                    (status.source, status.applied, status.lacks) = (Some(source), applied, lacks);
+                    (status.leader, status.last_leader) = (leader, last_leader);
+                    *status != before
                 });
             }
             Frame::Entries(records) => watched(follower.apply_records(records), reported).await?,
@@ -444,53 +489,25 @@ async fn follow(
     }
 }
 
-/// Receives the next frame. Fails if no byte arrives for the time `quiet`.
-async fn next_frame(
-    link: &mut Link<(), Frame>,
-    quiet: Duration,
-    reported: &watch::Sender<FollowStatus>,
-) -> Result<Frame, LinkError> {
-    match rt::timeout(quiet, link.rx.recv()).await {
-        Ok(frame) => frame?.ok_or(LinkError::Truncated),
-        Err(_) if link.rx.is_within_frame() => {
-            let _trouble = Trouble::report(reported, "the entries of its source arrive slowly");
-            receive(link).await
-        }
-        Err(_) => Err(LinkError::Stream(CloseCode::TimedOut)),
-    }
-}
-
 async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
     let frame = rt::timeout(SILENCE, link.rx.recv()).await;
     let frame = frame.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
     frame.ok_or(LinkError::Truncated)
 }
 
-/// Awaits `work`, and takes the follower offline if that takes long.
+/// Awaits `work`. If that takes long, the follower is offline until it asks for the next frame.
 async fn watched<T>(work: impl Future<Output = T>, reported: &watch::Sender<FollowStatus>) -> T {
     let mut work = Box::pin(work);
     if let Ok(done) = rt::timeout(STALLED, &mut work).await {
         return done;
     }
     let why = "this node does not advance in the log; its disk or a command may be stuck";
-    let _trouble = Trouble::report(reported, why);
+    set_trouble(reported, Some(why));
     work.await
 }
 
-/// Keeps a follower offline until it is dropped.
-struct Trouble<'a>(&'a watch::Sender<FollowStatus>);
-
-impl<'a> Trouble<'a> {
-    fn report(reported: &'a watch::Sender<FollowStatus>, why: &'static str) -> Self {
-        reported.send_modify(|status| status.trouble = Some(why));
-        Self(reported)
-    }
-}
-
-impl Drop for Trouble<'_> {
-    fn drop(&mut self) {
-        self.0.send_modify(|status| status.trouble = None);
-    }
+fn set_trouble(reported: &watch::Sender<FollowStatus>, why: Option<&'static str>) {
+    reported.send_if_modified(|status| std::mem::replace(&mut status.trouble, why) != why);
 }
 
 impl Follower<'_> {

@@ -477,6 +477,17 @@ impl LocalMember {
         self.core().attendances.has_reports()
     }
 
+    /// Whether a member is this member, or is connected and announces no charter but `charter_id`.
+    pub(crate) fn is_live(&self, member: &MemberId, charter_id: Option<CharterId>) -> bool {
+        let core = self.core();
+        let session = core
+            .peer_sessions
+            .get(&member.peer)
+            .filter(|it| it.member == *member);
+        *member == core.me
+            || session.is_some_and(|it| it.announces().is_none() || it.announces() == charter_id)
+    }
+
     pub(crate) fn is_connected(&self, member: &MemberId) -> bool {
         let core = self.core();
         (core.peer_sessions.get(&member.peer)).is_some_and(|session| session.member == *member)

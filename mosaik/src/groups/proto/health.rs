@@ -7,23 +7,23 @@
 //! A verdict only decides whether a handle is online. It never fails a call, and never begins a recovery.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    log_id::LogId,
-    membership::{Membership, quorum},
-    timing::Timing,
-};
+use super::{log_id::LogId, membership::Membership, timing::Timing};
 use crate::id::MemberId;
 
 /// The number of leases after which a member without contact has failed: 1 s on one site.
 const SILENT_AFTER: u32 = 4;
 /// The number of leases after which a member without progress has failed: 1.25 s on one site.
 const STALLED_AFTER: u32 = 5;
+/// The number of leases by which a member may lag, even if it advances: 5 s on one site.
+const BEHIND_AFTER: u32 = 20;
+/// Maximum number of earlier ends of the log that are tracked for one member.
+const MAX_GOALS: usize = 2 * BEHIND_AFTER as usize;
 
 /// The facts that a member sends to the other writers when they change. A healthy member on one site has
 /// the default, and sends nothing.
@@ -55,6 +55,8 @@ pub(crate) enum Fault {
     Silent,
     /// The member has entries to store or to apply, and does not advance.
     Stalled,
+    /// The member advances, but lacks entries that are seconds old.
+    Behind,
 }
 
 impl Fault {
@@ -63,6 +65,7 @@ impl Fault {
         match self {
             Self::Silent => "does not answer",
             Self::Stalled => "does not advance in the log",
+            Self::Behind => "is too slow for the log",
         }
     }
 }
@@ -81,15 +84,14 @@ impl Verdict {
             ));
         }
         let cause = "its disk or a command may be stuck";
-        Some(match (self.failing.get(&leader), self.failing.get(&me)) {
-            (Some(Fault::Silent), _) => format!("the leader {name} does not answer"),
-            (Some(Fault::Stalled), _) => format!("the leader {name} applies no entries; {cause}"),
-            (None, Some(Fault::Silent)) => {
+        // A member whose disk is stuck takes no heartbeats, so its own fault comes first.
+        Some(match (self.failing.get(&me), self.failing.get(&leader)) {
+            (Some(Fault::Silent), _) => {
                 format!("the leader {name} gets no answer from this member")
             }
-            (None, Some(Fault::Stalled)) => {
-                format!("this member does not advance in the log; {cause}")
-            }
+            (Some(fault), _) => format!("this member {}; {cause}", fault.describe()),
+            (None, Some(Fault::Silent)) => format!("the leader {name} does not answer"),
+            (None, Some(fault)) => format!("the leader {name} {}; {cause}", fault.describe()),
             (None, None) => return None,
         })
     }
@@ -131,12 +133,16 @@ pub(crate) struct Monitor {
     tracks: BTreeMap<MemberId, Track>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Track {
     contact: Duration,
     position: Option<u64>,
     /// Since when the member has been at `position` with later entries before it.
     waits_since: Option<Duration>,
+    /// The lengths of the member's last waits.
+    waits: [Duration; 4],
+    /// Earlier ends of the log that the member has not reached, each with its time, oldest first.
+    goals: VecDeque<(Duration, Option<u64>)>,
 }
 
 impl Monitor {
@@ -146,6 +152,7 @@ impl Monitor {
         for (member, track) in &mut self.tracks {
             track.contact = track.contact.max(contact(member).unwrap_or_default());
             track.waits_since = None;
+            track.goals.clear();
         }
     }
 
@@ -177,33 +184,43 @@ impl Monitor {
         for member in &watched {
             let track = self.tracks.entry(*member).or_insert(Track {
                 contact: now,
-                position: None,
-                waits_since: None,
+                ..Track::default()
             });
-            track.update(member, facts);
+            track.update(member, facts, lease);
             if *member != me && leads && has_passed(track.contact + lease) {
                 late.insert(*member);
             }
-            let mut waits = track.waits_since.iter();
+            let stalls_at = track.waits_since.map(|since| since + track.patience(lease));
+            let lags_at = track
+                .goals
+                .front()
+                .map(|(since, _)| *since + lease * BEHIND_AFTER);
             if *member != me && has_passed(track.contact + lease * SILENT_AFTER) {
                 failing.insert(*member, Fault::Silent);
-            } else if waits.any(|since| has_passed(*since + lease * STALLED_AFTER)) {
+            } else if stalls_at.is_some_and(&mut has_passed) {
                 failing.insert(*member, Fault::Stalled);
+            } else if lags_at.is_some_and(&mut has_passed) {
+                failing.insert(*member, Fault::Behind);
             }
         }
-        let lacks_majority = |without: BTreeSet<MemberId>| {
-            !without.is_empty() && !quorum(facts.membership, &(&watched - &without)).reached()
-        };
-        let others = failing.keys().copied().filter(|it| *it != me);
-        judged.verdict.lacks_majority = leads && lacks_majority(others.collect());
+        let works = |member: &MemberId| *member == me || !failing.contains_key(member);
+        judged.verdict.lacks_majority = leads && !facts.membership.is_quorum(works);
         judged.verdict.failing = failing;
-        judged.is_doubtful = lacks_majority(late);
+        judged.is_doubtful = !facts.membership.is_quorum(|it| !late.contains(it));
         judged
     }
 }
 
 impl Track {
-    fn update(&mut self, member: &MemberId, facts: &Facts<'_>) {
+    /// How long the member may stand still. A disk that is always slow gets more time, but one stall does not.
+    fn patience(&self, lease: Duration) -> Duration {
+        let mut waits = self.waits;
+        waits.sort_unstable();
+        let [.., usual, _] = waits;
+        (usual * 3).clamp(lease * STALLED_AFTER, lease * BEHIND_AFTER)
+    }
+
+    fn update(&mut self, member: &MemberId, facts: &Facts<'_>, lease: Duration) {
         let position = if *member == facts.me {
             facts.applied
         } else {
@@ -215,8 +232,24 @@ impl Track {
             }
         };
         let has_moved = std::mem::replace(&mut self.position, position) != position;
-        let since = self.waits_since.filter(|_| !has_moved);
-        self.waits_since = (position < facts.last).then(|| since.unwrap_or(facts.now));
+        if let Some(since) = self.waits_since.take_if(|_| has_moved) {
+            self.waits.rotate_right(1);
+            self.waits[0] = facts.now.saturating_sub(since);
+        }
+        // The log may have been truncated.
+        self.goals
+            .retain(|(_, goal)| position < *goal && *goal <= facts.last);
+        if position >= facts.last {
+            self.waits_since = None;
+            return;
+        }
+        self.waits_since.get_or_insert(facts.now);
+        let is_full = self.goals.len() >= MAX_GOALS;
+        match self.goals.back_mut() {
+            Some((_, goal)) if is_full => *goal = facts.last,
+            Some((since, _)) if facts.now < *since + lease => {}
+            _ => self.goals.push_back((facts.now, facts.last)),
+        }
     }
 }
 
@@ -318,6 +351,22 @@ mod tests {
                 "{verdict:?}"
             );
         }
+    }
+
+    /// Returns the first fault of member 2, which stores one entry at each of the given times.
+    fn first_fault(times: &[u64], until: u64) -> Option<(u64, Fault)> {
+        let mut monitor = Monitor::default();
+        (0..until).step_by(50).find_map(|now| {
+            let stored = times.iter().filter(|at| **at <= now).count() as u64;
+            let verdict = judge(&mut monitor, 1, now, [(0, 9), (now, stored), (now, 9)]).verdict;
+            Some((now, *verdict.failing.get(&n(2))?))
+        })
+    }
+
+    #[test]
+    fn slow_member_gets_more_time_until_it_lags() {
+        assert_eq!(first_fault(&[1000], 9000), Some((2250, Stalled)));
+        assert_eq!(first_fault(&[1000, 2000, 4000], 9000), Some((5000, Behind)));
     }
 
     #[test]

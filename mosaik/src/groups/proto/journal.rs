@@ -133,21 +133,21 @@ pub(crate) struct Journal {
     /// Identifies the last import up to `last`.
     import: u64,
     terms: TermStarts,
-    /// Whether local followers may have seen wrong events before this journal began. They must then reset,
-    /// and not continue with the events of another member.
-    pub(crate) is_replaced: bool,
+    /// The number of times that wrong events were discarded. A local follower that may have seen them must
+    /// reset, and not continue with the events of another member.
+    pub(crate) discards: u64,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is
     /// while a reader locks a settled journal.
     pub(crate) settled: Option<Cursor>,
 }
 
 impl Journal {
-    /// An empty journal in place of a journal with wrong events.
-    pub(crate) fn replaced() -> Self {
-        Self {
-            is_replaced: true,
+    /// Empties a journal whose events may be wrong.
+    pub(crate) fn discard(&mut self) {
+        *self = Self {
+            discards: self.discards + 1,
             ..Self::default()
-        }
+        };
     }
 
     /// Adds an event of the entry that is being applied.

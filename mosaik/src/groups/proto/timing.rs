@@ -115,8 +115,8 @@ pub(crate) struct Remeasure {
 
 impl Remeasure {
     /// Records a measurement, or its absence. If all measurements for a few seconds were at least
-    /// twice as fast as `current`, or all twice as slow, returns the timing to adopt. `turn` is the number of members
-    /// that switch before this member.
+    /// twice as fast as `current`, or all twice as slow, returns the timing to adopt. `turn` is the
+    /// number of members that switch before this member.
     pub(crate) fn measured(
         &mut self,
         now: Duration,

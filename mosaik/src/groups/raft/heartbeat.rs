@@ -34,6 +34,7 @@ use super::{
 };
 use crate::{
     groups::proto::{membership::Membership, timing::Timing},
+    id::MemberId,
     rt::{self, Instant, lock, watch},
 };
 
@@ -78,6 +79,8 @@ pub(super) struct Heartbeat {
 #[derive(Debug, Default)]
 struct LeaderContact {
     last: Option<Instant>,
+    /// The sender of the last message.
+    from: Option<MemberId>,
     /// The longest gap between messages since this value was last read.
     longest_pause: Duration,
 }
@@ -188,9 +191,10 @@ impl Heartbeat {
     }
 
     /// Records the arrival of a message from a leader.
-    pub(super) fn led(&self) {
+    pub(super) fn led(&self, from: MemberId) {
         let now = rt::now();
         let mut led = lock(&self.led);
+        led.from = Some(from);
         match led.last.replace(now) {
             Some(last) => led.longest_pause = led.longest_pause.max(now.duration_since(last)),
             None => {
@@ -199,9 +203,10 @@ impl Heartbeat {
         }
     }
 
-    /// When the last message of a leader arrived.
-    pub(super) fn last_led(&self) -> Option<Instant> {
-        lock(&self.led).last
+    /// When the last message of a leader arrived, if `leader` has sent it.
+    pub(super) fn last_led(&self, leader: &MemberId) -> Option<Instant> {
+        let led = lock(&self.led);
+        led.last.filter(|_| led.from == Some(*leader))
     }
 
     /// Returns the longest gap between leader messages since the last call, or `None` if no such

@@ -505,9 +505,9 @@ impl Node {
         self.inner.heartbeat.longest_pause()
     }
 
-    /// When the last message of a leader arrived.
-    pub(crate) fn last_led(&self) -> Option<Instant> {
-        self.inner.heartbeat.last_led()
+    /// When the last message of a leader arrived, if `leader` has sent it.
+    pub(crate) fn last_led(&self, leader: &MemberId) -> Option<Instant> {
+        self.inner.heartbeat.last_led(leader)
     }
 
     /// When a member last answered this leader.
@@ -515,18 +515,24 @@ impl Node {
         self.inner.heartbeat.last_contact.get(member)
     }
 
-    /// Waits until a member has answered a new heartbeat, and has stored the log as it is now. Returns
-    /// `false` if that takes too long for a transfer of leadership.
-    pub(crate) async fn is_ready(&self, member: &MemberId) -> bool {
-        self.inner.heartbeat.ask();
-        let (began, last) = (rt::now(), self.server().log.last());
-        let is_ready = |status: &Status| {
-            let stored = status.replication.get(member).copied().flatten();
-            stored >= last.map(|last| last.index) && self.last_answer(member) >= Some(began)
+    /// Awaits `write`, which must append an entry, and waits until a member has stored the log up to that
+    /// entry. Returns `false` if that takes too long for a transfer of leadership.
+    pub(crate) async fn is_ready(
+        &self,
+        member: &MemberId,
+        write: impl Future<Output = bool>,
+    ) -> bool {
+        let ready = async {
+            let (is_written, last) = (write.await, self.server().log.last());
+            let has_stored = |status: &Status| {
+                status.replication.get(member).copied().flatten() >= last.map(|last| last.index)
+            };
+            is_written && self.status().wait_for(has_stored).await.is_ok()
         };
-        let mut status = self.status();
-        let ready = rt::timeout(self.confirmation_limit(), status.wait_for(is_ready)).await;
-        matches!(ready, Ok(Ok(_)))
+        matches!(
+            rt::timeout(self.confirmation_limit(), ready).await,
+            Ok(true)
+        )
     }
 
     /// The number of requests so far that created no log entry.

@@ -349,7 +349,7 @@ impl<'s> Entries<'s> {
         let checked = append.check(self.from, held);
         checked.inspect_err(|violation| self.server.notice_loss(append.vote, held, violation))?;
         self.follows = append.vote.term >= held.term;
-        self.server.heartbeat.led();
+        self.server.heartbeat.led(self.from);
         let waiting = PendingAppend {
             size: frame.len(),
             reply_to: Requester::Leader,

@@ -472,10 +472,9 @@ fn recover_after_triggers_recovery() {
                 let refounded = left.refounded();
                 hosts[0].crash().await;
                 hosts[1].crash().await;
-                within(left.group.when().offline()).await;
-                let began = world.elapsed();
                 left.explained(&world, &["re-forms by itself", "as declared"])
                     .await;
+                let began = world.elapsed();
                 assert_eq!(within(refounded).await, 2, "both lost voters may be alive");
                 let took = (world.elapsed() - began).as_secs_f64();
                 assert!((19.0..25.0).contains(&took), "{took}");

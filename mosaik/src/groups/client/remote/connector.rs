@@ -233,7 +233,8 @@ impl ConnectorState {
     /// Returns `NoQuorum` if there is no leader and too few voters are on live nodes.
     fn lacks_quorum(&self, served: &Served) -> Option<Unavailable> {
         let membership = served.now.membership.as_ref();
-        let membership = membership.filter(|_| served.now.leader.is_none())?;
+        let membership =
+            membership.filter(|_| served.now.leader.is_none() && !served.now.is_doubtful)?;
         let member = served.remote.member;
         let is_live = |voter: &MemberId| {
             let peer = voter.peer;
@@ -289,8 +290,7 @@ impl Connector {
                 Decision::Wait(until) => until,
                 Decision::Connect(peer) => {
                     known.selection.dials(rt::now(), peer);
-                    let doubted = current.filter(|current| current.is_doubtful);
-                    dials.push(connector.clone().dial(peer, local_member, doubted));
+                    dials.push(connector.clone().dial(peer, local_member, current));
                     continue;
                 }
             };
@@ -329,25 +329,27 @@ impl Connector {
         }
     }
 
-    /// Connects to a member. If the serving member is `doubted`, waits for the election, so that the client
-    /// moves as soon as the other members have a leader.
+    /// Connects to a member. The client leaves a `current` member that has or doubts a leader only for a
+    /// member that is online. During an election, the attempt waits for the result.
     fn dial(
         self: Arc<Self>,
         peer: PeerId,
         own: Option<Arc<LocalMember>>,
-        doubted: Option<Current>,
+        current: Option<Current>,
     ) -> BoxFuture<'static, (PeerId, Result<Served, Unserved>)> {
         let dialed = async move {
             let mut served = self.connect(peer, own.as_ref()).await?;
-            let Some(Current { leader, .. }) = doubted else {
+            let Some(current) = current.filter(|it| it.is_doubtful || it.leader.is_some()) else {
                 return Ok(served);
             };
-            let elected = async { while !served.is_better(leader) && served.changed().await {} };
-            // The check below covers a time-out.
-            let _ = rt::timeout(PATIENCE, elected).await;
-            match served.is_better(leader) || leader.is_none() {
+            let doubted = current.leader.filter(|_| current.is_doubtful);
+            let elected = async { while !served.is_better(doubted) && served.changed().await {} };
+            let has_ended = rt::timeout(PATIENCE, elected).await.is_ok();
+            match has_ended && served.is_better(doubted) {
                 true => Ok(served),
-                false => Err(Unserved::Away("it has no other leader".into())),
+                false => Err(Unserved::Away(
+                    "it is not online under another leader".into(),
+                )),
             }
         };
         dialed.map(move |outcome| (peer, outcome)).boxed()
@@ -432,7 +434,8 @@ impl Connector {
             Err(refusal) => self.translation(&gateway.schema(), refusal)?,
         };
         let tasks = self.tasks.child();
-        let (mut standings, gateway) = (gateway.standings(true), Arc::new(gateway));
+        let (mut standings, gateway) =
+            (gateway.standings(Arc::new(true.into())), Arc::new(gateway));
         let (status_tx, standing) = watch::channel(None);
         let now = standings.last().clone();
         let serving = gateway.clone();
@@ -579,7 +582,8 @@ impl Connector {
     /// Publishes the status and the route to the handles.
     fn publish_status(&self, known: &ConnectorState) {
         let served = known.served.as_ref();
-        let usable = served.filter(|served| served.now.leader.is_some());
+        // A member's verdict stops no call.
+        let usable = served.filter(|served| served.now.leader.is_some() || served.now.is_doubtful);
         if usable.is_none() {
             self.shared.serve_by(None);
         }

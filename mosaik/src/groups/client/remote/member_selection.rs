@@ -5,8 +5,10 @@
 //! exponential back-off.
 //!
 //! A member that knows no leader for [`PATIENCE`] may be partitioned, so the client tries other
-//! members until one knows a leader. A member that doubts its leader gets no such patience. If an attempt is slow, the next attempt starts in parallel.
-//! This follows D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
+//! members until one knows a leader. A member that doubts its leader gets no such patience.
+//!
+//! If an attempt is slow, the next attempt starts in parallel. This follows
+//! D. Schinazi and T. Pauly, *Happy Eyeballs* (RFC 8305).
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 

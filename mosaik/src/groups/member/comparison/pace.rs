@@ -28,8 +28,8 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// Gives the groups of a node their turns to record a point. Each point costs an exchange with all peers.
 ///
-/// Without the turns, the row "100 groups, a command a second each" takes 27 % more processor time than
-/// version 0.1.1, and with them 13 %.
+/// Without the turns, the row "100 groups, a command a second each" takes 12 % more processor time than
+/// with them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Turns(Arc<Mutex<Option<Instant>>>);
 

@@ -25,8 +25,10 @@ impl Driver {
         let (leader, term) = self.leader_and_term();
         let behind = self.behind();
         let unavailable = self.why_unavailable(membership.as_ref(), leader);
-        let was_available = self.parts.shared.status().borrow().unavailable.is_none();
-        if was_available && unavailable.is_some() {
+        let was_available = std::mem::replace(&mut self.was_available, unavailable.is_none());
+        // A turn that took too long has published an obstacle too.
+        let was_blocked = || self.parts.shared.status().borrow().unavailable.is_some();
+        if was_available && (unavailable.is_some() || was_blocked()) {
             self.catch_up
                 .begin_again(&self.parts.shared, &self.parts.tasks);
         }
@@ -49,8 +51,7 @@ impl Driver {
             online,
             leader,
             term,
-            is_doubtful: self.health.judged.is_doubtful
-                || (unavailable.is_some() && leader.is_some()),
+            is_doubtful: self.is_doubtful(unavailable.as_ref(), leader),
             missing: self.missing(membership.as_ref()),
             sickness: self.health.sickness.clone().filter(|_| !online),
             unavailable,
@@ -65,6 +66,7 @@ impl Driver {
             recovery: self
                 .recovery
                 .waits()
+                .filter(|_| !online)
                 .map(ToOwned::to_owned)
                 .or_else(|| self.waits_for_charter()),
             refounded: self.recovery.refounded(),
@@ -89,6 +91,16 @@ impl Driver {
             self.kept = Some(running.charter().charter_id);
         }
         self.parts.shared.set_status(status);
+    }
+
+    /// Whether the other members may have another leader. A client never fails fast while its member
+    /// doubts, so a lost quorum is no doubt.
+    fn is_doubtful(&self, unavailable: Option<&Unavailable>, leader: Option<MemberId>) -> bool {
+        match unavailable {
+            Some(Unavailable::NoQuorum { .. }) => false,
+            Some(_) => leader.is_some(),
+            None => self.health.judged.is_doubtful,
+        }
     }
 
     fn notes(&self, membership: Option<&Membership>) -> Vec<String> {
@@ -205,7 +217,9 @@ impl Driver {
         }
         let me = self.local_member.me();
         let follows = running.is_some_and(|running| running.raft_status().is_none());
-        if let (Some(membership), false) = (membership, follows) {
+        let is_vouched_for = || leader.is_some_and(|leader| self.is_vouched_for(leader));
+        let lacks_quorum = |it: &&Membership| !follows && !self.has_quorum(it) && !is_vouched_for();
+        if let Some(membership) = membership.filter(lacks_quorum) {
             let quorum = quorum(membership, &self.live());
             if !membership.voters.is_empty() && !quorum.reached() {
                 return Some(Unavailable::NoQuorum {
@@ -215,7 +229,14 @@ impl Driver {
                 });
             }
         }
-        if let Some(why) = running.and_then(|running| running.followed().trouble) {
+        let followed = running
+            .map(|running| running.followed())
+            .unwrap_or_default();
+        let is_left = followed.leader.is_none() && followed.last_leader.is_some();
+        if let Some(why) = followed
+            .trouble
+            .or(is_left.then_some("its source is not online"))
+        {
             return Some(Unavailable::NoProgress(why.into()));
         }
         match leader.filter(|leader| *leader == me || self.local_member.is_connected(leader)) {

@@ -8,7 +8,7 @@ use crate::{
     groups::{
         member::peers::Control,
         proto::{
-            health::{Facts, Health, Judgement, Verdict},
+            health::{Facts, Fault, Health, Judgement, Verdict},
             links,
             membership::{Membership, Reach},
             timing::Timing,
@@ -21,6 +21,9 @@ use crate::{
 /// How long a leader must lack a link before the lead moves. By then, the other members have lost their
 /// connections to a voter that has crashed.
 const BROKEN_FOR: Duration = Duration::from_secs(2);
+/// The same time if the leader has not just lost the link. A voter that returns connects to the members one
+/// after another, and a dial to its old address must time out first.
+const RETURNS_WITHIN: Duration = Duration::from_secs(7);
 /// How long a replica must run after a failure of its storage before it counts as recovered, unless it is
 /// online earlier.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
@@ -29,6 +32,7 @@ impl Driver {
     /// Judges the group, and sends this member's health if it has changed.
     pub(super) fn check_health(&mut self) {
         self.health.judged = self.judge_members().unwrap_or_default();
+        self.health.moves_at = self.plan_move();
         self.send_health();
         let is_recovered = || {
             self.parts.shared.status().borrow().online
@@ -66,7 +70,7 @@ impl Driver {
         let leader = status.leader?;
         let contact = |member: &MemberId| match leader == me {
             true => node.last_answer(member).map(time),
-            false => node.last_led().map(time),
+            false => node.last_led(member).map(time),
         };
         // Raft reports a whole batch at once.
         let applied = self.parts.shared.progress().get();
@@ -85,7 +89,7 @@ impl Driver {
     }
 
     /// The timing with which a leader sends its heartbeats.
-    fn leader_timing(&self, leader: MemberId) -> Option<Timing> {
+    pub(super) fn leader_timing(&self, leader: MemberId) -> Option<Timing> {
         let running = self.running.as_ref()?;
         let (charter, own) = (running.charter(), self.measured.timing(running.charter()));
         if leader == running.replica().me() || charter.timing <= Timing::default() {
@@ -113,11 +117,10 @@ impl Driver {
             },
             timing: (leads && timing != Timing::default()).then_some(timing),
         };
-        let is_missed =
-            std::mem::take(&mut self.health.has_new_peers) && health != Health::default();
-        if health == *self.health.sent && !is_missed {
+        if health == *self.health.sent && !(self.has_new_peers && self.health.has_sent) {
             return;
         }
+        self.health.has_sent = true;
         self.health.sent = Arc::new(health);
         let sessions = self.local_member.peer_sessions().into_iter();
         for session in sessions.filter(|it| it.writer && it.conn.knows_health()) {
@@ -137,47 +140,72 @@ impl Driver {
         if running.is_following(charter_id) {
             let route = self.parts.shared.routes().borrow().clone();
             let is_silent = route.is_ok_and(|route| route.is_some_and(|it| it.is_silent()));
-            let silent = || format!("the leader {} does not answer", leader.peer.short());
-            return is_silent.then(silent);
+            let verdict = Verdict {
+                failing: is_silent
+                    .then_some((leader, Fault::Silent))
+                    .into_iter()
+                    .collect(),
+                ..Verdict::default()
+            };
+            return verdict.obstacle(me, leader);
         }
-        let inherited = || {
-            self.local_member
-                .health(&leader, charter_id)?
-                .verdict
-                .obstacle(me, leader)
-        };
-        self.health
-            .judged
-            .verdict
-            .obstacle(me, leader)
-            .or_else(inherited)
+        // The leader's verdict comes first, because a member with a stuck disk takes the leader for silent.
+        let inherited = self.local_member.health(&leader, charter_id);
+        let inherited = inherited.and_then(|health| health.verdict.obstacle(me, leader));
+        inherited.or_else(|| self.health.judged.verdict.obstacle(me, leader))
     }
 
-    /// On the leader, compares the links of a member with its own links.
-    pub(super) fn reach(&self, member: &MemberId) -> Reach {
-        let Some(running) = &self.running else {
-            return Reach::Equal;
-        };
-        let is_failing = self.health.judged.verdict.failing.contains_key(member);
-        if is_failing || self.repair.is_out(member) || !self.local_member.is_connected(member) {
-            return Reach::Worse;
-        }
-        let Some(health) = self
-            .local_member
-            .health(member, running.charter().charter_id)
-        else {
-            return Reach::Equal;
-        };
-        let own = &self.roll_call.unreached;
-        let is_broken = |voter: &MemberId| {
-            let (lost, death, _) = self.local_member.departure(voter);
-            let since = lost.unwrap_or(self.health.began);
-            death.is_none() && since.elapsed() >= BROKEN_FOR
-        };
-        match links::reach(&health.unreached, own) {
-            Reach::Better if !own.difference(&health.unreached).any(is_broken) => Reach::Equal,
+    /// Whether a leader on another node vouches for its majority. This member then needs no connection to
+    /// a majority itself.
+    pub(super) fn is_vouched_for(&self, leader: MemberId) -> bool {
+        let running = self.running.as_ref();
+        let health =
+            running.and_then(|it| self.local_member.health(&leader, it.charter().charter_id));
+        health.is_some() && self.why_no_progress(leader).is_none()
+    }
+
+    /// On the leader, compares the links of a voter with its own links. Better links count only once they
+    /// have lasted.
+    pub(super) fn reach(&self, voter: &MemberId) -> Reach {
+        let is_due = self.health.moves_at.is_some_and(|at| at <= rt::now());
+        match self.current_reach(voter) {
+            Reach::Better if !is_due => Reach::Equal,
             reach => reach,
         }
+    }
+
+    fn current_reach(&self, voter: &MemberId) -> Reach {
+        let is_failing = self.health.judged.verdict.failing.contains_key(voter);
+        if is_failing || self.repair.is_out(voter) || !self.local_member.is_connected(voter) {
+            return Reach::Worse;
+        }
+        let running = self.running.as_ref();
+        let health =
+            running.and_then(|it| self.local_member.health(voter, it.charter().charter_id));
+        health.map_or(Reach::Equal, |it| {
+            links::reach(&it.unreached, &self.roll_call.unreached)
+        })
+    }
+
+    /// Returns the time at which the lead may move, if this member leads and a voter has better links.
+    fn plan_move(&self) -> Option<Instant> {
+        let (running, unreached) = (self.running.as_ref()?, &self.roll_call.unreached);
+        if unreached.is_empty() || running.leader() != Some(running.replica().me()) {
+            return None;
+        }
+        let voters = running.membership()?.voters;
+        voters
+            .iter()
+            .find(|it| self.current_reach(it) == Reach::Better)?;
+        let is_just_lost = |voter: &MemberId| {
+            let (lost, ..) = self.local_member.departure(voter);
+            lost.is_some_and(|at| at.elapsed() < BROKEN_FOR)
+        };
+        let delay = match unreached.iter().any(is_just_lost) {
+            true => BROKEN_FOR,
+            false => RETURNS_WITHIN,
+        };
+        self.health.moves_at.or(Some(rt::now() + delay))
     }
 
     /// Describes the missing links between the voters.

@@ -20,10 +20,12 @@ pub(super) struct Checkup {
     pub(super) began: Instant,
     pub(super) monitor: Monitor,
     pub(super) judged: Judgement,
+    /// On a leader, the time from which the lead may move to a voter with better links.
+    pub(super) moves_at: Option<Instant>,
     /// The health as the other members know it.
     pub(super) sent: Arc<Health>,
-    /// Whether a peer session has opened since the health was last sent.
-    pub(super) has_new_peers: bool,
+    /// Whether the health was ever sent. A peer that had no session then may have missed it.
+    pub(super) has_sent: bool,
     /// The sickness that has ended the last driver, until this member has recovered.
     pub(super) sickness: Option<String>,
 }
@@ -34,8 +36,9 @@ impl Checkup {
             began: rt::now(),
             monitor: Monitor::default(),
             judged: Judgement::default(),
+            moves_at: None,
             sent: Arc::default(),
-            has_new_peers: false,
+            has_sent: false,
             sickness,
         }
     }
@@ -52,9 +55,7 @@ pub(super) struct RollCall {
     pub(super) absences: Absences,
     /// The membership that was called.
     pub(super) called: Option<LogId>,
-    /// Whether the peer sessions have changed since.
-    pub(super) has_new_peers: bool,
-    /// The voters to which this member has no connection.
+    /// The voters to which this member has no connection, unless they are sick.
     pub(super) unreached: BTreeSet<MemberId>,
     /// The voters whose replicas do not run, with the reasons.
     pub(super) sick: BTreeMap<PeerId, String>,
@@ -66,7 +67,6 @@ impl RollCall {
             began: rt::now(),
             absences: Absences::default(),
             called: None,
-            has_new_peers: false,
             unreached: BTreeSet::new(),
             sick: BTreeMap::new(),
         }

@@ -17,7 +17,7 @@ use crate::{
     groups::{
         api::error::Unavailable,
         member::replica::Replica,
-        proto::{founding::charter::CharterId, journal::Journal, log_id::LogId},
+        proto::{founding::charter::CharterId, log_id::LogId},
         raft::Contradiction,
         snapshot::image::Image,
     },
@@ -84,7 +84,7 @@ impl Driver {
     /// Makes the followers of events reset, because they have seen events of the lost entries.
     fn forget_events(&self) {
         if let Some((journal, _)) = self.parts.shared.program().events() {
-            *rt::lock(journal) = Journal::replaced();
+            rt::lock(journal).discard();
         }
     }
 

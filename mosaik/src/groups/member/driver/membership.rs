@@ -17,7 +17,6 @@ use crate::{
         member::{local_member::PeerSession, peers::Control},
         proto::membership::{
             self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, View,
-            quorum,
         },
         raft::{self, ChangeError, Status},
     },
@@ -166,8 +165,9 @@ impl Driver {
         let programs = self.programs(&membership);
         let view = self.view(&status, membership, &programs);
         self.evict(&view);
-        self.membership_changes.reasons = membership::explain(&view);
-        let Some(change) = membership::plan(&view) else {
+        let (change, reasons) = membership::decide(&view);
+        self.membership_changes.reasons = reasons;
+        let Some(change) = change else {
             self.membership_changes.content = view.confirmed;
             return;
         };
@@ -242,7 +242,10 @@ impl Driver {
                 leaving: left,
                 preference: session.map_or(Preference::Neutral, |it| self.repair.preference(it)),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
-                reach: self.reach(member),
+                reach: match membership.votes(member) {
+                    true => self.reach(member),
+                    false => Reach::Equal,
+                },
             };
             facts.insert(*member, known);
         }
@@ -297,7 +300,7 @@ impl Driver {
         };
         // A rolled-back disk still holds some data, so discard it only if the other members form a
         // quorum.
-        if quorum(&view.membership, &self.live()).reached() {
+        if self.has_quorum(&view.membership) {
             for (member, conn) in self.local_member.rolled_back_peers() {
                 conn.send(removed(member));
             }

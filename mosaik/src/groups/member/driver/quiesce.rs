@@ -233,6 +233,8 @@ impl Driver {
 
     /// Updates the node heartbeats that replace Raft heartbeats while the group is quiesced.
     fn update_node_heartbeats(&mut self) {
+        let leader = self.running.as_ref().and_then(|running| running.leader());
+        let led = leader.and_then(|leader| self.leader_timing(leader));
         let Some(running) = &mut self.running else {
             return;
         };
@@ -242,7 +244,8 @@ impl Driver {
         if watch == quiescence.watch {
             return;
         }
-        let (min, max) = (timing.election_min, timing.election_max);
+        let led = led.unwrap_or(timing);
+        let (min, max) = (led.election_min, led.election_max);
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
             local_member: self.local_member.clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),

@@ -43,7 +43,7 @@ use crate::{
                 message::{Binding, Input, Record},
                 verdict::Rival,
             },
-            membership::{Loss, Membership, Options, RecoveryBlocked, Replica, quorum, refound},
+            membership::{Loss, Membership, Options, RecoveryBlocked, Replica, refound},
         },
         storage::{GroupState, Op, log_metadata},
     },
@@ -299,20 +299,27 @@ impl Driver {
 
     /// Returns this member and all connected members that do not run another charter.
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
-        let running = self
-            .running
-            .as_ref()
-            .map(|running| running.charter().charter_id);
-        let bound = self.recovery.bound.as_ref();
-        let charter_id = running.or(bound.map(|bound| bound.lost.charter.charter_id));
-        let sessions = self.local_member.peer_sessions();
-        let live = sessions
-            .iter()
-            .filter(|peer_session| {
-                peer_session.announces().is_none() || peer_session.announces() == charter_id
-            })
-            .map(|peer_session| peer_session.member);
-        live.chain([self.local_member.me()]).collect()
+        let sessions = self.local_member.peer_sessions().into_iter();
+        let members = sessions.map(|it| it.member).chain([self.local_member.me()]);
+        members.filter(|member| self.is_live(member)).collect()
+    }
+
+    fn is_live(&self, member: &MemberId) -> bool {
+        let running = self.running.as_ref().map(|it| it.charter().charter_id);
+        self.local_member
+            .is_live(member, running.or(self.recovery.bound_to()))
+    }
+
+    /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
+    pub(super) fn has_quorum(&self, membership: &Membership) -> bool {
+        membership.is_quorum(|member| self.is_live(member))
+    }
+
+    /// Whether Raft runs, and the live members are a quorum.
+    pub(super) fn reaches_quorum(&self) -> bool {
+        let status = self.running.as_ref().and_then(|it| it.raft_status());
+        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
+        membership.is_some_and(|it| self.has_quorum(it))
     }
 
     /// Whether the charter whose quorum was lost last is still the one that runs here.
@@ -326,8 +333,8 @@ impl Driver {
     fn lost(&self) -> Result<LostCharter, RecoverError> {
         let running = self.running.as_ref().ok_or(RecoverError::NotMember)?;
         let charter = running.charter();
-        let status = running.raft().ok_or(RecoverError::NotMember)?;
-        let (Some(membership), Some(last)) = (status.membership, status.last) else {
+        let status = running.raft_status().ok_or(RecoverError::NotMember)?;
+        let (Some(membership), Some(last)) = (&status.membership, status.last) else {
             return Err(RecoverError::NotMember);
         };
         if running.machine().superseded.is_some() {
@@ -336,11 +343,12 @@ impl Driver {
         // A member whose log is less durable than the charter requires must not become the only
         // copy.
         let durable = self.parts.resolved.durable;
-        let member = membership.members().contains(&self.local_member.me());
+        let me = self.local_member.me();
+        let member = membership.votes(&me) || membership.learners.contains(&me);
         if !member || self.leaving.is_some() || charter.terms.durable != durable {
             return Err(RecoverError::NotMember);
         }
-        if quorum(&membership, &self.live()).reached() {
+        if self.has_quorum(membership) {
             return Err(RecoverError::QuorumReachable);
         }
         let replica = Replica {
@@ -351,7 +359,7 @@ impl Driver {
         };
         Ok(LostCharter {
             charter: charter.clone(),
-            membership,
+            membership: membership.clone(),
             replica,
         })
     }

@@ -52,8 +52,6 @@ pub(super) struct Repair {
     /// Watches the comparison of the running replica.
     findings: Option<watch::Receiver<Finding>>,
     finding: Finding,
-    /// Whether the peer sessions have changed since the comparison received them.
-    pub(super) has_new_peers: bool,
     /// The number of alarms of all replicas, and the text of the last alarm.
     pub(super) alarms: (u32, String),
     /// The number of repairs.
@@ -83,7 +81,6 @@ impl Repair {
     pub(super) fn reset(&mut self, findings: Option<watch::Receiver<Finding>>) {
         (self.findings, self.finding) = (findings, Finding::default());
         (self.damaged, self.order, self.fetch, self.fetched) = (None, None, None, None);
-        self.has_new_peers = true;
     }
 
     /// Waits for a finding, a snapshot or the end of a pause. This method is cancel safe.
@@ -144,7 +141,10 @@ impl Repair {
 
     /// Lines for `explain()`.
     pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        let outvoted = self.outvoted.iter().map(|why| format!("{REPAIRED}: {why}"));
+        let outvoted = self
+            .outvoted
+            .iter()
+            .map(|why| format!("{REPAIRED}, after this alarm: {why}"));
         let failure = self.failure.iter().filter(|_| self.is_needed());
         outvoted
             .chain(self.finding.notes.iter().cloned())
@@ -258,7 +258,7 @@ impl Driver {
             running.replica().comparison().clone(),
         );
         let is_new = comparison.set_status(membership.as_ref(), is_online);
-        if std::mem::take(&mut self.repair.has_new_peers) || is_new {
+        if self.has_new_peers || is_new {
             let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
             let sessions = self.local_member.peer_sessions().into_iter();
             let peers = sessions.filter(|session| votes(&me) || votes(&session.member));

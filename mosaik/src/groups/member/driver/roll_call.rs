@@ -21,7 +21,7 @@ impl Driver {
         let roll = &mut self.roll_call;
         let called = membership.map(|it| it.log_id);
         let is_new = std::mem::replace(&mut roll.called, called) != called;
-        if !std::mem::take(&mut roll.has_new_peers) && !is_new && !roll.absences.is_pending() {
+        if !self.has_new_peers && !is_new && !roll.absences.is_pending() {
             return;
         }
         let voters = membership
@@ -48,6 +48,8 @@ impl Driver {
                 .peer_table
                 .sickness_of(&peer, &local_member.group())
             {
+                // No link is at fault.
+                roll.unreached.retain(|voter| voter.peer != peer);
                 roll.sick.insert(peer, why.clone());
                 state = Attendance::Sick(why);
             }
@@ -64,19 +66,26 @@ impl Driver {
     /// The other voters that are not connected or do not work, each with the reason.
     pub(super) fn missing(&self, membership: Option<&Membership>) -> Vec<(PeerId, String)> {
         let (roll, me) = (&self.roll_call, self.local_member.me());
+        let leads = self.running.as_ref().and_then(|it| it.leader()) == Some(me);
         let mut missing = BTreeMap::new();
         for voter in membership
             .into_iter()
             .flat_map(Membership::configs)
             .flatten()
         {
-            let fault = self.health.judged.verdict.failing.get(voter);
+            // A follower cannot tell whether the leader is silent, or its own disk is stuck.
+            let fault = self
+                .health
+                .judged
+                .verdict
+                .failing
+                .get(voter)
+                .filter(|_| leads);
             let why = match (roll.sick.get(&voter.peer), fault) {
                 _ if voter.peer == me.peer => continue,
                 (Some(why), _) => why.clone(),
                 (None, _) if roll.unreached.contains(voter) => "it is not connected".into(),
                 (None, Some(fault)) => format!("it {}", fault.describe()),
-                (None, None) if self.repair.is_out(voter) => "it is being repaired".into(),
                 (None, None) => continue,
             };
             missing.insert(voter.peer, why);

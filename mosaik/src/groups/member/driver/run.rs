@@ -204,6 +204,10 @@ pub(crate) struct Driver {
     pub(super) repair: Repair,
     pub(super) health: Checkup,
     pub(super) roll_call: RollCall,
+    /// Whether the peer sessions have changed since the last turn.
+    pub(super) has_new_peers: bool,
+    /// Whether the last status that the driver has published named no obstacle.
+    pub(super) was_available: bool,
     pub(super) measured: Measured,
     pub(super) asked: watch::Receiver<RecoveryRequests>,
     timers: BTreeMap<(Instant, u64), Timer>,
@@ -288,6 +292,8 @@ impl Driver {
             repair: Repair::default(),
             health: Checkup::new(sickness.map(|it| it.why)),
             roll_call: RollCall::new(),
+            has_new_peers: true,
+            was_available: false,
             measured: Measured::restore(&state),
             timers: BTreeMap::new(),
             timers_set: 0,
@@ -385,6 +391,7 @@ impl Driver {
         self.poll_quiesce();
         self.check_health();
         self.describe();
+        self.has_new_peers = false;
         if *self.parts.stop.borrow() != Stop::No && self.leave() {
             return Err(DriverExit::Asked);
         }
@@ -513,11 +520,7 @@ impl Driver {
     }
 
     async fn notice(&mut self, notice: Notice) -> Result<(), DriverExit> {
-        if matches!(notice, Notice::PeersChanged | Notice::PeerConnected(_)) {
-            self.repair.has_new_peers = true;
-            self.roll_call.has_new_peers = true;
-            self.health.has_new_peers = true;
-        }
+        self.has_new_peers |= matches!(notice, Notice::PeersChanged | Notice::PeerConnected(_));
         match notice {
             Notice::PeersChanged => self.wake(),
             Notice::Quiesce {

@@ -30,7 +30,8 @@ use crate::{
                 message::Input,
                 verdict::Claim,
             },
-            membership::{Membership, quorum},
+            health::Monitor,
+            membership::Membership,
             timing::Timing,
         },
         raft::{
@@ -66,6 +67,8 @@ pub(in crate::groups) struct Running {
     quiescence: QuiesceState,
     /// The last result of comparing the local clock with the voters' clocks.
     clock_verdict: Verdict,
+    /// When the clock is compared again.
+    pub(super) clock_due: Instant,
     /// Whether the log holds a copy of the stored schemas.
     pub(super) has_copied_types: bool,
 }
@@ -422,12 +425,14 @@ impl Driver {
             announced: rt::now(),
             quiescence: QuiesceState::new(self.parts.resolved.options.quiesce_after, timing),
             clock_verdict: Verdict::default(),
+            clock_due: rt::now(),
             has_copied_types: false,
         });
         let joined = (replica.charter_id(), replica.me());
         self.catch_up
             .begin(joined, &self.parts.shared, &self.parts.tasks);
         self.repair.reset(Some(replica.comparison().finding()));
+        self.health.monitor = Monitor::default();
         self.membership_changes.reset();
         self.versions.reset();
         // Set the supported commands before anything can be proposed.
@@ -492,6 +497,7 @@ impl Driver {
             .is_some_and(Superseded::moves_on);
         let leader = running
             .leader()
+            .or_else(|| running.followed().last_leader)
             .filter(|_| !moves_on && !running.replica.is_withheld());
         let replica = running.replica.clone();
         self.announce(claim);
@@ -502,9 +508,7 @@ impl Driver {
     /// How long the charter has had an uninterrupted quorum, according to this member and its
     /// peers. Zero if this member is not connected to a quorum.
     fn served(&mut self) -> Duration {
-        let raft = self.running.as_ref().and_then(Running::raft);
-        let membership = raft.and_then(|raft| raft.membership);
-        let reached = membership.is_some_and(|known| quorum(&known, &self.live()).reached());
+        let reached = self.reaches_quorum();
         let Some(running) = &mut self.running else {
             return Duration::ZERO;
         };

@@ -30,7 +30,7 @@ pub(crate) struct PeerConnection {
     /// When the last control message arrived.
     last_contact: Arc<Mutex<Instant>>,
     /// Whether the peer has sent [`Control::GREETING`].
-    has_greeted: Arc<AtomicBool>,
+    pub(crate) has_greeted: Arc<AtomicBool>,
     pub(super) pings: PingTracker,
     /// The groups that the peer's tickets authorize.
     pub(crate) admissions: Arc<Admissions>,

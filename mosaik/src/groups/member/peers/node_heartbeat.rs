@@ -107,10 +107,10 @@ impl NodeHeartbeats {
     /// The peers to send heartbeats to.
     fn peers(&self) -> BTreeSet<PeerId> {
         let all = lock(&self.watched);
-        all.values()
-            .flat_map(|watched| &watched.peers)
-            .copied()
-            .collect()
+        // Most groups have the same peers. To collect them would first sort all duplicates.
+        let mut peers = BTreeSet::new();
+        peers.extend(all.values().flat_map(|watched| &watched.peers));
+        peers
     }
 
     /// Returns the groups in which a peer has timed out, given each peer's last contact. Each watch

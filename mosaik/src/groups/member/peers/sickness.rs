@@ -1,7 +1,7 @@
 //! The members whose processes live while their replicas do not run.
 //!
 //! A sick member stays in the catalog, answers requests for its report, and names its sickness to its
-//! peers. It keeps its peer sessions, so that its sickness never counts as a lost quorum.
+//! peers. It does not end its peer sessions, because a missing session counts towards a lost quorum.
 
 use std::collections::BTreeMap;
 

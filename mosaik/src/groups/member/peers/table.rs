@@ -22,7 +22,7 @@ use super::{
     ticket_expiry,
 };
 use crate::{
-    discovery::{Catalog, Discovery, GroupInfo},
+    discovery::{Catalog, Discovery, EntryError, GroupInfo},
     groups::member::{local_member::LocalMember, stopped::Stopped},
     id::{GroupId, PeerId},
     rt::{self, Tasks, lock, watch},
@@ -396,8 +396,9 @@ impl PeerTable {
             charter: None,
         }));
         drop(state);
-        if let Err(error) = self.inner.discovery.set_groups(groups) {
-            warn!(%error, "groups cannot be announced");
+        match self.inner.discovery.set_groups(groups) {
+            Ok(()) | Err(EntryError::ShutDown) => {}
+            Err(error) => warn!(%error, "groups cannot be announced"),
         }
     }
 

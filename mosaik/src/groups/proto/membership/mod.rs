@@ -25,13 +25,14 @@ mod recover;
 mod view;
 
 pub(crate) use failure_detector::{FailureDetector, Input};
-pub(crate) use plan::{Change, Step, explain, plan};
+pub(crate) use plan::{Change, Step, decide};
 pub(crate) use quorum::{Death, quorum};
 pub(crate) use reason::Reason;
 pub(crate) use recover::{Loss, RecoveryBlocked, Replica, refound};
 pub(crate) use view::{Facts, Membership, Options, Preference, Program, Reach, Role, View};
 #[cfg(test)]
 use {
+    plan::{explain, plan},
     quorum::{Quorum, majority, provably_dead},
     recover::Cause,
     view::{LogId, MemberHealth},

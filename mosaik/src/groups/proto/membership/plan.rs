@@ -63,17 +63,19 @@ pub(crate) enum Step {
 }
 
 /// The next change, if one is due.
+#[cfg(test)]
 pub(crate) fn plan(view: &View) -> Option<Change> {
     decide(view).0
 }
 
 /// The reasons why no change, or no further change, is planned.
+#[cfg(test)]
 pub(crate) fn explain(view: &View) -> Vec<Reason> {
     decide(view).1
 }
 
 /// Returns the next change and the reasons collected while planning it.
-fn decide(view: &View) -> (Option<Change>, Vec<Reason>) {
+pub(crate) fn decide(view: &View) -> (Option<Change>, Vec<Reason>) {
     let mut reasons = Vec::new();
     let step = step(view, &mut reasons);
     let based_on = view.membership.log_id;

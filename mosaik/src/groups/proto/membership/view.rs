@@ -52,6 +52,12 @@ impl Membership {
         self.configs().any(|config| config.contains(member))
     }
 
+    /// Whether the members that `counts` accepts are a majority of each set.
+    pub(crate) fn is_quorum(&self, counts: impl Fn(&MemberId) -> bool) -> bool {
+        let mut configs = self.configs();
+        configs.all(|set| set.iter().filter(|it| counts(it)).count() > set.len() / 2)
+    }
+
     /// Whether there is a single voter, which needs no confirmation from other members.
     pub(crate) fn has_single_voter(&self) -> bool {
         self.leaving.is_none() && self.voters.len() == 1

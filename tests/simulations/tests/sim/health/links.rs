@@ -14,6 +14,8 @@ fn observer_leaves_a_source_that_is_not_online() {
         let source = (0..3).find(follows).unwrap();
         let [leader, third] = [1, 2].map(|n| (source + n) % 3);
         site.lead(leader).await;
+        site.until("all online", || !site.online().contains(&false))
+            .await;
         let source = (0..3)
             .find(follows)
             .filter(|it| *it != leader)
@@ -145,5 +147,46 @@ fn hub_with_old_log_says_why_it_cannot_lead() {
         site.cut(&[(0, 1), (0, 2), (0, 3), (0, 4), (2, 3), (2, 4), (3, 4)]);
         site.until_explained(1, "its log is behind").await;
         site.until_explained(1, "missing links").await;
+    });
+}
+
+#[test]
+fn sick_voter_is_no_broken_link() {
+    simulate(1, 5, async |mut site| {
+        site.hosts[4]
+            .disk()
+            .fail_writes(Some(std::io::ErrorKind::StorageFull));
+        within(site.voters[0].execute(1)).await.unwrap();
+        site.restart(1).await;
+        site.until_explained(1, "disk full").await;
+        site.lead(1).await;
+        site.check_for(8, "led", || site.voters[1].is_leader())
+            .await;
+        assert!(!site.explain().contains("links"), "{}", site.explain());
+    });
+}
+
+#[test]
+fn star_is_online_on_all_voters() {
+    simulate(1, 5, async |site| {
+        site.cut(&[(1, 2), (1, 3), (1, 4), (2, 3), (2, 4), (3, 4)]);
+        site.check_for(10, "online", || !site.online().contains(&false))
+            .await;
+        assert!(!site.explain().contains("recovery"), "{}", site.explain());
+    });
+}
+
+#[test]
+fn voter_that_returns_moves_no_lead() {
+    simulate(2, 3, async |site| {
+        site.cut(&[(1, 0), (1, 2)]);
+        site.check_for(10, "led", || site.voters[0].is_leader())
+            .await;
+        site.world.heal(&site.hosts[1], &site.hosts[2]);
+        site.check_for(3, "led", || site.voters[0].is_leader())
+            .await;
+        site.world.heal_all();
+        site.check_for(10, "led", || site.voters[0].is_leader())
+            .await;
     });
 }

@@ -6,7 +6,7 @@ use crate::reasons::capture;
 const MISSING: &str = "a voter is missing";
 
 impl Site {
-    async fn restart(&mut self, at: usize) {
+    pub(super) async fn restart(&mut self, at: usize) {
         self.hosts[at].crash().await;
         self.hosts[at].restart().await;
         self.nodes[at] = start(&self.world, &self.hosts[at]).await;

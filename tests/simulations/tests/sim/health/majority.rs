@@ -156,7 +156,19 @@ fn verdict_fails_no_call_fast() {
                 .disk()
                 .fail_writes(Some(ErrorKind::StorageFull));
         }
+        let client = site.nodes[4]
+            .groups()
+            .builder::<Counter>("fast")
+            .fail_fast(true)
+            .connect();
+        within(client.when().online()).await;
         groups[leader].execute(1).await.unwrap_err();
+        let began = site.world.elapsed();
+        let failed = client.query(()).await;
+        assert!(
+            site.world.elapsed() > began + Duration::from_secs(5),
+            "{failed:?}"
+        );
         let began = site.world.elapsed();
         let failed = groups[leader].query(()).await;
         assert!(
@@ -199,4 +211,60 @@ fn transfer_to_absent_or_lagging_voter_is_refused() {
             .await;
         });
     }
+}
+
+#[test]
+fn transfer_to_idle_voter_with_stalled_disk_is_refused() {
+    simulate(1, 3, async |site| {
+        site.until("at rest", || site.voters.iter().all(rests))
+            .await;
+        site.hosts[1].disk().stall(Duration::from_secs(20));
+        let refused = site.voters[0]
+            .transfer_leadership(site.hosts[1].peer())
+            .await;
+        assert!(
+            matches!(refused, Err(TransferError::NotReady { .. })),
+            "{refused:?}"
+        );
+        site.until_explained(1, "this member does not advance")
+            .await;
+        assert!(site.voters[0].is_leader());
+    });
+}
+
+#[test]
+fn slow_disks_stay_online_and_serve_all_handles() {
+    simulate(1, 3, async |site| {
+        for host in &site.hosts[..4] {
+            host.disk().set_sync_latency(Duration::from_secs(1));
+        }
+        let calls = async |count| {
+            for _ in 0..count {
+                let (a, b) = tokio::join!(site.client.execute(1), site.observer.execute(1));
+                a.and(b).unwrap();
+            }
+        };
+        calls(4).await;
+        tokio::select! {
+            () = calls(100) => {}
+            () = site.check_for(15, "online", || !site.online().contains(&false)) => {}
+        }
+    });
+}
+
+#[test]
+fn client_stays_served_while_the_disk_of_the_leader_stalls() {
+    simulate(1, 3, async |site| {
+        site.hosts[0].disk().stall(Duration::from_secs(12));
+        for _ in 0..50 {
+            let began = site.world.elapsed();
+            site.client.execute(1).await.unwrap();
+            assert!(
+                site.world.elapsed() < began + Duration::from_secs(3),
+                "{}",
+                site.explain()
+            );
+            site.world.sleep(Duration::from_millis(200)).await;
+        }
+    });
 }

@@ -61,11 +61,13 @@ impl Site {
         };
         within(site.voters[0].when().online().voters(count)).await;
         site.lead(0).await;
+        site.until("all online", || !site.online().contains(&false))
+            .await;
         within(site.client.execute(0)).await.unwrap();
         site
     }
 
-    /// Moves the lead to a voter, and waits until all handles are online.
+    /// Moves the lead to a voter.
     async fn lead(&self, at: usize) {
         let to = self.hosts[at].peer();
         within(async {
@@ -76,8 +78,6 @@ impl Site {
             }
         })
         .await;
-        self.until("all online", || self.online().iter().all(|it| *it))
-            .await;
     }
 
     /// Whether each voter, the observer and the client are online.
