@@ -1,6 +1,7 @@
 //! Serves the commands and queries of clients that are not members.
 
 use std::{
+    pin::pin,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -48,6 +49,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a query waits for a leader or for a restore to finish. The client then retries,
 /// possibly on another member.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a query waits for that time while this member is online. With slow disks, a query that began
+/// again after each wait would never be answered.
+const MAX_WAITS: u32 = 10;
 /// Polling interval while the state is being restored.
 const RESTORE_POLL: Duration = Duration::from_millis(2);
 
@@ -183,8 +187,14 @@ impl Gateway {
         }
         let later = || SubmitError::NotLeader { leader: None };
         let shared = self.local_member.shared();
-        let read = rt::timeout(QUERY_TIMEOUT, ClientSession::read(shared)).await;
-        read.map_err(|_| later())?.map_err(|_| later())?;
+        let mut read = pin!(ClientSession::read(shared));
+        for waits in 1.. {
+            match rt::timeout(QUERY_TIMEOUT, &mut read).await {
+                Ok(Ok(())) => break,
+                Err(_) if waits < MAX_WAITS && shared.status().borrow().online => {}
+                Ok(Err(_)) | Err(_) => return Err(later()),
+            }
+        }
         // A superseded state is still readable locally, but lacks commands that another charter
         // acknowledged.
         if self.route().is_none() {

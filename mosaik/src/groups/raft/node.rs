@@ -57,6 +57,9 @@ const MAX_PAYLOAD_ENTRIES: u64 = 1024;
 const CHANNEL: u64 = 1024;
 /// Capacity of the state machine's command channel.
 const MACHINE_CHANNEL: u64 = 64;
+/// The factor by which a confirmation may take longer while the followers wait for their disks. A follower
+/// confirms a heartbeat only after it has stored all earlier entries.
+const SLOW_CONFIRMATION: u32 = 10;
 /// Maximum total size of unresolved proposals, in KiB. Further proposals wait, but at least one is
 /// always admitted.
 const MAX_PENDING: u32 = 64 * 1024;
@@ -254,11 +257,32 @@ impl Node {
         let permit = self.inner.pending.clone().acquire_many_owned(weight).await;
         let permit = permit.map_err(|_| ProposeError::Stopped)?;
         self.confirm().await?;
+        if self.lacks_lease() {
+            Box::pin(self.wait_for_lease()).await;
+        }
         let proposed = self.core().propose(proposal).await;
         Ok(Proposed {
             outcome: proposed.map_err(|_| ProposeError::Stopped)?,
             _permit: permit,
         })
+    }
+
+    /// Whether the last confirmation by a majority is older than the lease. openraft then refuses proposals.
+    fn lacks_lease(&self) -> bool {
+        let confirmed = self.inner.status.borrow().confirmed;
+        confirmed.is_some_and(|at| at.elapsed() >= self.inner.timing.election_max)
+    }
+
+    /// Waits while slow disks delay the next confirmation. The lease then holds only between two syncs, and
+    /// callers that retry could miss that moment each time.
+    async fn wait_for_lease(&self) {
+        let mut status = self.status();
+        while self.lacks_lease() && self.is_answered() {
+            let changed = rt::timeout(self.inner.timing.heartbeat, status.changed()).await;
+            if matches!(changed, Ok(Err(_))) {
+                return;
+            }
+        }
     }
 
     /// Returns a read index. A replica that has applied this entry sees every write acknowledged
@@ -303,9 +327,18 @@ impl Node {
             return Err(ReadError::NotConfirmed);
         }
         let (since, limit) = (rt::now(), self.confirmation_limit());
-        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(limit);
+        let longest = limit.saturating_mul(SLOW_CONFIRMATION);
+        let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(longest);
         loop {
-            match self.core().read(option.clone()).await {
+            let mut read = self.core().read(option.clone());
+            let read = loop {
+                match rt::timeout(limit, &mut read).await {
+                    Ok(read) => break read,
+                    Err(_) if self.is_answered() => {}
+                    Err(_) => return Err(ReadError::NotConfirmed),
+                }
+            };
+            match read {
                 Ok(read) => {
                     // The id has the term in which this member led at the time of the read, even if
                     // leadership has changed since.
@@ -329,6 +362,22 @@ impl Node {
                 Err(RaftError::Fatal(_)) => return Err(ReadError::Stopped),
             }
         }
+    }
+
+    /// Whether this member leads, and a majority has answered within the lease, if only to say that it works.
+    fn is_answered(&self) -> bool {
+        let (status, lease) = (self.inner.status.borrow(), self.inner.timing.election_max);
+        let answers = |member: &MemberId| {
+            *member == self.server().me
+                || self
+                    .last_answer(member)
+                    .is_some_and(|at| at.elapsed() < lease)
+        };
+        status.role == Role::Leader
+            && status
+                .membership
+                .as_ref()
+                .is_some_and(|it| it.is_quorum(answers))
     }
 
     /// Waits until the commit index reaches the index of `upto`, and returns the last committed

@@ -238,17 +238,24 @@ fn slow_disks_stay_online_and_serve_all_handles() {
         for host in &site.hosts[..4] {
             host.disk().set_sync_latency(Duration::from_secs(1));
         }
-        let calls = async |count| {
-            for _ in 0..count {
+        // Commands overlap, so that the disks never rest.
+        let load = join_all((0..150).map(|n| {
+            let site = &site;
+            async move {
+                site.world.sleep(Duration::from_millis(200 * n)).await;
                 let (a, b) = tokio::join!(site.client.execute(1), site.observer.execute(1));
-                a.and(b).unwrap();
+                let (c, d) = tokio::join!(site.client.query(()), site.voters[1].query(()));
+                let results = [a, b, c, d];
+                assert!(results.iter().all(Result::is_ok), "{n}: {results:?}");
             }
+        }));
+        let watched = async {
+            // The members first learn that the disks are slow.
+            site.world.sleep(Duration::from_secs(12)).await;
+            site.check_for(15, "online", || !site.online().contains(&false))
+                .await;
         };
-        calls(4).await;
-        tokio::select! {
-            () = calls(100) => {}
-            () = site.check_for(15, "online", || !site.online().contains(&false)) => {}
-        }
+        tokio::join!(load, watched);
     });
 }
 
