@@ -130,7 +130,8 @@ pub(crate) struct Judgement {
 #[derive(Debug, Default)]
 pub(crate) struct Monitor {
     led: Option<(u64, MemberId)>,
-    tracks: BTreeMap<MemberId, Track>,
+    /// Boxed, because a map reserves room for eleven values in each idle group.
+    tracks: BTreeMap<MemberId, Box<Track>>,
 }
 
 #[derive(Debug, Default)]
@@ -152,7 +153,7 @@ impl Monitor {
         for (member, track) in &mut self.tracks {
             track.contact = track.contact.max(contact(member).unwrap_or_default());
             track.waits_since = None;
-            track.goals.clear();
+            track.goals = VecDeque::new();
         }
     }
 
@@ -182,9 +183,11 @@ impl Monitor {
         };
         let (mut failing, mut late) = (BTreeMap::new(), BTreeSet::new());
         for member in &watched {
-            let track = self.tracks.entry(*member).or_insert(Track {
-                contact: now,
-                ..Track::default()
+            let track = self.tracks.entry(*member).or_insert_with(|| {
+                Box::new(Track {
+                    contact: now,
+                    ..Track::default()
+                })
             });
             track.update(member, facts, lease);
             if *member != me && leads && has_passed(track.contact + lease) {
