@@ -38,6 +38,8 @@ mod book {
     mod beside_std {}
     #[doc = include_str!("../../book/src/durability.md")]
     mod durability {}
+    #[doc = include_str!("../../book/src/online.md")]
+    mod online {}
     #[doc = include_str!("../../book/src/accidents.md")]
     mod accidents {}
     #[doc = include_str!("../../book/src/tickets.md")]

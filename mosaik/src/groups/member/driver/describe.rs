@@ -25,13 +25,7 @@ impl Driver {
         let (leader, term) = self.leader_and_term();
         let behind = self.behind();
         let unavailable = self.why_unavailable(membership.as_ref(), leader);
-        let was_available = std::mem::replace(&mut self.was_available, unavailable.is_none());
-        // A turn that took too long has published an obstacle too.
-        let was_blocked = || self.parts.shared.status().borrow().unavailable.is_some();
-        if was_available && (unavailable.is_some() || was_blocked()) {
-            self.catch_up
-                .begin_again(&self.parts.shared, &self.parts.tasks);
-        }
+        self.note_availability(unavailable.is_none());
         let applied = self.parts.shared.progress().get();
         let is_caught_up = applied.is_some() && self.catch_up.is_done(applied);
         // An observer does not run the founding protocol, so also check the followed charter.
@@ -91,6 +85,17 @@ impl Driver {
             self.kept = Some(running.charter().charter_id);
         }
         self.parts.shared.set_status(status);
+    }
+
+    /// Makes this member catch up again after any time in which it was not available.
+    fn note_availability(&mut self, is_available: bool) {
+        let was_available = std::mem::replace(&mut self.was_available, is_available);
+        // A turn that took too long has published an obstacle too.
+        let was_blocked = || self.parts.shared.status().borrow().unavailable.is_some();
+        if was_available && (!is_available || was_blocked()) {
+            self.catch_up
+                .begin_again(&self.parts.shared, &self.parts.tasks);
+        }
     }
 
     /// Whether the other members may have another leader. A client never fails fast while its member

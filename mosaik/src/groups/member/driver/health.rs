@@ -166,7 +166,10 @@ impl Driver {
 
     /// On the leader, compares the links of a voter with its own links. Better links count only once they
     /// have lasted.
-    pub(super) fn reach(&self, voter: &MemberId) -> Reach {
+    pub(super) fn reach(&self, voter: &MemberId, membership: &Membership) -> Reach {
+        if !membership.votes(voter) {
+            return Reach::Equal;
+        }
         let is_due = self.health.moves_at.is_some_and(|at| at <= rt::now());
         match self.current_reach(voter) {
             Reach::Better if !is_due => Reach::Equal,

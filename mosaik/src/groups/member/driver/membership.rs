@@ -242,10 +242,7 @@ impl Driver {
                 leaving: left,
                 preference: session.map_or(Preference::Neutral, |it| self.repair.preference(it)),
                 program: programs.get(member).copied().unwrap_or(Program::NoResponse),
-                reach: match membership.votes(member) {
-                    true => self.reach(member),
-                    false => Reach::Equal,
-                },
+                reach: self.reach(member, &membership),
             };
             facts.insert(*member, known);
         }
