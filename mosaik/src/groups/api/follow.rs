@@ -280,9 +280,16 @@ impl Reading {
         self.detour = None;
         let (page, next) = self.own_page().await?;
         let shared = &self.caller.shared;
+        let now = discards(&self.caller);
+        let is_client = self.caller.connected.is_some();
+        if (page.is_reset || is_client) && std::mem::replace(&mut self.discards, now) != now {
+            // The follower may have seen wrong events, which no other member can correct.
+            return Ok(match page.is_reset {
+                true => (page, next),
+                false => (Page::empty(true, self.from.into()), self.from),
+            });
+        }
         if page.is_reset
-            && let now = discards(&self.caller)
-            && std::mem::replace(&mut self.discards, now) == now
             && let Some(dialer) = &self.dialer
             && let Some((detour, page)) =
                 Detour::find(dialer, shared, self.from, next).boxed().await

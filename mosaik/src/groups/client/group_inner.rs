@@ -358,6 +358,13 @@ impl GroupInner {
         });
     }
 
+    /// Makes the followers of events reset, because the events that they have seen may be wrong.
+    pub(crate) fn discard_events(&self) {
+        if let Some((journal, _)) = self.program().events() {
+            rt::lock(journal).discard();
+        }
+    }
+
     /// Takes this node offline until its driver publishes a status again.
     pub(crate) fn set_blocked(&self) {
         let mut status = self.status.borrow().clone();

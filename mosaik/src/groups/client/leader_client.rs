@@ -10,6 +10,8 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+/// Ends the stream of a client if the state of its member will be replaced.
+pub(crate) const DISOWNED: CloseCode = CloseCode::Superseded;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
@@ -29,7 +31,7 @@ use crate::{
         machine::{Batch, Item},
     },
     rt::{Tasks, lock, watch},
-    transport::{Halves, Link, LinkError, LinkReceiver, SendHalf},
+    transport::{CloseCode, Halves, Link, LinkError, LinkReceiver, SendHalf},
     wire,
 };
 
@@ -103,6 +105,8 @@ pub(crate) struct LeaderClient {
 struct PendingRequests {
     next: u64,
     closed: bool,
+    /// Whether the member has closed the stream with [`DISOWNED`].
+    is_disowned: bool,
     submitted: BTreeMap<u64, oneshot::Sender<SubmitResult>>,
     reads: BTreeMap<u64, oneshot::Sender<ReadIndexResult>>,
     queries: BTreeMap<u64, oneshot::Sender<Answered>>,
@@ -141,17 +145,24 @@ impl LeaderClient {
             let mut queue = queue;
             let sent = send(&mut half, &mut queue, &guard.0);
             let received = receive(rx, &guard.0, &status_updates);
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
-                result = received => debug!(?result, "stream to the leader closed"),
-                result = sent => debug!(?result, "stream to the leader closed"),
-            }
+                result = received => result,
+                result = sent => result,
+            };
+            debug!(?result, "stream to the leader closed");
+            lock(&guard.0).is_disowned = matches!(result, Err(LinkError::Stream(DISOWNED)));
         });
         forwarding
     }
 
     pub(crate) fn is_closed(&self) -> bool {
         lock(&self.waiting).closed
+    }
+
+    /// Whether the member has ended the stream because its state will be replaced.
+    pub(crate) fn is_disowned(&self) -> bool {
+        lock(&self.waiting).is_disowned
     }
 
     /// Asks the leader to apply an item.

@@ -22,7 +22,7 @@ use crate::{
         proto::log_id::LogId,
     },
     rt,
-    transport::{Halves, Link, LinkError, SendHalf},
+    transport::{Halves, Link, LinkError, LinkReceiver, SendHalf},
     wire,
 };
 
@@ -205,10 +205,19 @@ impl Requests {
 pub(crate) async fn serve<S: RequestHandler>(
     service: &Arc<S>,
     halves: Halves,
-    mut updates: Option<StatusUpdates>,
+    updates: Option<StatusUpdates>,
 ) -> Result<(), LinkError> {
     let Link { tx, mut rx } = Link::<Response, Request>::resume(halves, wire::MAX_FRAME);
-    let mut half = tx.into_half();
+    serve_borrowed(service, &mut tx.into_half(), &mut rx, updates).await
+}
+
+/// Like [`serve`], but the caller can still close the stream with a code.
+pub(crate) async fn serve_borrowed<S: RequestHandler>(
+    service: &Arc<S>,
+    half: &mut SendHalf,
+    rx: &mut LinkReceiver<Request>,
+    mut updates: Option<StatusUpdates>,
+) -> Result<(), LinkError> {
     let mut in_flight = Requests::new();
     let mut answers = Answers::default();
     let mut overdue = pin!(rt::sleep(HELD_BACK));
@@ -226,10 +235,10 @@ pub(crate) async fn serve<S: RequestHandler>(
                     next = more.then(|| in_flight.next_answered()).flatten();
                 }
                 if answers.urgent || answers.is_full() {
-                    answers.send(&mut half).await?;
+                    answers.send(half).await?;
                 }
             }
-            () = &mut overdue, if !answers.bytes.is_empty() => answers.send(&mut half).await?,
+            () = &mut overdue, if !answers.bytes.is_empty() => answers.send(half).await?,
             update = changed(&mut updates) => {
                 let response = match update.is_doubtful {
                     true => Response::Doubtful(update),

@@ -101,6 +101,8 @@ pub(crate) struct Gates {
     pub(crate) failed_switch: Option<FailedSwitch>,
     /// Whether the replica is out of service until it is repaired.
     pub(crate) is_out: bool,
+    /// Whether the replica stops to take the state of a peer.
+    pub(crate) is_replaced: bool,
     /// Whether the log is needed to restore results that a replay has changed.
     pub(crate) keeps_log: bool,
     /// The applied index that was not published because the replica is withheld.

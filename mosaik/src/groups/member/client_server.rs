@@ -15,6 +15,7 @@ use crate::{
     groups::{
         api::error::Refusal,
         client::{
+            leader_client::{DISOWNED, Request},
             pages::{FOLLOW, FOLLOW_FROM, PageRequest, next_page},
             remote::message::{
                 Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome,
@@ -339,9 +340,15 @@ impl LocalMember {
         if translates {
             link.tx.send(&gateway.schema()).await?;
         }
-        let halves = link.into_halves();
-        let served = request_server::serve(&gateway, halves, Some(standings));
-        gateway.while_served(served).await
+        let Link { tx, mut rx } = Link::<(), Request>::resume(link.into_halves(), wire::MAX_FRAME);
+        let mut tx = tx.into_half();
+        let served = request_server::serve_borrowed(&gateway, &mut tx, &mut rx, Some(standings));
+        let ended = gateway.while_served(served).await;
+        if gateway.replica.is_disowned() {
+            tx.reset(DISOWNED);
+            rx.into_half().0.stop(DISOWNED);
+        }
+        ended
     }
 
     /// Returns the response that refuses the client, or `None` if the client is accepted.

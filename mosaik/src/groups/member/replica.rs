@@ -170,6 +170,12 @@ impl Replica {
         self.comparison.recorder().gates().withholds()
     }
 
+    /// Whether the state will be replaced with the state of a peer. Its answers and events may have been wrong.
+    pub(crate) fn is_disowned(&self) -> bool {
+        let gates = self.comparison.recorder().gates();
+        gates.is_out || gates.is_replaced
+    }
+
     /// Returns an image of the state, which may already hold some entries after its last entry. Returns
     /// `None` before the first entry.
     pub(crate) fn image(&self) -> Option<Image> {

@@ -133,7 +133,7 @@ pub(crate) struct Journal {
     /// Identifies the last import up to `last`.
     import: u64,
     terms: TermStarts,
-    /// The number of times that wrong events were discarded. A local follower that may have seen them must
+    /// The number of times that wrong events were discarded. A follower that may have seen them must
     /// reset, and not continue with the events of another member.
     pub(crate) discards: u64,
     /// The place of the readable state, or `None` while the state changes. The state stays as it is

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mosaik::{
     Ctx, Group, Network,
-    groups::{Durability, StateMachine},
+    groups::{Cursor, Durability, Followed, StateMachine},
     sim::{Damage, Host, World},
 };
 use mosaik_tests::within;
@@ -260,4 +260,68 @@ fn member_with_damaged_snapshot_keeps_its_incarnation() {
         assert_eq!(a.sum().await, 15);
         assert_eq!(voters(a.group.explain().to_string()), Some(before));
     });
+}
+
+/// Declares one build of a group, whose events carry the sum.
+macro_rules! tally {
+    ($build:ident, $skew:literal) => {
+        mod $build {
+            #[mosaik::group(name = "tally", founders = 3, event = u64)]
+            #[derive(Debug, Default)]
+            pub(super) struct Tally(u64);
+
+            #[mosaik::group]
+            impl Tally {
+                #[command]
+                pub(super) fn add(&mut self, ctx: &mosaik::Ctx, amount: u64) {
+                    self.0 += amount + $skew;
+                    ctx.emit(self.0);
+                }
+            }
+        }
+    };
+}
+
+tally!(sound, 0);
+tally!(odd, 1);
+tally!(odder, 2);
+
+#[test]
+fn client_of_a_repaired_member_gets_a_reset() {
+    for (is_ordered, is_local) in [(false, false), (false, true), (true, false)] {
+        println!("ordered: {is_ordered}, local: {is_local}");
+        let world = World::new(1);
+        world.run(Box::pin(async {
+            let hosts = world.make_hosts(4);
+            let start = async |host: &Host| {
+                let builder = host.builder("differences", &hosts);
+                host.run(builder.build()).await.unwrap().unwrap()
+            };
+            let nodes = futures::future::join_all(hosts.iter().map(start)).await;
+            let first = sound::Tally::join(&nodes[0]);
+            let _odd = odd::Tally::join(&nodes[1]);
+            let _third = match is_ordered {
+                true => (None, Some(odder::Tally::join(&nodes[2]))),
+                false => (Some(sound::Tally::join(&nodes[2])), None),
+            };
+            within(first.when().online().voters(3)).await;
+            for other in [0, 2] {
+                world.cut(&hosts[3], &hosts[other]);
+            }
+            let client = odd::Tally::connect(&nodes[if is_local { 1 } else { 3 }]);
+            within(client.when().online()).await;
+            let mut follower = client.follow_from(Cursor::START);
+            within(first.add(10)).await.unwrap();
+            let mut next = async || match within(follower.recv()).await.unwrap() {
+                Followed::Events { events, .. } => Some(events[0]),
+                Followed::Reset(_) => None,
+            };
+            assert_eq!(next().await, Some(11));
+            if is_ordered {
+                let repair = nodes[0].groups().repair("tally", hosts[0].peer(), None);
+                within(Box::pin(repair)).await.unwrap();
+            }
+            assert_eq!(next().await, None);
+        }));
+    }
 }

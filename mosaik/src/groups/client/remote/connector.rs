@@ -223,8 +223,11 @@ impl ConnectorState {
     }
 
     /// Handles the loss of the serving member.
-    fn lost(&mut self) {
+    fn lost(&mut self, shared: &GroupInner) {
         if let Some(gone) = self.served.take() {
+            if gone.remote.is_disowned() {
+                shared.discard_events();
+            }
             let peer = gone.remote.member.peer;
             self.selection.failed(rt::now(), peer, rt::jitter);
         }
@@ -298,7 +301,7 @@ impl Connector {
                 biased;
                 serves = changed(known.served.as_mut()) => {
                     if !serves {
-                        known.lost();
+                        known.lost(&connector.shared);
                     } else if let Some(current) = current.filter(|it| it.is_doubtful)
                         && known.served.as_ref().is_some_and(|it| it.is_better(None))
                     {

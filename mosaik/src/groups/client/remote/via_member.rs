@@ -42,6 +42,14 @@ impl ViaMember {
         self.member
     }
 
+    /// Whether the member's answers and events may have been wrong.
+    pub(super) fn is_disowned(&self) -> bool {
+        match &self.route {
+            MemberRoute::Local(gateway) => gateway.replica().is_disowned(),
+            MemberRoute::Peer(forwarding) => forwarding.is_disowned(),
+        }
+    }
+
     /// Submits an item, and advances the client's applied index to the item's log index.
     pub(crate) fn submit(self: &Arc<Self>, item: Item) -> BoxFuture<'static, SubmitResult> {
         let remote = self.clone();

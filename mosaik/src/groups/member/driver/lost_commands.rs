@@ -50,11 +50,11 @@ impl Driver {
         self.describe();
         let last = self.stop_applying(&contradiction).await;
         self.local_member.set_claim(None);
-        self.forget_events();
+        self.parts.shared.discard_events();
 
         let said = Box::pin(self.save_states(&replica, last, lost)).await?;
         // The events of a replay are of the lost history too.
-        self.forget_events();
+        self.parts.shared.discard_events();
         error!("{said}");
         self.lost_commands = (self.lost_commands.0.saturating_add(1), said.clone());
         self.rolled_back = Some(said);
@@ -79,13 +79,6 @@ impl Driver {
         let last = image.map_or(contradiction.ours, |image| image.last());
         self.stop_running().await;
         last
-    }
-
-    /// Makes the followers of events reset, because they have seen events of the lost entries.
-    fn forget_events(&self) {
-        if let Some((journal, _)) = self.parts.shared.program().events() {
-            rt::lock(journal).discard();
-        }
     }
 
     /// Saves the applied state. If the log continues after `last`, also saves the state at its end: the

@@ -373,6 +373,10 @@ impl Driver {
             self.repair.finding.withheld.clone(),
         );
         let was_readable = self.running.is_some();
+        if let Some(running) = &self.running {
+            let recorder = running.replica().comparison().recorder();
+            recorder.change_gates(|gates| gates.is_replaced = true);
+        }
         self.stop_running().await;
         let failed = |error: &dyn std::fmt::Display| DriverExit::Storage(error.to_string());
         let opened = self.parts.storage.open_group(store.group()).await;
