@@ -8,8 +8,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{CloseCode, Closed, Connection, RecvHalf, SendHalf};
 use crate::wire::{self, DecodeError, EncodeError, HEADER_LEN};
 
-/// Bytes read ahead at once.
-const READ_SIZE: usize = 16 * 1024;
+/// Bytes read ahead at first. Most links of an idle group never carry more.
+const MIN_READ_SIZE: usize = 512;
+/// Maximum bytes read ahead at once.
+const MAX_READ_SIZE: usize = 16 * 1024;
 
 /// A stream that carries frames of type `Tx` one way and `Rx` the other.
 #[derive(Debug)]
@@ -40,6 +42,7 @@ impl<Tx: Serialize, Rx: DeserializeOwned> Link<Tx, Rx> {
             rx: LinkReceiver {
                 half: recv,
                 buffer,
+                read_size: MIN_READ_SIZE,
                 ended: false,
                 limit,
                 marker: PhantomData,
@@ -90,6 +93,8 @@ impl<T: Serialize> LinkSender<T> {
 pub(crate) struct LinkReceiver<T> {
     half: RecvHalf,
     buffer: BytesMut,
+    /// Grows to the maximum once a read has filled it.
+    read_size: usize,
     ended: bool,
     limit: usize,
     marker: PhantomData<fn() -> T>,
@@ -128,9 +133,11 @@ impl<T> LinkReceiver<T> {
                     return Ok(Some(len));
                 }
             }
-            self.buffer.reserve(READ_SIZE);
-            if self.half.read_buf(&mut self.buffer).await? == 0 {
-                return Err(LinkError::Truncated);
+            self.buffer.reserve(self.read_size);
+            match self.half.read_buf(&mut self.buffer).await? {
+                0 => return Err(LinkError::Truncated),
+                read if read >= self.read_size => self.read_size = MAX_READ_SIZE,
+                _ => {}
             }
         }
     }

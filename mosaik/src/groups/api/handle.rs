@@ -699,8 +699,9 @@ impl DriverHandle {
             tasks: inner.tasks.clone(),
             stop: self.stop.subscribe(),
         };
-        match Driver::start(parts).await {
-            Ok(driver) => Box::pin(driver.run()).await,
+        let started = Box::pin(Driver::start(parts)).await;
+        match started.map(|driver| Box::pin(driver.run())) {
+            Ok(running) => running.await,
             Err(ending) => ending,
         }
     }

@@ -710,6 +710,7 @@ impl LocalMember {
                 return Ok(());
             }
         };
+        // Boxed, so that the Raft streams of an idle group do not reserve the memory of the other kinds.
         match (kind, replica.node()) {
             (Kind::Raft(purpose), Some(node)) => {
                 if let Err(error) = raft::serve(node, purpose, from, halves).await {
@@ -718,11 +719,11 @@ impl LocalMember {
                 Ok(())
             }
             (Kind::Forward, Some(_)) => {
-                let served = request_server::serve(&replica, halves, None);
+                let served = Box::pin(request_server::serve(&replica, halves, None));
                 self.while_served(&replica, served).await
             }
             (Kind::Follow { applied }, _) => {
-                let served = follow::serve(&self.shared, &replica, applied, halves);
+                let served = Box::pin(follow::serve(&self.shared, &replica, applied, halves));
                 self.while_served(&replica, served).await
             }
             (Kind::Digests, _) => replica.comparison().serve(from, halves).await,

@@ -76,8 +76,9 @@ pub(crate) async fn serve(
     }
     match purpose {
         Purpose::Append | Purpose::Heartbeat => serve_entries(server, purpose, from, opened).await,
-        Purpose::Call => serve_call(server, from, opened).await,
-        Purpose::Snapshot => snapshot::serve(server, from, opened).await,
+        // Boxed, so that the long-lived streams of entries do not reserve their memory.
+        Purpose::Call => Box::pin(serve_call(server, from, opened)).await,
+        Purpose::Snapshot => Box::pin(snapshot::serve(server, from, opened)).await,
     }
 }
 

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -316,9 +315,14 @@ impl Driver {
                 break ending;
             }
         };
+        Box::pin(self.end(&ending)).await;
+        ending
+    }
+
+    async fn end(&mut self, ending: &DriverExit) {
         self.withdraw();
         let known = self.known_members();
-        if ending == DriverExit::Asked {
+        if *ending == DriverExit::Asked {
             self.secure_snapshot().await;
         }
         self.stop_running().await;
@@ -330,7 +334,6 @@ impl Driver {
             DriverExit::Halted(_) => self.offer_export().await,
             DriverExit::Storage(_) | DriverExit::Refused(_) => {}
         }
-        ending
     }
 
     /// Takes this member offline for its peers and for the group's handles.
@@ -348,7 +351,8 @@ impl Driver {
     async fn turn(&mut self) -> Result<(), DriverExit> {
         let shared = self.parts.shared.clone();
         {
-            let mut work = pin!(self.work());
+            // Boxed, so that a group that waits does not keep the memory of the work.
+            let mut work = Box::pin(self.work());
             match rt::timeout(BLOCKED, &mut work).await {
                 Ok(done) => done?,
                 Err(_) => {
@@ -362,7 +366,7 @@ impl Driver {
 
     async fn work(&mut self) -> Result<(), DriverExit> {
         // This must run before a notice can erase the log.
-        Box::pin(self.check_history()).await?;
+        self.check_history().await?;
         while let Some(output) = self.local_member.next_output() {
             self.execute(output).await?;
         }
@@ -377,7 +381,7 @@ impl Driver {
         // This must run before the handles learn of the leader.
         self.compare_versions().await?;
         // This must run before the route is set.
-        Box::pin(self.repair()).await?;
+        self.repair().await?;
         self.refresh().await?;
         self.note_compared_log().await?;
         self.update_rivals().await?;

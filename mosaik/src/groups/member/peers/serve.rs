@@ -117,10 +117,10 @@ async fn stream(
                 return local_member.serve(header, halves).await;
             }
             Header::Client { .. } if let Some(conn) = conn.clone() => {
-                return local_member.serve_client(conn, halves, false).await;
+                return Box::pin(local_member.serve_client(conn, halves, false)).await;
             }
             Header::TranslatingClient { .. } if let Some(conn) = conn.clone() => {
-                return local_member.serve_client(conn, halves, true).await;
+                return Box::pin(local_member.serve_client(conn, halves, true)).await;
             }
             Header::Schema { is_full, .. } => {
                 return local_member.serve_schema(is_full, halves).await;
@@ -129,14 +129,14 @@ async fn stream(
                 return local_member.serve_early_values(after, halves).await;
             }
             Header::Order { .. } if let Some(conn) = conn.clone() => {
-                return admin::serve_request(&local_member, &conn, halves).await;
+                return Box::pin(admin::serve_request(&local_member, &conn, halves)).await;
             }
             _ => {}
         }
     } else if let (Header::Order { .. }, Some(conn)) = (header, &conn)
         && let Some(stopped) = peer_table.stopped(&group)
     {
-        return admin::serve_stopped(&stopped, conn, halves).await;
+        return Box::pin(admin::serve_stopped(&stopped, conn, halves)).await;
     }
     refuse(&mut halves, CloseCode::NotFound);
     Ok(())
