@@ -134,7 +134,7 @@ impl Endpoint {
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
             .alpns(alpns.map(Vec::from).collect())
-            .transport_config(transport_config())
+            .transport_config(transport_config(&reach))
             .bind()
             .await
             .map_err(|error| BindError::Address {
@@ -449,14 +449,19 @@ impl RecvHalf {
     }
 }
 
-fn transport_config() -> QuicTransportConfig {
+fn transport_config(reach: &Reach) -> QuicTransportConfig {
+    // noq warns if the last path times out before its connection. Only a fallback to a relay needs that order.
+    let path_idle = match reach.has_relays() {
+        true => PATH_IDLE,
+        false => CONNECTION_IDLE,
+    };
     let builder = QuicTransportConfig::builder()
         .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .keep_alive_interval(KEEP_ALIVE)
-        .default_path_max_idle_timeout(PATH_IDLE)
+        .default_path_max_idle_timeout(path_idle)
         .default_path_keep_alive_interval(KEEP_ALIVE);
     match IdleTimeout::try_from(CONNECTION_IDLE) {
         Ok(idle) => builder.max_idle_timeout(Some(idle)),

@@ -46,7 +46,7 @@ pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Keep-alive interval of an idle connection.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Idle timeout of a network path.
+/// Idle timeout of a network path, if a relay can replace it.
 pub(crate) const PATH_IDLE: Duration = Duration::from_secs(3);
 /// Idle timeout of a connection.
 pub(crate) const CONNECTION_IDLE: Duration = Duration::from_secs(4);

@@ -24,6 +24,10 @@ pub(crate) struct Reach {
 }
 
 impl Reach {
+    pub(super) fn has_relays(&self) -> bool {
+        (self.relays.as_ref()).map_or(self.outside, |relays| !relays.is_empty())
+    }
+
     /// Options of an endpoint that is bound to `bind`, or to all interfaces if that is empty.
     pub(super) fn builder(&self, bind: &[SocketAddr]) -> Builder {
         let mut builder = if self.outside {

@@ -1,14 +1,28 @@
 //! The log of real processes, with the default subscriber of `tracing`.
 
-use std::{fs, process::Command};
+use std::{
+    fs,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
 
 use mosaik_tests::{Child, unique};
 
 /// Each process takes part in two groups.
 const MAX_LINES: usize = 2 * 20;
 
+/// Waits for a condition on the files that other processes write.
+fn until(holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "the lines were not logged");
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
 #[test]
-fn cold_start_and_rolling_restart_log_few_lines_and_no_warning() {
+fn restarts_log_no_warning_and_a_crash_logs_one() {
     let (dir, network) = (tempfile::tempdir().unwrap(), unique("log"));
     let log = |n: usize| dir.path().join(format!("{n}.log"));
     let mut tickets = vec![String::new(); 3];
@@ -42,5 +56,17 @@ fn cold_start_and_rolling_restart_log_few_lines_and_no_warning() {
         let text = fs::read_to_string(log(n)).unwrap();
         assert!((2..=MAX_LINES).contains(&text.lines().count()), "{text}");
         assert!(text.lines().all(|line| line.contains(" INFO ")), "{text}");
+    }
+    members[2].kill();
+    let lines = |n: usize, words: &str| {
+        let text = fs::read_to_string(log(n)).unwrap();
+        text.lines().filter(|line| line.contains(words)).count()
+    };
+    until(|| lines(0, "a voter is missing") >= 2 && lines(1, "a voter is missing") >= 2);
+    members[2] = start(2);
+    until(|| lines(0, "the voter is back") == 2 && lines(1, "the voter is back") == 2);
+    for n in 0..2 {
+        let text = fs::read_to_string(log(n)).unwrap();
+        assert_eq!(lines(n, " INFO ") + 2, text.lines().count(), "{text}");
     }
 }
