@@ -14,6 +14,8 @@ const SERVED_WITHIN: Duration = Duration::from_secs(2);
 /// A node that reaches a leader which is online must be online within this time. A new connection can take
 /// two time-outs of a dial.
 const BACK_WITHIN: Duration = Duration::from_secs(15);
+/// The leader's lease on one site.
+const LEASE: Duration = Duration::from_millis(250);
 /// The interval of both checks.
 const STEP: Duration = Duration::from_millis(100);
 
@@ -32,7 +34,7 @@ impl Run {
             has_stayed = &mut stays => (has_stayed, None),
         };
         assert!(
-            !has_stayed || !self.is_on_one_site(),
+            !has_stayed,
             "a call at {began:?} was not served ({result:?}), though its handle was online: {}\n{}",
             handle.explain(),
             self.explain()
@@ -47,7 +49,7 @@ impl Run {
     async fn stays_online(&self, handle: &Handle) -> bool {
         let waited = async {
             let mut since = self.world.elapsed();
-            while self.world.elapsed() < since + SERVED_WITHIN {
+            while self.is_within(since, self.world.elapsed(), SERVED_WITHIN) {
                 let before = self.world.elapsed();
                 self.world.sleep(STEP).await;
                 if self.world.elapsed() > before + STEP * 2 {
@@ -62,9 +64,23 @@ impl Run {
         }
     }
 
-    /// Whether the group has the timing of one site. With a slower timing, the bounds grow.
-    fn is_on_one_site(&self) -> bool {
-        !self.explain().contains("timing:")
+    /// Whether `now` is within a bound after `since`. The bound is for one site, and grows with the timing.
+    fn is_within(&self, since: Duration, now: Duration, bound: Duration) -> bool {
+        now < since + bound || now < since + bound.mul_f64(self.slowness())
+    }
+
+    /// The factor by which the bounds grow: the slowest timing of any member, in leases of one site.
+    fn slowness(&self) -> f64 {
+        let explained = self.explain();
+        let timings = explained.lines().filter(|line| line.contains("timing:"));
+        let leases = timings.map(|line| {
+            let lease = line.rsplit(' ').next().unwrap();
+            match lease.strip_suffix("ms") {
+                Some(millis) => millis.parse::<f64>().unwrap() / 1000.0,
+                None => lease.trim_end_matches('s').parse().unwrap(),
+            }
+        });
+        leases.fold(LEASE.as_secs_f64(), f64::max) / LEASE.as_secs_f64()
     }
 
     /// Until the faults are over, checks that each node which reaches a working leader is online in time.
@@ -89,7 +105,7 @@ impl Run {
                 }
                 let since = *waiting.entry(host.clone()).or_insert(now);
                 assert!(
-                    now < since + BACK_WITHIN || !self.is_on_one_site(),
+                    self.is_within(since, now, BACK_WITHIN),
                     "{host} has reached the leader since {since:?}, and is not online: {}",
                     self.explain()
                 );

@@ -20,10 +20,16 @@ use crate::id::MemberId;
 const SILENT_AFTER: u32 = 4;
 /// The number of leases after which a member without progress has failed: 1.25 s on one site.
 const STALLED_AFTER: u32 = 5;
-/// The number of leases by which a member may lag, even if it advances: 5 s on one site.
-const BEHIND_AFTER: u32 = 20;
+/// The number of leases by which a member may lag, even if it advances: 1.5 s on one site.
+const BEHIND_AFTER: u32 = 6;
+/// The number of leases for which a member is on probation after it has stalled or lagged: 5 s on one
+/// site. A member that is slow again in that time fails until it has passed a whole probation. So a disk
+/// that is always slow does not make the verdict flap.
+const PROBATION: u32 = 20;
 /// Maximum number of earlier ends of the log that are tracked for one member.
 const MAX_GOALS: usize = 2 * BEHIND_AFTER as usize;
+/// The likely cause if a member stalls or lags.
+const SLOW_CAUSE: &str = "its disk or a command may be stuck";
 
 /// The facts that a member sends to the other writers when they change. A healthy member on one site has
 /// the default, and sends nothing.
@@ -55,7 +61,7 @@ pub(crate) enum Fault {
     Silent,
     /// The member has entries to store or to apply, and does not advance.
     Stalled,
-    /// The member advances, but lacks entries that are seconds old.
+    /// The member advances, but lacks old entries, or has been slow repeatedly.
     Behind,
 }
 
@@ -67,6 +73,15 @@ impl Fault {
             Self::Stalled => "does not advance in the log",
             Self::Behind => "is too slow for the log",
         }
+    }
+}
+
+/// Says that the leader is at fault.
+pub(crate) fn blame_leader(leader: MemberId, fault: Fault) -> String {
+    let blame = format!("the leader {} {}", leader.peer.short(), fault.describe());
+    match fault {
+        Fault::Silent => blame,
+        Fault::Stalled | Fault::Behind => format!("{blame}; {SLOW_CAUSE}"),
     }
 }
 
@@ -83,15 +98,13 @@ impl Verdict {
                 "the leader {name} has no working majority: {faults}"
             ));
         }
-        let cause = "its disk or a command may be stuck";
         // A member whose disk is stuck takes no heartbeats, so its own fault comes first.
         Some(match (self.failing.get(&me), self.failing.get(&leader)) {
             (Some(Fault::Silent), _) => {
                 format!("the leader {name} gets no answer from this member")
             }
-            (Some(fault), _) => format!("this member {}; {cause}", fault.describe()),
-            (None, Some(Fault::Silent)) => format!("the leader {name} does not answer"),
-            (None, Some(fault)) => format!("the leader {name} {}; {cause}", fault.describe()),
+            (Some(fault), _) => format!("this member {}; {SLOW_CAUSE}", fault.describe()),
+            (None, Some(fault)) => blame_leader(leader, *fault),
             (None, None) => return None,
         })
     }
@@ -140,10 +153,20 @@ struct Track {
     position: Option<u64>,
     /// Since when the member has been at `position` with later entries before it.
     waits_since: Option<Duration>,
-    /// The lengths of the member's last waits.
-    waits: [Duration; 4],
+    pace: Pace,
     /// Earlier ends of the log that the member has not reached, each with its time, oldest first.
     goals: VecDeque<(Duration, Option<u64>)>,
+}
+
+/// Whether a member keeps up with the log.
+#[derive(Clone, Copy, Debug, Default)]
+enum Pace {
+    #[default]
+    Good,
+    /// The member stalls or lags now.
+    Slow { is_repeated: bool },
+    /// The member keeps up again.
+    OnProbation { is_repeated: bool, until: Duration },
 }
 
 impl Monitor {
@@ -154,6 +177,7 @@ impl Monitor {
             track.contact = track.contact.max(contact(member).unwrap_or_default());
             track.waits_since = None;
             track.goals = VecDeque::new();
+            track.pace = Pace::Good;
         }
     }
 
@@ -193,18 +217,10 @@ impl Monitor {
             if *member != me && leads && has_passed(track.contact + lease) {
                 late.insert(*member);
             }
-            let stalls_at = track.waits_since.map(|since| since + track.patience(lease));
-            let lags_at = track
-                .goals
-                .front()
-                .map(|(since, _)| *since + lease * BEHIND_AFTER);
-            if *member != me && has_passed(track.contact + lease * SILENT_AFTER) {
-                failing.insert(*member, Fault::Silent);
-            } else if stalls_at.is_some_and(&mut has_passed) {
-                failing.insert(*member, Fault::Stalled);
-            } else if lags_at.is_some_and(&mut has_passed) {
-                failing.insert(*member, Fault::Behind);
-            }
+            let is_silent = *member != me && has_passed(track.contact + lease * SILENT_AFTER);
+            let slowness = track.judge_pace(now, lease, &mut has_passed);
+            let fault = is_silent.then_some(Fault::Silent).or(slowness);
+            failing.extend(fault.map(|fault| (*member, fault)));
         }
         let works = |member: &MemberId| *member == me || !failing.contains_key(member);
         judged.verdict.lacks_majority = leads && !facts.membership.is_quorum(works);
@@ -215,12 +231,34 @@ impl Monitor {
 }
 
 impl Track {
-    /// How long the member may stand still. A disk that is always slow gets more time, but one stall does not.
-    fn patience(&self, lease: Duration) -> Duration {
-        let mut waits = self.waits;
-        waits.sort_unstable();
-        let [.., usual, _] = waits;
-        (usual * 3).clamp(lease * STALLED_AFTER, lease * BEHIND_AFTER)
+    /// Judges the member's progress. `has_passed` also schedules a judgement for the given time.
+    fn judge_pace(
+        &mut self,
+        now: Duration,
+        lease: Duration,
+        mut has_passed: impl FnMut(Duration) -> bool,
+    ) -> Option<Fault> {
+        let stalls_at = self.waits_since.map(|since| since + lease * STALLED_AFTER);
+        let lags_at = (self.goals.front()).map(|(since, _)| *since + lease * BEHIND_AFTER);
+        let fault = match stalls_at.is_some_and(&mut has_passed) {
+            true => Some(Fault::Stalled),
+            false => lags_at
+                .is_some_and(&mut has_passed)
+                .then_some(Fault::Behind),
+        };
+        self.pace = match (self.pace, fault) {
+            (Pace::Good, Some(_)) => Pace::Slow { is_repeated: false },
+            (Pace::OnProbation { until, .. }, Some(_)) => Pace::Slow {
+                is_repeated: now < until,
+            },
+            (Pace::Slow { is_repeated }, None) => Pace::OnProbation {
+                is_repeated,
+                until: now + lease * PROBATION,
+            },
+            (pace, _) => pace,
+        };
+        let is_held = matches!(self.pace, Pace::OnProbation { is_repeated: true, until } if !has_passed(until));
+        fault.or(is_held.then_some(Fault::Behind))
     }
 
     fn update(&mut self, member: &MemberId, facts: &Facts<'_>, lease: Duration) {
@@ -234,10 +272,8 @@ impl Track {
                 false => facts.stored.get(member).copied().flatten(),
             }
         };
-        let has_moved = std::mem::replace(&mut self.position, position) != position;
-        if let Some(since) = self.waits_since.take_if(|_| has_moved) {
-            self.waits.rotate_right(1);
-            self.waits[0] = facts.now.saturating_sub(since);
+        if std::mem::replace(&mut self.position, position) != position {
+            self.waits_since = None;
         }
         // The log may have been truncated.
         self.goals
@@ -259,18 +295,21 @@ impl Track {
 #[cfg(test)]
 mod tests {
     use super::{Fault::*, *};
-    use crate::id::PeerId;
-
-    fn n(n: u8) -> MemberId {
-        MemberId {
-            peer: PeerId::from_bytes([n; 32]),
-            boot: 1,
-        }
-    }
+    use crate::groups::proto::membership::tests::n;
 
     /// Member 1 of three voters leads, and its log ends at index 9. Each member has a time of its last
     /// message and a position.
     fn judge(monitor: &mut Monitor, me: u8, now: u64, members: [(u64, u64); 3]) -> Judgement {
+        judge_log(monitor, me, now, 9, members)
+    }
+
+    fn judge_log(
+        monitor: &mut Monitor,
+        me: u8,
+        now: u64,
+        last: u64,
+        members: [(u64, u64); 3],
+    ) -> Judgement {
         let membership = Membership {
             log_id: LogId { term: 1, index: 0 },
             committed: true,
@@ -286,7 +325,7 @@ mod tests {
             term: 1,
             timing: Timing::default(),
             membership: &membership,
-            last: Some(9),
+            last: Some(last),
             applied: Some(members[&n(me)].1),
             stored: &members.iter().map(|(it, at)| (*it, Some(at.1))).collect(),
             contact: &|member| Some(Duration::from_millis(members[member].0)),
@@ -356,20 +395,55 @@ mod tests {
         }
     }
 
-    /// Returns the first fault of member 2, which stores one entry at each of the given times.
-    fn first_fault(times: &[u64], until: u64) -> Option<(u64, Fault)> {
-        let mut monitor = Monitor::default();
-        (0..until).step_by(50).find_map(|now| {
-            let stored = times.iter().filter(|at| **at <= now).count() as u64;
-            let verdict = judge(&mut monitor, 1, now, [(0, 9), (now, stored), (now, 9)]).verdict;
-            Some((now, *verdict.failing.get(&n(2))?))
-        })
+    /// Returns each change of the fault of member 2. The log grows by one entry at the first time of each
+    /// pair, and the member stores that entry at the second time.
+    fn changes(entries: &[(u64, u64)]) -> Vec<(u64, Option<Fault>)> {
+        let (mut monitor, mut changes) = (Monitor::default(), vec![(0, None)]);
+        for now in (0..20_000).step_by(50) {
+            let last = entries.iter().filter(|it| it.0 <= now).count() as u64;
+            let stored = entries.iter().filter(|it| it.1 <= now).count() as u64;
+            let members = [(now, last), (now, stored), (now, last)];
+            let verdict = judge_log(&mut monitor, 1, now, last, members).verdict;
+            changes.push((now, verdict.failing.get(&n(2)).copied()));
+        }
+        changes.dedup_by_key(|change| change.1);
+        changes.split_off(1)
     }
 
     #[test]
-    fn slow_member_gets_more_time_until_it_lags() {
-        assert_eq!(first_fault(&[1000], 9000), Some((2250, Stalled)));
-        assert_eq!(first_fault(&[1000, 2000, 4000], 9000), Some((5000, Behind)));
+    fn one_stall_ends_at_once_and_repeated_stalls_end_after_probation() {
+        let (stalled, behind) = (Some(Stalled), Some(Behind));
+        assert_eq!(
+            changes(&[(0, 2000), (9000, 11_000)]),
+            [
+                (1250, stalled),
+                (2000, None),
+                (10_250, stalled),
+                (11_000, None)
+            ]
+        );
+        assert_eq!(
+            changes(&[(0, 2000), (2500, 4000)]),
+            [
+                (1250, stalled),
+                (2000, None),
+                (3750, stalled),
+                (4000, behind),
+                (9000, None)
+            ]
+        );
+    }
+
+    #[test]
+    fn slow_past_earns_no_time_for_a_stall() {
+        let entries = [(0, 1000), (1000, 2000), (2000, 3000), (3000, 99_000)];
+        assert_eq!(changes(&entries), [(4250, Some(Stalled))]);
+    }
+
+    #[test]
+    fn member_that_advances_too_slowly_is_behind() {
+        let entries = [(0, 1000), (0, 2000), (0, 3000)];
+        assert_eq!(changes(&entries), [(1500, Some(Behind)), (3000, None)]);
     }
 
     #[test]

@@ -56,14 +56,7 @@ pub(crate) fn describe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{groups::proto::log_id::LogId, id::PeerId};
-
-    fn n(n: u8) -> MemberId {
-        MemberId {
-            peer: PeerId::from_bytes([n; 32]),
-            boot: 1,
-        }
-    }
+    use crate::groups::proto::{log_id::LogId, membership::tests::n};
 
     fn set(members: &[u8]) -> BTreeSet<MemberId> {
         members.iter().copied().map(n).collect()

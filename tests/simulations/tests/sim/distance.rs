@@ -143,7 +143,7 @@ fn failover_speeds_up_when_latency_drops() {
 }
 
 #[test]
-fn stored_round_trips_give_the_timing_until_fresh_ones_replace_them() {
+fn fresh_round_trips_replace_stored_ones() {
     simulate(1, 3, async |fleet| {
         let world = fleet.world;
         let join = |node: &Network| node.groups().builder::<Counter>("g").founders(3).join();

@@ -8,7 +8,7 @@ use crate::{
     groups::{
         member::peers::Control,
         proto::{
-            health::{Facts, Fault, Health, Judgement, Verdict},
+            health::{Facts, Fault, Health, Judgement, Verdict, blame_leader},
             links,
             membership::{Membership, Reach},
             timing::Timing,
@@ -95,8 +95,14 @@ impl Driver {
         if leader == running.replica().me() || charter.timing <= Timing::default() {
             return Some(own);
         }
-        let health = self.local_member.health(&leader, charter.charter_id);
+        let health = self.health_of(&leader);
         Some(health.map_or(charter.timing, |it| own.max(it.timing.unwrap_or_default())))
+    }
+
+    /// The health that another member has sent under the running charter.
+    fn health_of(&self, member: &MemberId) -> Option<Arc<Health>> {
+        let charter_id = self.running.as_ref()?.charter().charter_id;
+        self.local_member.health(member, charter_id)
     }
 
     fn send_health(&mut self) {
@@ -140,17 +146,10 @@ impl Driver {
         if running.is_following(charter_id) {
             let route = self.parts.shared.routes().borrow().clone();
             let is_silent = route.is_ok_and(|route| route.is_some_and(|it| it.is_silent()));
-            let verdict = Verdict {
-                failing: is_silent
-                    .then_some((leader, Fault::Silent))
-                    .into_iter()
-                    .collect(),
-                ..Verdict::default()
-            };
-            return verdict.obstacle(me, leader);
+            return is_silent.then(|| blame_leader(leader, Fault::Silent));
         }
         // The leader's verdict comes first, because a member with a stuck disk takes the leader for silent.
-        let inherited = self.local_member.health(&leader, charter_id);
+        let inherited = self.health_of(&leader);
         let inherited = inherited.and_then(|health| health.verdict.obstacle(me, leader));
         inherited.or_else(|| self.health.judged.verdict.obstacle(me, leader))
     }
@@ -158,10 +157,7 @@ impl Driver {
     /// Whether a leader on another node vouches for its majority. This member then needs no connection to
     /// a majority itself.
     pub(super) fn is_vouched_for(&self, leader: MemberId) -> bool {
-        let running = self.running.as_ref();
-        let health =
-            running.and_then(|it| self.local_member.health(&leader, it.charter().charter_id));
-        health.is_some() && self.why_no_progress(leader).is_none()
+        self.health_of(&leader).is_some() && self.why_no_progress(leader).is_none()
     }
 
     /// On the leader, compares the links of a voter with its own links. Better links count only once they
@@ -182,10 +178,7 @@ impl Driver {
         if is_failing || self.repair.is_out(voter) || !self.local_member.is_connected(voter) {
             return Reach::Worse;
         }
-        let running = self.running.as_ref();
-        let health =
-            running.and_then(|it| self.local_member.health(voter, it.charter().charter_id));
-        health.map_or(Reach::Equal, |it| {
+        self.health_of(voter).map_or(Reach::Equal, |it| {
             links::reach(&it.unreached, &self.roll_call.unreached)
         })
     }
@@ -216,15 +209,14 @@ impl Driver {
         let (Some(running), Some(membership)) = (&self.running, membership) else {
             return Vec::new();
         };
-        let (me, charter_id) = (running.replica().me(), running.charter().charter_id);
+        let me = running.replica().me();
         if self.roll_call.unreached.is_empty() && !self.local_member.has_unhealthy_peers() {
             return Vec::new();
         }
         let voters = membership.configs().flatten();
         // A sick member's last report is out of date.
         let voters = voters.filter(|it| !self.roll_call.sick.contains_key(&it.peer));
-        let healths =
-            voters.filter_map(|it| Some((*it, self.local_member.health(it, charter_id)?)));
+        let healths = voters.filter_map(|it| Some((*it, self.health_of(it)?)));
         let healths: Vec<_> = healths.chain([(me, self.health.sent.clone())]).collect();
         let known: BTreeMap<_, _> = healths
             .iter()

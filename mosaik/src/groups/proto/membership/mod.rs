@@ -39,4 +39,4 @@ use {
 };
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

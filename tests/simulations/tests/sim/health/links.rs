@@ -31,7 +31,7 @@ fn observer_leaves_a_source_that_is_not_online() {
 }
 
 #[test]
-fn observer_without_link_to_leader_is_offline_once_it_calls() {
+fn unlinked_observer_is_offline_after_a_call() {
     simulate(2, 3, async |site| {
         site.cut(&[(3, 0)]);
         tokio::select! {

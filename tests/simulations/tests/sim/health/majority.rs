@@ -232,30 +232,57 @@ fn transfer_to_idle_voter_with_stalled_disk_is_refused() {
     });
 }
 
-#[test]
-fn slow_disks_stay_online_and_serve_all_handles() {
-    simulate(1, 3, async |site| {
-        for host in &site.hosts[..4] {
-            host.disk().set_sync_latency(Duration::from_secs(1));
+impl Site {
+    /// Slows all disks, and calls through three handles for 30 s. Every call must be served.
+    async fn call_on_slow_disks(&self, latency: Duration) {
+        for host in &self.hosts[..4] {
+            host.disk().set_sync_latency(latency);
         }
         // Commands overlap, so that the disks never rest.
-        let load = join_all((0..150).map(|n| {
-            let site = &site;
-            async move {
-                site.world.sleep(Duration::from_millis(200 * n)).await;
-                let (a, b) = tokio::join!(site.client.execute(1), site.observer.execute(1));
-                let (c, d) = tokio::join!(site.client.query(()), site.voters[1].query(()));
-                let results = [a, b, c, d];
-                assert!(results.iter().all(Result::is_ok), "{n}: {results:?}");
-            }
-        }));
-        let watched = async {
-            // The members first learn that the disks are slow.
-            site.world.sleep(Duration::from_secs(12)).await;
-            site.check_for(15, "online", || !site.online().contains(&false))
+        join_all((0..150).map(async |n| {
+            self.world.sleep(Duration::from_millis(200 * n)).await;
+            let (a, b) = tokio::join!(self.client.execute(1), self.observer.execute(1));
+            let (c, d) = tokio::join!(self.client.query(()), self.voters[1].query(()));
+            let results = [a, b, c, d];
+            assert!(results.iter().all(Result::is_ok), "{n}: {results:?}");
+        }))
+        .await;
+    }
+}
+
+#[test]
+fn slow_disks_serve_all_calls_and_make_nothing_flap() {
+    for (millis, is_online) in [(300, true), (1000, false)] {
+        simulate(1, 3, async |site| {
+            let watched = async {
+                site.world.sleep(Duration::from_secs(8)).await;
+                let is_steady = || site.online().iter().all(|it| *it == is_online);
+                site.check_for(20, &format!("steady at {millis} ms"), is_steady)
+                    .await;
+            };
+            let latency = Duration::from_millis(millis);
+            tokio::join!(site.call_on_slow_disks(latency), watched);
+            site.until("online", || !site.online().contains(&false))
                 .await;
-        };
-        tokio::join!(load, watched);
+        });
+    }
+}
+
+#[test]
+fn slow_disks_that_stick_take_all_handles_offline_in_time() {
+    simulate(1, 3, async |site| {
+        for host in &site.hosts[1..3] {
+            host.disk().set_sync_latency(Duration::from_millis(500));
+        }
+        for _ in 0..6 {
+            within(site.client.execute(1)).await.unwrap();
+        }
+        assert!(!site.online().contains(&false), "{}", site.explain());
+        for host in &site.hosts[1..3] {
+            host.disk().stall(Duration::from_secs(9));
+        }
+        let (result, ()) = tokio::join!(site.client.execute(1), site.check_offline(0));
+        result.unwrap();
     });
 }
 

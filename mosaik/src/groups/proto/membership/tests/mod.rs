@@ -12,7 +12,7 @@ use super::*;
 use crate::id::{MemberId, PeerId};
 
 /// The first incarnation of a peer.
-fn n(peer: u8) -> MemberId {
+pub(crate) fn n(peer: u8) -> MemberId {
     boot(peer, 1)
 }
 
