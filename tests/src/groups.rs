@@ -540,9 +540,15 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             schedule.carry_out(world).await;
             is_over.set(true);
         };
-        let returns = run.check_returns(schedule, &is_over);
-        tokio::join!(returns, faults, run.keep_restoring(&hosts, &is_over));
-        let healed = tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await;
+        let healing = async {
+            tokio::join!(faults, run.keep_restoring(&hosts, &is_over));
+            tokio::time::timeout(RECOVERY_TIMEOUT, run.healed(&hosts)).await
+        };
+        let healed = tokio::select! {
+            biased;
+            never = run.check_returns(schedule) => match never {},
+            healed = healing => healed,
+        };
         let last_error = run.last_error.lock().unwrap().clone();
         assert!(
             healed.is_ok(),

@@ -1,6 +1,6 @@
 //! Checks that "online" is true, and that it comes back.
 
-use std::{cell::Cell, collections::BTreeMap, pin::pin, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, pin::pin, time::Duration};
 
 use mosaik::{
     groups::GroupError,
@@ -83,12 +83,12 @@ impl Run {
         leases.fold(LEASE.as_secs_f64(), f64::max) / LEASE.as_secs_f64()
     }
 
-    /// Until the faults are over, checks that each node which reaches a working leader is online in time.
-    pub(super) async fn check_returns(&self, schedule: &Schedule, is_over: &Cell<bool>) {
+    /// Checks that each node which reaches a working leader is online in time.
+    pub(super) async fn check_returns(&self, schedule: &Schedule) -> Infallible {
         let began = self.world.elapsed();
         // Since when each host has been offline, although it could be online.
         let mut waiting = BTreeMap::new();
-        while !is_over.get() {
+        loop {
             self.world.sleep(STEP).await;
             let now = self.world.elapsed() - began;
             let handles = self.handles.lock().unwrap().clone();
