@@ -285,6 +285,9 @@ pub(super) struct Subscribe {
     /// Print only the datums with this key; may be repeated
     #[arg(long = "key", value_name = "KEY")]
     pub(super) keys: Vec<String>,
+    /// Only look: producers do not count this consumer, and never wait for it
+    #[arg(long)]
+    pub(super) passive: bool,
     /// File that keeps the position, so that the next run continues where this one stops
     #[arg(long, value_name = "FILE")]
     pub(super) state: Option<PathBuf>,

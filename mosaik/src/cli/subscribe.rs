@@ -106,6 +106,9 @@ fn consume(
     if !args.keys.is_empty() {
         builder = builder.keys(&args.keys);
     }
+    if args.passive {
+        builder = builder.passive();
+    }
     if let Some(state) = state {
         builder = builder.resume(state.position().clone());
     }
@@ -220,7 +223,7 @@ impl Printer {
                 "{} has restarted; datums may be missing",
                 peer.short()
             )),
-            Event::Datum(_) | Event::Abandoned { .. } => {}
+            Event::Datum(_) | Event::Abandoned { .. } | Event::HistoryEnd(_) => {}
         }
     }
 }

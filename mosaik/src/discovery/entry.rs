@@ -16,6 +16,8 @@ use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
 /// Starts the name of a consumed topic that stands for a fencing token. The encoding of entries is
 /// fixed, and has no other place for the token.
 const FENCE: &str = "mosaik/fence/";
+/// Likewise for the open jobs of a producer whose last handle was dropped.
+const JOBS: &str = "mosaik/jobs/";
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -74,7 +76,7 @@ impl Entry {
         let consumes = body
             .consumes
             .iter()
-            .filter(|topic| !topic.name.starts_with(FENCE));
+            .filter(|topic| !topic.name.starts_with(FENCE) && !topic.name.starts_with(JOBS));
         produces.chain(consumes.map(|topic| (Role::Consumer, topic)))
     }
 
@@ -105,6 +107,19 @@ impl Entry {
         TopicInfo {
             name: format!("{FENCE}{topic}"),
             fingerprint: Some(bytes),
+        }
+    }
+
+    /// Describes the named topic if the peer has open jobs of a closed producer.
+    pub(crate) fn open_jobs(&self, topic: &str) -> Option<&TopicInfo> {
+        self.consumes(TopicId::from_name(&format!("{JOBS}{topic}")))
+    }
+
+    /// The consumed topic that announces open jobs.
+    pub(crate) fn jobs_carrier(topic: TopicInfo) -> TopicInfo {
+        TopicInfo {
+            name: format!("{JOBS}{}", topic.name),
+            ..topic
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{
     explain::{Explanation, PUBLIC},
     groups::Groups,
     id::{NetworkId, PeerAddr, PeerId, Ticket},
-    rt::Tasks,
+    rt::{self, Tasks},
     streams::Streams,
     transport::{CloseCode, Endpoint, MAX_ADMISSIONS, Pool},
 };
@@ -152,8 +152,9 @@ impl Network {
 
     /// Stops the node gracefully.
     ///
-    /// The node hands over the groups that it leads and stops accepting datums. Connected consumers
-    /// get up to five seconds to receive buffered datums. The node then notifies its peers and
+    /// First, the node's workers [drain](crate::streams::Worker::drain) for up to four seconds. The node
+    /// hands over the groups that it leads and stops accepting datums. Connected consumers get the rest
+    /// of five seconds to receive buffered datums. The node then notifies its peers and
     /// frees sockets, files and tasks. Afterwards all handles of the node, its producers and its
     /// consumers are closed. Further calls wait for the first call.
     ///
@@ -188,6 +189,10 @@ impl NodeParts {
     /// Drains the streams for at most `limit`, sends final acknowledgements, notifies peers and
     /// stops all tasks. Waits at most `close` for peers to confirm. Every step is idempotent.
     async fn stop(&self, limit: Duration, close: Duration) {
+        // A job may need groups and producers, so the workers finish first.
+        let began = rt::now();
+        self.streams.drain_workers(limit * 4 / 5).await;
+        let limit = limit.saturating_sub(began.elapsed());
         self.groups.stop().await;
         if !self.streams.drain(limit).await {
             warn!("the node stopped before a consumer received all datums");

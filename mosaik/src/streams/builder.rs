@@ -7,10 +7,15 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     consumer::Consumer,
+    desk::Desk,
     handle::{Streams, Subscription},
     position::Position,
     producer::Producer,
-    proto::{key::Key, share::Terms, subscription::Filter},
+    proto::{
+        key::Key,
+        receipt::Terms,
+        subscription::{Extras, Filter},
+    },
     receive_queue::ReceiveQueue,
     topic::{self, Topic},
     worker::Worker,
@@ -91,6 +96,7 @@ impl Streams {
             keys: None,
             history: u32::MAX,
             resume: Position::default(),
+            extras: Extras::default(),
         };
         ConsumerBuilder {
             request,
@@ -127,8 +133,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ProducerBuilder<T> {
     /// Marks the datums with a fencing token, such as a lock's token or a leader's term.
     ///
     /// A consumer that knows a greater token drops them, and reports
-    /// [`Event::Fenced`](super::Event::Fenced). A producer without a token counts as token 0. On one
-    /// node, a greater token closes the earlier producers, and a smaller token is refused.
+    /// [`Event::Fenced`](super::Event::Fenced). A producer without a token counts as token 0. A greater
+    /// token closes the other producers of the topic, on any node. On one node, a smaller token is refused.
     pub fn fence(mut self, token: u64) -> Self {
         if let Ok(topic) = &mut self.topic {
             topic.fence = Some(token);
@@ -196,10 +202,25 @@ impl<T: DeserializeOwned + Send + 'static> ConsumerBuilder<T> {
         self
     }
 
+    /// Reports [`Event::HistoryEnd`](super::Event::HistoryEnd) after the past datums of each subscription.
+    /// A producer before mosaik 0.1.2 does not mark the end.
+    pub fn mark_history_end(mut self) -> Self {
+        self.request.extras.marks_history_end = true;
+        self
+    }
+
+    /// Only looks at the topic. The consumer does not count for `online_when`, for conditions or for `flush`, and
+    /// `send` never waits for it. If it falls a full buffer behind, it sees [`Event::Lagged`](super::Event::Lagged).
+    /// A producer before mosaik 0.1.2 treats it as any other consumer.
+    pub fn passive(mut self) -> Self {
+        self.request.extras.is_passive = true;
+        self
+    }
+
     /// Divides the datums among all workers that use this name, each datum to one worker.
     ///
     /// A producer starts the share when the first worker connects, without history. A share cannot be
-    /// combined with `keys`, `history` or `resume`.
+    /// combined with `keys`, `history`, `resume`, `mark_history_end` or `passive`.
     pub fn share(self, name: impl Into<String>) -> WorkerBuilder<T> {
         WorkerBuilder {
             consumer: self,
@@ -240,8 +261,8 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
         self
     }
 
-    /// How long this worker may spend on its oldest job before all its jobs go to other workers. Default
-    /// 30 s. Producers check once a second.
+    /// How long the application may spend on a job, from the moment that it takes the job. Then the try has
+    /// failed. Default 30 s. [`still_working`](super::JobControl::still_working) starts the time again.
     pub fn ack_timeout(mut self, limit: Duration) -> Self {
         self.terms.timeout = limit;
         self
@@ -253,13 +274,22 @@ impl<T: DeserializeOwned + Send + 'static> WorkerBuilder<T> {
         self
     }
 
+    /// The delay after the first failure of a job. Each further delay is four times as long, up to 64 times
+    /// `first`. Default 0.5 s, so that the default tries span 42.5 s.
+    pub fn retry_delay(mut self, first: Duration) -> Self {
+        self.consumer.request.extras.retry_delay = first;
+        self
+    }
+
     /// Creates the worker and starts subscribing to producers.
     pub fn build(self) -> Worker<T> {
-        Worker(Consumer::new(
-            self.consumer
-                .request
-                .subscribe(Some((self.name, self.terms))),
-        ))
+        let subscription = (self.consumer.request).subscribe(Some((self.name, self.terms)));
+        // The queue of a refused worker has no desk.
+        let desk = subscription.receive_queue().desk().cloned();
+        Worker {
+            desk: desk.unwrap_or_else(|| Arc::new(Desk::new(self.terms))),
+            consumer: Consumer::new(subscription),
+        }
     }
 }
 
@@ -273,6 +303,7 @@ struct Request {
     keys: Option<BTreeSet<Key>>,
     history: u32,
     resume: Position,
+    extras: Extras,
 }
 
 impl Request {
@@ -281,9 +312,11 @@ impl Request {
         let refused = self.refused.or(filter.as_ref().err().cloned());
         let queue = ReceiveQueue::new(Arc::new(self.topic), self.window as u64, refused);
         queue.raise_fence(self.resume.fence);
-        self.streams
-            .inner
-            .subscribe(queue.selecting(filter.unwrap_or_default(), &self.resume.producers))
+        self.streams.inner.subscribe(queue.selecting(
+            filter.unwrap_or_default(),
+            self.extras,
+            &self.resume.producers,
+        ))
     }
 
     fn filter(&mut self, share: Option<(String, Terms)>) -> Result<Filter, String> {
@@ -298,6 +331,9 @@ impl Request {
             (Some((name, _)), ..) if name.len() > MAX_SHARE_NAME => Err(format!(
                 "the share's name is longer than {MAX_SHARE_NAME} bytes"
             )),
+            (Some(_), ..) if self.extras.is_passive || self.extras.marks_history_end => {
+                Err("a share cannot be combined with `passive` or `mark_history_end`".into())
+            }
             (Some((name, terms)), None, u32::MAX) if !resumes => Ok(Filter::Share { name, terms }),
             (Some(_), ..) => {
                 Err("a share cannot be combined with `keys`, `history` or `resume`".into())

@@ -11,16 +11,18 @@ use tracing::{info, warn};
 
 use super::{
     consumed::ConsumedBytes,
+    error::RemoveShareError,
     info::{ChannelInfo, ChannelState, Counters},
     proto::{
-        history::History,
+        history::{History, Past},
         key::{Key, RingKeys},
         losses::Losses,
         reader::Reader,
+        receipt::Receipt,
         record::{self, Control, Piece},
         ring::{CursorId, PushError, Ring},
-        share::Receipt,
-        subscription::{Filter, Position},
+        share::Profile,
+        subscription::{Extras, Filter, Position},
     },
     shares::Shares,
     topic::Topic,
@@ -59,6 +61,14 @@ pub(crate) struct Identity {
     pub(crate) consumer: u64,
 }
 
+/// The options with which a consumer subscribes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wishes<'a> {
+    pub(crate) filter: &'a Filter,
+    /// `None` if the consumer is older than version 0.1.2.
+    pub(crate) extras: Option<Extras>,
+}
+
 /// The mutable state of a `TopicProducer`.
 #[derive(Debug)]
 pub(super) struct Channels {
@@ -70,6 +80,14 @@ pub(super) struct Channels {
     channels: BTreeMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(super) connected: usize,
+    /// The number of connected channels that are not passive.
+    pub(super) counted: usize,
+    /// Whether these channels exist, and each consumer drops the datums for their fencing token.
+    pub(super) is_fenced_by_all: bool,
+    /// The channels that may still read the history as it was when they joined.
+    replaying: Vec<CursorId>,
+    /// Whether a warning has said that the history lacks keys.
+    has_logged_history: bool,
     losses: Losses,
     /// Channels that have caught up and wait for a wake-up.
     idle: Vec<CursorId>,
@@ -105,6 +123,10 @@ pub(super) struct Channel {
     consumed_bytes: Option<Arc<ConsumedBytes>>,
     pub(super) state: SubscriberState,
     reader: Reader,
+    /// Whether neither writers nor `flush` depend on the consumer.
+    is_passive: bool,
+    /// Whether the consumer knows a greater fencing token.
+    is_fencing: bool,
     /// Whether to request an acknowledgement once all datums are sent.
     wants_ack: bool,
     /// The datums that `drop_oldest` has dropped since the last warning.
@@ -136,6 +158,7 @@ pub(super) enum SubscriberState {
 pub(super) struct Attached {
     pub(super) cursor: CursorId,
     pub(super) first: u64,
+    pub(super) is_member: bool,
     pub(super) wake: Arc<Notify>,
     pub(super) counters: Arc<Counters>,
 }
@@ -147,10 +170,14 @@ impl Channels {
             ring: Ring::new(options.capacity, options.capacity_bytes),
             keys: RingKeys::default(),
             history: History::new(options.history, options.history_bytes),
-            shares: Shares::default(),
+            shares: Shares::new(topic.clone()),
             topic,
             channels: BTreeMap::new(),
             connected: 0,
+            counted: 0,
+            is_fenced_by_all: false,
+            replaying: Vec::new(),
+            has_logged_history: false,
             losses: Losses::default(),
             idle: Vec::new(),
             ended: VecDeque::new(),
@@ -160,31 +187,34 @@ impl Channels {
         }
     }
 
-    /// Writes a datum that `encode` appends, and wakes its readers.
+    /// Writes a datum that `encode` appends, and wakes its readers. A tombstone deletes its key.
     #[inline]
     pub(super) fn push(
         &mut self,
         key: Option<Key>,
+        is_tombstone: bool,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
     ) -> Result<(), PushError> {
         let mut copy = None;
         let seq = self.ring.push(|out| {
             let start = out.len();
             encode(out)?;
-            copy = self
-                .history
-                .is_enabled()
+            copy = (self.history.is_enabled() || !self.shares.is_empty())
                 .then(|| record::of_payload(&out[start..]));
             Ok(())
         })?;
         if let Some(key) = key {
             self.keys.push(key, self.ring.oldest());
         }
-        if let Some(copy) = copy {
-            self.history.push(seq, key.unwrap_or_default(), copy);
-        }
-        if !self.shares.is_empty() {
-            self.advance_shares();
+        if let Some(record) = copy {
+            self.shares.push(seq, key, &record);
+            self.shares.advance();
+            self.remember(Past {
+                seq,
+                key: key.unwrap_or_default(),
+                record,
+                is_tombstone,
+            });
         }
         self.full = None;
         if !self.idle.is_empty() {
@@ -193,19 +223,47 @@ impl Channels {
         Ok(())
     }
 
+    fn remember(&mut self, datum: Past) {
+        if !self.history.is_enabled() {
+            return;
+        }
+        self.history.push(datum, |evicted, later| {
+            self.replaying.retain(|cursor| {
+                let reader = self.channels.get_mut(cursor).map(|it| &mut it.reader);
+                let reader = reader.filter(|reader| reader.is_replaying());
+                reader.map(|reader| reader.rescue(evicted, later)).is_some()
+            });
+        });
+    }
+
+    /// The number of times that the history has dropped a key for lack of room.
+    pub(super) fn dropped_keys(&self) -> u64 {
+        (self.topic.options.key.as_ref()).map_or(0, |_| self.history.dropped_keys())
+    }
+
     /// Appends a channel's records until `limit` bytes of datums are reached. Returns whether the
     /// channel belongs to a share with open jobs.
     pub(super) fn read(&mut self, cursor: CursorId, limit: u64, pieces: &mut Vec<Piece>) -> bool {
         let Some(channel) = self.channels.get_mut(&cursor) else {
             return false;
         };
-        let mut bytes = 0;
+        let has_last_values = self.history.is_enabled() && self.topic.options.key.is_some();
+        let (mut bytes, mut has_paged) = (0, false);
         while bytes < limit {
+            if has_last_values && let Some(unread) = self.ring.unread(cursor) {
+                channel.reader.fill_gap(unread);
+            }
             if let Some(piece) = channel.reader.pop() {
                 if let Piece::Datums { records, .. } = &piece {
                     bytes += records.len() as u64;
                 }
                 pieces.push(piece);
+            } else if channel.reader.is_replaying() {
+                // Writers get the lock between two pages.
+                if std::mem::replace(&mut has_paged, true) {
+                    break;
+                }
+                channel.reader.read_page(&self.history);
             } else if let Some(batch) = self.ring.read(cursor) {
                 channel.reader.add(batch, &self.keys);
             } else {
@@ -221,13 +279,34 @@ impl Channels {
     }
 
     /// Handles the receipts of a share's member.
-    pub(super) fn receive(&mut self, cursor: CursorId, receipts: &[Receipt]) {
+    pub(super) fn receive(&mut self, cursor: CursorId, receipts: Vec<Receipt>) {
         self.shares.receive(cursor, receipts);
         self.advance_shares();
     }
 
-    fn advance_shares(&mut self) {
-        self.shares.advance(&mut self.ring, &self.keys);
+    /// Removes a share without workers. Returns the number of its open jobs, which are abandoned.
+    pub(super) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
+        let (open, first) = self.shares.remove(name)?;
+        self.losses.on_gone(first..self.ring.next(), 0..0);
+        Ok(open)
+    }
+
+    /// Whether a share of this name exists or can begin. At the limit, an unused share gives way.
+    pub(super) fn make_room_for_share(&mut self, name: &str) -> bool {
+        match self.shares.rival_of(name) {
+            Some(unused) => unused.is_some_and(|unused| self.remove_share(&unused).is_ok()),
+            None => true,
+        }
+    }
+
+    /// Records that a consumer drops the datums for their fencing token.
+    pub(super) fn set_fencing(&mut self, cursor: CursorId) {
+        (self.channels.entry(cursor)).and_modify(|channel| channel.is_fencing = true);
+        self.recount();
+    }
+
+    pub(super) fn advance_shares(&mut self) {
+        self.shares.advance();
         if self.closing.is_some() {
             // The members end when the last job is done.
             self.wake_all();
@@ -247,19 +326,24 @@ impl Channels {
             );
             warn!(%peer, topic = self.topic.name, dropped, "a slow consumer skips datums");
         }
+        if self.dropped_keys() > 0 && !std::mem::replace(&mut self.has_logged_history, true) {
+            let topic = &self.topic.name;
+            warn!(
+                topic,
+                "the history is full and drops keys; raise `history_bytes`"
+            );
+        }
         if self.shares.is_empty() {
             return false;
         }
-        self.shares.sweep(&mut self.ring, self.topic.options.stall);
+        self.shares.sweep();
         self.advance_shares();
         true
     }
 
-    /// Moves the slowest consumers forward. Returns `false` if only shares hold the ring.
+    /// Moves the slowest consumers forward. Returns `false` if there is none.
     pub(super) fn drop_oldest(&mut self) -> bool {
-        let moved = self
-            .ring
-            .drop_oldest(|cursor| self.channels.contains_key(&cursor));
+        let moved = self.ring.drop_oldest();
         for (cursor, dropped) in &moved {
             metrics::dropped(*dropped);
             self.channels
@@ -298,9 +382,9 @@ impl Channels {
         }
     }
 
-    /// The peers of the connected consumers.
+    /// The peers of the connected consumers that are not passive.
     pub(super) fn peers(&self) -> Vec<PeerId> {
-        let connected = self.channels.values().filter(|c| c.is_connected());
+        let connected = self.channels.values().filter(|c| c.is_counted());
         connected.map(|c| c.consumer.peer).collect()
     }
 
@@ -310,8 +394,9 @@ impl Channels {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
-        filter: &Filter,
+        Wishes { filter, extras }: Wishes<'_>,
     ) -> Attached {
+        let (is_legacy, extras) = (extras.is_none(), extras.unwrap_or_default());
         let (keys, depth, resume) = match filter {
             Filter::All => (None, usize::MAX, resume),
             Filter::Some { keys, history } => (keys.clone(), *history as usize, resume),
@@ -321,8 +406,17 @@ impl Channels {
         let attached = self
             .ring
             .attach(next.filter(|next| self.may_catch_up(consumer, *next)));
-        let mut reader = Reader::new(keys, self.topic.fence);
-        let first = reader.replay(&self.history, next, depth, attached.first);
+        let history_end = extras.marks_history_end.then(|| self.ring.next());
+        let mut reader = Reader::new(keys, self.topic.fence, history_end);
+        let first = match next {
+            Some(next) => reader.resume(&self.history, next, attached.first),
+            None => reader.start(&self.history, depth, attached.first, self.dropped_keys()),
+        };
+        self.replaying.retain(|it| self.channels.contains_key(it));
+        (self.replaying).extend(reader.is_replaying().then_some(attached.cursor));
+        if extras.is_passive {
+            self.ring.unpin(attached.cursor);
+        }
         // Remove the old cursor only after attaching, because it retains datums that the new cursor
         // may need.
         let earlier = self.remove_all_of(consumer, resume);
@@ -343,6 +437,8 @@ impl Channels {
             consumed_bytes,
             state: SubscriberState::Connected,
             reader,
+            is_passive: extras.is_passive,
+            is_fencing: false,
             wants_ack: false,
             dropped: 0,
             counters: Arc::default(),
@@ -350,15 +446,22 @@ impl Channels {
         let made = Attached {
             cursor: attached.cursor,
             first,
+            is_member: matches!(filter, Filter::Share { .. }),
             wake: channel.wake.clone(),
             counters: channel.counters.clone(),
         };
         self.channels.insert(attached.cursor, channel);
         if let Filter::Share { name, terms } = filter {
-            // A member reads through its share's cursor.
+            // A member gets copies from its share.
             self.ring.detach(made.cursor);
-            self.shares
-                .join(&mut self.ring, name, made.cursor, *terms, made.wake.clone());
+            let profile = Profile {
+                id: consumer.consumer,
+                terms: *terms,
+                retry_delay: extras.retry_delay,
+                is_legacy,
+            };
+            let member = (made.cursor, made.wake.clone());
+            self.shares.join(name, self.ring.next(), member, profile);
             self.advance_shares();
         }
         self.recount();
@@ -397,11 +500,16 @@ impl Channels {
 
     #[cfg(any(feature = "cli", test))]
     pub(super) fn places(&self) -> Vec<ReceivedRange> {
-        let open = self.channels.iter().map(|(cursor, channel)| ReceivedRange {
+        let open = self.awaited().map(|(cursor, channel)| ReceivedRange {
             open: true,
             ..self.received_range(*cursor, channel)
         });
         open.chain(self.ended.iter().copied()).collect()
+    }
+
+    /// The channels that are not passive.
+    fn awaited(&self) -> impl Iterator<Item = (&CursorId, &Channel)> {
+        self.channels.iter().filter(|(_, it)| !it.is_passive)
     }
 
     /// The reason, if any, why the channel must close before it has read everything.
@@ -480,7 +588,11 @@ impl Channels {
     /// Removes a channel and frees the datums that no other channel needs.
     pub(super) fn remove(&mut self, cursor: CursorId) -> Option<Channel> {
         let channel = self.channels.remove(&cursor)?;
-        if self.shares.leave(cursor) {
+        if channel.idle {
+            self.idle.retain(|idle| *idle != cursor);
+        }
+        if self.shares.leave(cursor) || channel.is_passive {
+            self.ring.detach(cursor);
             self.advance_shares();
             self.recount();
             return Some(channel);
@@ -501,9 +613,6 @@ impl Channels {
         self.ring.detach(cursor);
         self.recount();
         self.undelivered();
-        if channel.idle {
-            self.idle.retain(|idle| *idle != cursor);
-        }
         Some(channel)
     }
 
@@ -511,7 +620,7 @@ impl Channels {
     pub(super) fn undelivered(&mut self) -> u64 {
         let mut floor = self.ring.floor();
         let mut received = Vec::with_capacity(self.channels.len());
-        for (cursor, channel) in &self.channels {
+        for (cursor, channel) in self.awaited() {
             let received_range = self.received_range(*cursor, channel);
             if channel.has_lapsed() {
                 // The consumer may still reconnect and fetch its missing datums.
@@ -519,8 +628,8 @@ impl Channels {
             }
             received.push(received_range.first..received_range.received);
         }
-        received.extend(self.shares.acknowledged(&self.ring));
-        self.losses.decide(floor, &received) + self.shares.dropped
+        received.extend(self.shares.ranges(self.ring.next()));
+        self.losses.decide(floor, &received) + self.shares.abandoned
     }
 
     /// The number of undelivered datums, with a final result for every datum before `seq`. All
@@ -531,7 +640,7 @@ impl Channels {
         self.undelivered();
         let mut lapsed = Vec::new();
         let mut lacking = self.losses.is_missing();
-        for (cursor, channel) in &self.channels {
+        for (cursor, channel) in self.awaited() {
             let received = self.received_range(*cursor, channel).received;
             if let SubscriberState::Lost { next, .. } = channel.state
                 && channel.has_lapsed()
@@ -543,7 +652,7 @@ impl Channels {
         }
         // A connected consumer has received everything from its first datum on.
         let lowest = lapsed.iter().map(|(received, _)| *received).min();
-        let has_all = |c: &Channel| c.is_connected() && lowest.is_none_or(|at| c.first <= at);
+        let has_all = |c: &Channel| c.is_counted() && lowest.is_none_or(|at| c.first <= at);
         if lacking && !self.channels.values().any(has_all) {
             for (_, cursor) in lapsed {
                 self.give_up(cursor);
@@ -632,10 +741,13 @@ impl Channels {
         (!cut).then_some(earliest)
     }
 
-    /// Updates `connected`, which writers check on every send.
+    /// Updates the counts that writers check on every send.
     fn recount(&mut self) {
         let connected = self.channels.values().filter(|c| c.is_connected());
         self.connected = connected.count();
+        let mut counted = self.channels.values().filter(|c| c.is_counted());
+        self.counted = counted.clone().count();
+        self.is_fenced_by_all = self.counted > 0 && counted.all(|c| c.is_fencing);
     }
 
     /// Records that a writer stopped waiting.
@@ -710,6 +822,10 @@ impl Channels {
 impl Channel {
     fn is_connected(&self) -> bool {
         self.state == SubscriberState::Connected
+    }
+
+    fn is_counted(&self) -> bool {
+        self.is_connected() && !self.is_passive
     }
 
     /// Whether the consumer has been lost for so long that writers no longer wait for it.

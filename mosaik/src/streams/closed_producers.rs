@@ -2,11 +2,11 @@
 //!
 //! After its last handle is dropped, a `TopicProducer` serves each consumer until that consumer
 //! catches up or its slot is released. Then only the sequence length is kept, so that a late
-//! consumer learns how many datums it missed.
+//! consumer learns how many datums it missed. A producer with open jobs stays until workers have done them.
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{proto::subscription::Position, topic_producer::TopicProducer};
+use super::{proto::subscription::Position, topic::Topic, topic_producer::TopicProducer};
 use crate::id::TopicId;
 
 /// Maximum number of closed producers that keep datums while no consumer is connected. The oldest
@@ -53,19 +53,37 @@ impl ClosedProducers {
         &self.topic_producers
     }
 
+    /// The producers with open jobs, oldest first.
+    pub(super) fn with_jobs(&self) -> impl Iterator<Item = &Arc<TopicProducer>> {
+        self.topic_producers.iter().filter(|it| it.has_jobs(None))
+    }
+
+    /// Takes and reopens a producer with open jobs, if it can stand for a new producer of `topic`.
+    pub(super) fn reopen(&mut self, topic: &Topic) -> Option<Arc<TopicProducer>> {
+        let is_same = |old: &Topic| {
+            (old.id, old.fence, old.fingerprint()) == (topic.id, topic.fence, topic.fingerprint())
+                && old.options == topic.options
+                && old.compare_lengths(topic.lengths()).is_ok()
+        };
+        let mut producers = self.topic_producers.iter();
+        let at = producers.rposition(|it| is_same(it.topic()) && it.reopen())?;
+        Some(self.topic_producers.remove(at))
+    }
+
     /// Drops the producers that no consumer needs, keeping only their sequence lengths.
     pub(super) fn sweep(&mut self) {
-        let kept = self
-            .topic_producers
-            .iter()
-            .filter(|topic_producer| topic_producer.is_idle() && !topic_producer.is_empty());
+        let may_evict = |it: &TopicProducer| it.is_idle() && !it.is_empty() && !it.has_jobs(None);
+        let kept = self.topic_producers.iter().filter(|it| may_evict(it));
         let mut excess = kept.count().saturating_sub(MAX_KEPT);
         let lengths = &mut self.lengths;
         self.topic_producers.retain(|topic_producer| {
             let mut needed = !topic_producer.is_empty();
-            if needed && excess > 0 && topic_producer.is_idle() {
+            if excess > 0 && may_evict(topic_producer) {
                 excess -= 1;
                 needed = false;
+            }
+            if !needed {
+                topic_producer.state().shares.log_abandoned();
             }
             if !needed && topic_producer.next() > 0 {
                 if lengths.len() == MAX_LENGTHS {

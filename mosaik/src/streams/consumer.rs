@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures::{Stream, future::poll_fn};
 use serde::de::DeserializeOwned;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::{
     condition::When,
@@ -20,13 +20,9 @@ use super::{
     handle::Subscription,
     info::ChannelInfo,
     position::Position,
-    proto::{
-        record::{self, JobHeader},
-        share::Receipt,
-        subscription,
-    },
+    proto::{receipt::Receipt, record, subscription},
     reason::WatchedHandle,
-    receipts::Receipts,
+    receipts::Ticket,
     receive_queue::{Delivery, Envelope, Item, Taken},
 };
 use crate::{id::PeerId, metrics, wire};
@@ -48,7 +44,7 @@ pub struct Consumer<T> {
     /// The last records that yielded no datum, until they are reported.
     skipped: Option<Skipped>,
     /// Set if the last event came from a job.
-    pub(super) job: Option<(JobHeader, Arc<Receipts>)>,
+    pub(super) job: Option<Ticket>,
 }
 
 /// Decodes a datum from a range of a batch. Logs the error of an undecodable datum.
@@ -66,6 +62,7 @@ struct Current {
     consumed_bytes: Arc<ConsumedBytes>,
     records: Bytes,
     envelope: Envelope,
+    is_job: bool,
     /// The position before the first record.
     from: Option<subscription::Position>,
     /// Byte offset of the next record.
@@ -88,8 +85,11 @@ impl Current {
 
     #[cold]
     fn log_undecodable(&self, error: &dyn fmt::Display) {
-        warn!(peer = %self.peer.short(), %error, "skipping undecodable datum");
         metrics::datum_undecodable();
+        if self.is_job {
+            return debug!(peer = %self.peer.short(), %error, "handing back an undecodable job");
+        }
+        warn!(peer = %self.peer.short(), %error, "skipping undecodable datum");
         metrics::missed(1);
     }
 
@@ -98,9 +98,7 @@ impl Current {
         let unread = &self.records[self.next..];
         self.consumed_bytes.take(unread.len());
         self.consumed_bytes.wake();
-        let dropped = record::ranges(unread).count() as u64;
-        metrics::fenced(dropped);
-        dropped
+        record::ranges(unread).count() as u64
     }
 }
 
@@ -128,7 +126,7 @@ pub enum Event<T> {
         /// The number of dropped datums.
         dropped: u64,
     },
-    /// The producer has restarted since the position to resume from. The size of the gap is unknown.
+    /// The producer has restarted or gone since the position to resume from. The size of the gap is unknown.
     Restarted(PeerId),
     /// A share has given up on a datum after all tries. Only one [`Worker`](super::Worker) is notified.
     Abandoned {
@@ -137,6 +135,9 @@ pub enum Event<T> {
         /// The datum, which needs no acknowledgement.
         datum: T,
     },
+    /// The consumer has read the datums that the producer had when this subscription began. Only a consumer
+    /// with [`mark_history_end`](super::ConsumerBuilder::mark_history_end) gets this event.
+    HistoryEnd(PeerId),
 }
 
 impl<T: DeserializeOwned> Consumer<T> {
@@ -217,6 +218,10 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// Returns the state and statistics of the channel from each producer.
     pub fn producers(&self) -> Vec<ChannelInfo> {
         self.subscription.receive_queue().channels()
+    }
+
+    pub(super) fn subscription(&self) -> &Subscription {
+        &self.subscription
     }
 
     /// The producer of the most recently returned datum.
@@ -310,6 +315,7 @@ impl<T: DeserializeOwned> Consumer<T> {
                     consumed_bytes,
                     records: records.into_bytes(),
                     envelope,
+                    is_job: self.job.is_some(),
                     from,
                     next: 0,
                 });
@@ -322,6 +328,7 @@ impl<T: DeserializeOwned> Consumer<T> {
             Item::Joined => Some(Event::Joined(peer)),
             Item::Left => Some(Event::Left(peer)),
             Item::Restarted => Some(Event::Restarted(peer)),
+            Item::HistoryEnd => Some(Event::HistoryEnd(peer)),
             Item::Revoked(receipts) => {
                 receipts.add(Receipt::Ready);
                 None
@@ -349,8 +356,10 @@ impl<T: DeserializeOwned> Consumer<T> {
     fn next_in_batch(&mut self) -> Option<T> {
         let current = self.current.as_mut().filter(|_| self.skipped.is_none())?;
         if current.envelope.fence < self.subscription.receive_queue().fence() {
-            let producer = current.peer;
+            let (producer, token) = (current.peer, current.envelope.fence);
             let dropped = self.current.take()?.discard();
+            let queue = self.subscription.receive_queue();
+            queue.count_fenced(producer, token, dropped);
             self.skipped = Some(Skipped::Fenced { producer, dropped });
             return None;
         }

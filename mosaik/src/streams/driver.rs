@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    future::pending,
     pin::pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -28,6 +29,11 @@ use crate::{
 /// How often expired slots, closed producers and unused pool entries are cleaned up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a resumed consumer waits for a saved producer to appear in the catalog.
+const GONE_AFTER: Duration = Duration::from_secs(3);
+/// The extra time for which a node that has met no peer waits for the first peer.
+const ALONE_FOR: Duration = Duration::from_secs(30);
+
 /// Starts the tasks that run as long as the network.
 pub(super) fn start(streams: &Inner, mut connections: mpsc::Receiver<Connection>) {
     let serving = streams.clone();
@@ -39,6 +45,7 @@ pub(super) fn start(streams: &Inner, mut connections: mpsc::Receiver<Connection>
     });
     streams.tasks().spawn(announce(streams.clone()));
     streams.tasks().spawn(supersede(streams.clone()));
+    streams.tasks().spawn(fence_producers(streams.clone()));
     let sweeping = streams.clone();
     streams.tasks().spawn(async move {
         loop {
@@ -63,7 +70,9 @@ async fn announce(streams: Inner) {
         let fences = produced
             .iter()
             .filter_map(|topic| Some(Entry::fence_carrier(&topic.name, topic.fence?)));
-        let consumed = fences.chain(consumed.iter().map(info)).take(MAX_TOPICS);
+        let with_jobs = streams.topics_with_jobs();
+        let carriers = fences.chain(with_jobs.iter().map(info).map(Entry::jobs_carrier));
+        let consumed = carriers.chain(consumed.iter().map(info)).take(MAX_TOPICS);
         let announced = streams
             .discovery()
             .set_topics(produced.iter().map(info).collect(), consumed.collect());
@@ -94,8 +103,36 @@ async fn supersede(streams: Inner) {
                 streams.pool().retire(&peer, earlier);
             }
         }
+        if boots.keys().any(|peer| *peer != streams.peer()) {
+            streams.note_peer();
+        }
         if catalog.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// Closes each local producer for which the catalog shows a producer with a greater fencing token.
+async fn fence_producers(streams: Inner) {
+    let (mut catalog, mut changes) = (streams.discovery().snapshots(), streams.changes());
+    loop {
+        changes.mark_unchanged();
+        let current = catalog.borrow_and_update().clone();
+        for topic in streams.topics().0 {
+            let is_rival = |entry: &Entry| {
+                entry.peer() != streams.peer()
+                    && entry.produces(topic.id).is_some()
+                    && greater_token(&topic, entry, topic.fence.unwrap_or(0)).is_some()
+            };
+            if let Some(rival) = current.iter().find(is_rival) {
+                streams.fence(&topic, rival.peer());
+            }
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = catalog.changed() => {}
+            Ok(()) = changes.changed() => {}
+            else => return,
         }
     }
 }
@@ -129,25 +166,29 @@ impl Active {
 /// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
 /// no producer is found.
 pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
-    let topic = receive_queue.topic().id;
     let active = Active::default();
     let mut catalog = streams.discovery().snapshots();
     let mut changes = streams.changes();
     let mut reporting = pin!(streams.warn_without_producer(&receive_queue));
+    let mut watching = pin!(watch(&streams, &receive_queue));
     loop {
         changes.mark_unchanged();
         let mut producers: Vec<PeerId> = {
             let catalog = catalog.borrow_and_update();
             let producing = catalog
                 .iter()
-                .filter(|entry| entry.produces(topic).is_some())
+                .filter(|entry| receive_queue.offer_in(entry).is_some())
                 .inspect(|entry| learn_fence(&receive_queue, entry));
             let owing = receive_queue.may_have_missed().into_iter();
             let owing = owing.filter(|peer| catalog.contains(peer));
             producing.map(|entry| entry.peer()).chain(owing).collect()
         };
-        if streams.topic_producer(&topic).is_some() {
+        if streams.offers(&streams.peer(), &receive_queue) {
             producers.push(streams.peer());
+        }
+        // The catalog that shows a new producer also shows whether the saved producers live.
+        if (producers.iter()).any(|peer| *peer != streams.peer() && receive_queue.is_new(peer)) {
+            receive_queue.report_gone(|peer| !streams.is_live(peer));
         }
         for peer in producers {
             if active.insert(peer) {
@@ -175,18 +216,53 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
                 }
             }
             () = &mut reporting => {}
+            () = &mut watching => {}
         }
     }
 }
 
-/// Takes a producer's fencing token from the catalog, if the consumer would admit that producer.
+/// Watches the jobs of a worker, or the saved producers of a resumed consumer. Never returns.
+async fn watch(streams: &Inner, receive_queue: &ReceiveQueue) {
+    if let Some(desk) = receive_queue.desk() {
+        desk.watch(receive_queue).await;
+    }
+    let mut catalog = streams.discovery().snapshots();
+    if receive_queue.awaits_saved_producers() {
+        let met = async {
+            while !streams.has_met_peer()
+                && catalog
+                    .borrow_and_update()
+                    .iter()
+                    .all(|it| it.peer() == streams.peer())
+                && catalog.changed().await.is_ok()
+            {}
+        };
+        if rt::timeout(ALONE_FOR, met).await.is_ok() {
+            rt::sleep(GONE_AFTER).await;
+        }
+    }
+    while receive_queue.awaits_saved_producers() {
+        catalog.mark_unchanged();
+        receive_queue.report_gone(|peer| !streams.offers(peer, receive_queue));
+        if catalog.changed().await.is_err() {
+            break;
+        }
+    }
+    pending().await
+}
+
+/// Takes a producer's fencing token from the catalog.
 fn learn_fence(receive_queue: &ReceiveQueue, producer: &Entry) {
-    let Topic { name, options, .. } = &**receive_queue.topic();
-    if let Some(token) = producer.fence(name)
-        && token > receive_queue.fence()
-        && options.tickets.check_now(producer).is_ok()
-        && options.consumer_requires.hold(producer)
-    {
+    if let Some(token) = greater_token(receive_queue.topic(), producer, receive_queue.fence()) {
         receive_queue.raise_fence(token);
     }
+}
+
+/// Returns a producer's fencing token if it exceeds `known`, and consumers would admit that producer.
+fn greater_token(Topic { name, options, .. }: &Topic, producer: &Entry, known: u64) -> Option<u64> {
+    producer.fence(name).filter(|token| {
+        *token > known
+            && options.tickets.check_now(producer).is_ok()
+            && options.consumer_requires.hold(producer)
+    })
 }

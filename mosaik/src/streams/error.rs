@@ -16,23 +16,26 @@ pub enum SendError {
     /// message includes the cause, the topic and the datum's type.
     #[error("the datum cannot be sent: {0}")]
     Encode(String),
-    /// No consumer received this number of datums. Only [`Producer::flush`](super::Producer::flush) and closing a
-    /// sink return it.
+    /// This number of datums has reached no consumer, or was not acknowledged in a share. Only
+    /// [`Producer::flush`](super::Producer::flush) and closing a sink return it.
     ///
-    /// A datum counts if consumers were connected when it was sent, but all of them left or timed
+    /// A job counts once for each share that has [abandoned](super::Producer::abandoned) it. If any datum counts,
+    /// so do the jobs that [`Unacknowledged`](Self::Unacknowledged) would report.
+    ///
+    /// Outside shares, a datum counts if consumers were connected when it was sent, but all of them left or timed
     /// out without acknowledging it. A datum received by at least one consumer does not count.
     /// Neither do:
     ///
     /// - Datums sent while no consumer was connected, which `online_when = 0` permits.
     /// - Datums missed only by consumers that were cut or skipped for being slow. Such a consumer sees
     ///   [`Event::Lagged`](super::Event::Lagged) when it reconnects.
-    #[error("{0} datum(s) reached no consumer: send them again once one is connected")]
+    #[error("{0} datum(s) reached no consumer, or no worker has completed them")]
     Undelivered(u64),
     /// This number of datums waits in a share that has had no member for the topic's `stall`. The next
     /// member receives them. Only `flush` and closing a sink return this error.
     #[error("{0} datum(s) wait in a share without members: start a worker, and flush again")]
     Unacknowledged(u64),
-    /// This node has a producer of the topic with a greater fencing token. Stop sending.
+    /// A producer of the topic has a greater fencing token, or all consumers know of one. Stop sending.
     #[error("a producer with a greater fencing token has replaced this producer")]
     Fenced,
 }
@@ -80,6 +83,18 @@ impl<T> fmt::Debug for TrySendError<T> {
 }
 
 impl<T> std::error::Error for TrySendError<T> {}
+
+/// Why a share was not removed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RemoveShareError {
+    /// The producer has no share of this name.
+    #[error("the producer has no share of this name")]
+    NotFound,
+    /// This number of workers is connected.
+    #[error("the share has {0} worker(s): stop them first")]
+    HasWorkers(usize),
+}
 
 /// Why there will be no more datums.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! The public handle for creating producers and consumers.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, btree_map},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -15,7 +15,10 @@ use super::{
     DescribeError, Description,
     closed_producers::{ClosedProducers, ProducerLookup},
     describe, driver,
-    proto::subscription::{Filter, Position},
+    proto::{
+        share::AbandonReason,
+        subscription::{Filter, Position},
+    },
     receive_queue::ReceiveQueue,
     status::{Refused, StreamsStatus},
     subscribe::LEAVE_TIMEOUT,
@@ -86,6 +89,30 @@ impl Streams {
         self.inner.changed();
     }
 
+    /// Drains the workers for at most `limit`. A worker continues while its own node has open jobs for it.
+    pub(crate) async fn drain_workers(&self, limit: Duration) {
+        let (producers, mut workers) = {
+            let state = self.inner.state();
+            (state.all_producers(), state.consumers())
+        };
+        workers.retain(|(queue, _)| queue.desk().is_some());
+        let drains = workers.iter().map(async |(queue, tasks)| {
+            let own = producers
+                .iter()
+                .filter(|it| it.topic().id == queue.topic().id);
+            let Filter::Share { name, .. } = queue.filter() else {
+                return;
+            };
+            for producer in own {
+                producer.until(|| !producer.has_jobs(Some(name))).await;
+            }
+            queue.drain(tasks).await;
+        });
+        if !workers.is_empty() && rt::timeout(limit, join_all(drains)).await.is_err() {
+            warn!("the node stops while workers have jobs, which are delivered again");
+        }
+    }
+
     /// Closes the producers and waits at most `limit` for connected consumers to catch up. Local
     /// consumers then send their final acknowledgements and unsubscribe. Returns `false` if
     /// catching up timed out.
@@ -109,6 +136,9 @@ impl Streams {
             debug!("timed out sending final acknowledgements");
         }
         self.close();
+        for topic_producer in &topic_producers {
+            topic_producer.abandon_jobs(&AbandonReason::ShutDown);
+        }
         drained.is_ok()
     }
 
@@ -157,7 +187,11 @@ struct StreamsShared {
 struct State {
     topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     closed_producers: ClosedProducers,
-    receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>)>,
+    receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
+    /// The number of closed producers with open jobs at the last sweep.
+    with_jobs: usize,
+    /// Whether the catalog has ever listed another peer.
+    has_met_peer: bool,
     refusals: Vec<Refused>,
     /// Why the latest topics are not announced.
     unannounced: Option<String>,
@@ -177,9 +211,14 @@ impl State {
     }
 
     fn live_queues(&self) -> Vec<Arc<ReceiveQueue>> {
+        self.consumers().into_iter().map(|it| it.0).collect()
+    }
+
+    /// Each consumer's queue, and the set that ends its subscriptions.
+    fn consumers(&self) -> Vec<(Arc<ReceiveQueue>, Tasks)> {
         let receive_queues = self.receive_queues.values();
         receive_queues
-            .filter_map(|(receive_queue, _)| receive_queue.upgrade())
+            .filter_map(|(queue, _, tasks)| Some((queue.upgrade()?, tasks.clone())))
             .collect()
     }
 }
@@ -217,8 +256,38 @@ impl Inner {
             .map(|(topic_producer, _)| topic_producer.clone())
     }
 
-    /// Finds the producer for a subscription. A closed producer that matches `resume` takes
-    /// precedence over the live producer, unless only the jobs of other consumers keep it open.
+    /// The oldest closed producer of a topic that has open jobs.
+    pub(super) fn closed_with_jobs(&self, topic: &TopicId) -> Option<Arc<TopicProducer>> {
+        let state = self.state();
+        let mut closed = state.closed_producers.with_jobs();
+        closed.find(|it| it.topic().id == *topic).cloned()
+    }
+
+    /// Closes a live producer because `by` has a greater fencing token.
+    pub(super) fn fence(&self, topic: &Arc<Topic>, by: PeerId) {
+        let mut state = self.state();
+        if let btree_map::Entry::Occupied(live) = state.topic_producers.entry(topic.id)
+            && Arc::ptr_eq(live.get().0.topic(), topic)
+        {
+            let (topic_producer, _) = live.remove();
+            warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
+            topic_producer.fence();
+            state.closed_producers.push(topic_producer);
+        }
+        drop(state);
+        self.changed();
+    }
+
+    pub(super) fn note_peer(&self) {
+        self.state().has_met_peer = true;
+    }
+
+    pub(super) fn has_met_peer(&self) -> bool {
+        self.state().has_met_peer
+    }
+
+    /// Finds the producer for a subscription. A closed producer takes precedence over the live producer if it
+    /// has jobs for a worker. So does a closed producer that matches `resume`, unless only jobs keep it open.
     pub(super) fn find(
         &self,
         topic: &TopicId,
@@ -230,11 +299,17 @@ impl Inner {
             .topic_producers
             .get(topic)
             .map(|(topic_producer, _)| topic_producer);
+        if let Filter::Share { name, .. } = filter {
+            let mut closed = state.closed_producers.with_jobs();
+            let closed = closed.find(|it| it.topic().id == *topic && it.has_jobs(Some(name)));
+            let found = closed.or(live).cloned();
+            return found.map_or(ProducerLookup::Nothing, ProducerLookup::Serving);
+        }
         if let Some(resume) = resume
             && live.is_none_or(|live| live.epoch() != resume.epoch)
             && let found @ (ProducerLookup::Serving(_) | ProducerLookup::EpochEnded { .. }) =
                 state.closed_producers.find(topic, resume)
-            && !matches!(&found, ProducerLookup::Serving(old) if live.is_some() && old.serves_only_others(resume, filter))
+            && !matches!(&found, ProducerLookup::Serving(old) if live.is_some() && old.serves_only_others(resume))
         {
             return found;
         }
@@ -256,10 +331,18 @@ impl Inner {
             .values()
             .map(|(topic_producer, _)| topic_producer.topic().clone());
         let mut consumed: BTreeMap<_, _> = BTreeMap::new();
-        for (_, topic) in state.receive_queues.values() {
+        for (_, topic, _) in state.receive_queues.values() {
             consumed.entry(topic.id).or_insert_with(|| topic.clone());
         }
         (produced.collect(), consumed.into_values().collect())
+    }
+
+    /// The topics of the closed producers that have open jobs.
+    pub(super) fn topics_with_jobs(&self) -> Vec<Arc<Topic>> {
+        let state = self.state();
+        let topics = state.closed_producers.with_jobs().map(|it| it.topic());
+        let topics: BTreeMap<_, _> = topics.map(|topic| (topic.id, topic.clone())).collect();
+        topics.into_values().collect()
     }
 
     /// Cleans up expired slots, closed producers and unused pool entries.
@@ -267,6 +350,10 @@ impl Inner {
         let topic_producers = {
             let mut state = self.state();
             state.closed_producers.sweep();
+            let with_jobs = state.closed_producers.with_jobs().count();
+            if std::mem::replace(&mut state.with_jobs, with_jobs) != with_jobs {
+                self.changed();
+            }
             state.all_producers()
         };
         for topic_producer in topic_producers {
@@ -325,20 +412,25 @@ impl Inner {
         *peer == self.0.me || self.0.discovery.catalog().contains(peer)
     }
 
-    pub(super) fn produces(&self, peer: &PeerId, topic: &TopicId) -> bool {
+    /// Whether `peer` produces the topic of a consumer, or has open jobs for a worker.
+    pub(super) fn offers(&self, peer: &PeerId, consumer: &ReceiveQueue) -> bool {
+        let topic = &consumer.topic().id;
         if *peer == self.0.me {
-            return self.topic_producer(topic).is_some();
+            return self.topic_producer(topic).is_some()
+                || consumer.desk().is_some() && self.closed_with_jobs(topic).is_some();
         }
         let catalog = self.0.discovery.catalog();
-        catalog
-            .get(peer)
-            .is_some_and(|entry| entry.produces(*topic).is_some())
+        (catalog.get(peer)).is_some_and(|entry| consumer.offer_in(&entry).is_some())
     }
 
-    /// The schema fingerprint that `peer` announces for `topic`.
-    pub(super) fn fingerprint_of(&self, peer: &PeerId, topic: &TopicId) -> Option<Fingerprint> {
+    /// The schema fingerprint that `peer` announces for the topic of a consumer.
+    pub(super) fn fingerprint_of(
+        &self,
+        peer: &PeerId,
+        consumer: &ReceiveQueue,
+    ) -> Option<Fingerprint> {
         let catalog = self.0.discovery.catalog();
-        let fingerprint = catalog.get(peer)?.produces(*topic)?.fingerprint;
+        let fingerprint = consumer.offer_in(&catalog.get(peer)?)?.fingerprint;
         fingerprint.map(Fingerprint::from_bytes)
     }
 
@@ -399,10 +491,7 @@ impl Inner {
             }
             if topic.fence > current.topic().fence {
                 // An epoch has one token.
-                current.close(
-                    CloseCode::Superseded,
-                    "a producer with a greater token took over",
-                );
+                current.fence();
             } else if let Some(guard) = guard.upgrade() {
                 return guard;
             }
@@ -418,7 +507,14 @@ impl Inner {
             );
             return self.refused_guard(topic, reason);
         }
-        let guard = self.unregistered(topic, None);
+        // The shares of a dropped producer continue with its open jobs.
+        let guard = match state.closed_producers.reopen(&topic) {
+            Some(topic_producer) => Arc::new(ProducerGuard {
+                topic_producer,
+                streams: self.clone(),
+            }),
+            None => self.unregistered(topic, None),
+        };
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);
@@ -451,6 +547,7 @@ impl Inner {
                 let entry = (
                     Arc::downgrade(&receive_queue),
                     receive_queue.topic().clone(),
+                    tasks.clone(),
                 );
                 state.receive_queues.insert(receive_queue.id(), entry);
             }
@@ -537,6 +634,15 @@ impl Subscription {
 
     pub(super) fn streams(&self) -> &Inner {
         &self.streams
+    }
+
+    /// Drains a worker. Ends early if the network stops.
+    pub(super) async fn drain(&self) {
+        tokio::select! {
+            biased;
+            () = self.receive_queue.drain(&self.tasks) => {}
+            () = self.streams.tasks().cancelled() => {}
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! State and statistics of a channel between a producer and a consumer.
+//! State and statistics of a channel between a producer and a consumer, and of a share.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -43,6 +43,22 @@ pub enum ChannelState {
     Cut,
     /// One side refused the subscription for the given reason. The consumer retries with back-off.
     Refused(String),
+}
+
+/// A snapshot of one share at one producer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareInfo {
+    /// The name that the workers use.
+    pub name: String,
+    /// The number of connected workers.
+    pub workers: usize,
+    /// The number of workers that fail most of their jobs.
+    pub failing_workers: usize,
+    /// The number of jobs that are neither acknowledged nor abandoned.
+    pub open: u64,
+    /// The number of jobs that the share has abandoned since it began.
+    pub abandoned: u64,
 }
 
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    proto::record::{Control, JobHeader, Piece},
-    receipts::Receipts,
+    proto::record::{Control, JobHeader, KeyOrder, Piece},
+    receipts::{Receipts, Ticket},
     receive_queue::{Envelope, Item, ReceiveQueue, Start},
 };
 use crate::{declare::Plan, id::PeerId, metrics};
@@ -16,25 +16,48 @@ pub(super) struct Intake<'a> {
     plan: Option<Arc<Plan>>,
     fence: u64,
     /// Describes the next record.
-    job: Option<JobHeader>,
+    job: Option<(JobHeader, Option<KeyOrder>)>,
+    /// Whether the producer knows that the consumer drops its datums, or cannot be notified.
+    knows_fence: bool,
+    /// The fencing token arrives before the first datum.
+    has_datums: bool,
     pub(super) receipts: Arc<Receipts>,
 }
 
 impl<'a> Intake<'a> {
+    /// A producer that `is_legacy` is older than version 0.1.2.
     pub(super) fn new(
         queue: &'a ReceiveQueue,
         peer: PeerId,
         plan: Option<Arc<Plan>>,
         start: &Start,
+        is_legacy: bool,
     ) -> Self {
+        let receipts = Receipts::new(start.consumed_bytes.clone(), is_legacy);
+        if let Some(desk) = queue.desk() {
+            desk.subscribed(peer, receipts.clone());
+        }
         Self {
             queue,
             peer,
             plan,
             fence: 0,
             job: None,
-            receipts: Receipts::new(start.consumed_bytes.clone()),
+            knows_fence: is_legacy,
+            has_datums: false,
+            receipts,
         }
+    }
+
+    /// Returns `true` once if the producer must learn that the consumer drops its datums.
+    pub(super) fn take_fencing(&mut self) -> bool {
+        let is_fenced = self.has_datums && self.fence < self.queue.fence();
+        is_fenced && !std::mem::replace(&mut self.knows_fence, true)
+    }
+
+    /// Hands back the jobs that the application has not seen.
+    pub(super) fn drop_jobs(&self) {
+        self.queue.drop_jobs(self.peer);
     }
 
     /// Returns the number of datums by which the position advances.
@@ -42,16 +65,21 @@ impl<'a> Intake<'a> {
         let (queue, peer) = (self.queue, self.peer);
         match piece {
             Piece::Datums { count, records } => {
-                let job = self
-                    .job
-                    .take()
-                    .map(|header| (header, self.receipts.clone()));
+                self.has_datums = true;
+                let job = self.job.take().map(|(header, order)| Ticket {
+                    header,
+                    order,
+                    receipts: self.receipts.clone(),
+                });
                 let envelope = Envelope {
                     plan: self.plan.clone(),
                     fence: self.fence,
                     job,
                 };
                 queue.deliver(peer, count, Item::Datums(records.into(), envelope));
+                if let Some(desk) = queue.desk() {
+                    desk.job_arrived();
+                }
                 return count;
             }
             Piece::Control(Control::Gap { missed }) => {
@@ -67,7 +95,11 @@ impl<'a> Intake<'a> {
                 self.fence = token;
                 queue.raise_fence(token);
             }
-            Piece::Control(Control::Job(header)) => self.job = Some(header),
+            Piece::Control(Control::Job(header)) => self.job = Some((header, None)),
+            Piece::Control(Control::KeyedJob(header, order)) => {
+                self.job = Some((header, Some(order)))
+            }
+            Piece::Control(Control::HistoryEnd) => queue.deliver(peer, 0, Item::HistoryEnd),
             Piece::Control(Control::Revoked) => {
                 queue.drop_jobs(peer);
                 queue.deliver(peer, 0, Item::Revoked(self.receipts.clone()));
@@ -81,6 +113,9 @@ impl<'a> Intake<'a> {
 impl Drop for Intake<'_> {
     /// The producer gives the jobs of an ended subscription to other members.
     fn drop(&mut self) {
-        self.queue.drop_jobs(self.peer);
+        self.drop_jobs();
+        if let Some(desk) = self.queue.desk() {
+            desk.unsubscribed(self.peer);
+        }
     }
 }

@@ -41,6 +41,8 @@
 //!   remembers earlier epochs.
 //! - `receive_queue` is the state shared by a consumer's sessions. `consumed` counts the bytes that
 //!   the application has read.
+//! - `shares` runs a producer's shares, and `dead_letters` returns their abandoned jobs. `desk` times the jobs
+//!   of a worker, and `receipts` carries its answers.
 //! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
 //!   `ack_timer` delays acknowledgements.
 
@@ -52,12 +54,15 @@ mod closed_producers;
 mod condition;
 mod consumed;
 mod consumer;
+mod dead_letters;
 mod describe;
+mod desk;
 mod driver;
 mod error;
 mod handle;
 mod info;
 mod intake;
+mod job;
 mod named;
 mod negotiation;
 mod position;
@@ -82,14 +87,17 @@ mod writing;
 pub use builder::{ConsumerBuilder, DEFAULT_WINDOW, ProducerBuilder, WorkerBuilder};
 pub use condition::{Condition, When};
 pub use consumer::{Consumer, Event};
+pub use dead_letters::{DeadLetter, DeadLetters};
 pub use describe::{DescribeError, Description};
-pub use error::{RecvError, SendError, TryRecvError, TrySendError};
+pub use error::{RecvError, RemoveShareError, SendError, TryRecvError, TrySendError};
 pub use handle::Streams;
-pub use info::{ChannelInfo, ChannelState};
+pub use info::{ChannelInfo, ChannelState, ShareInfo};
+pub use job::{Job, JobControl};
 pub use named::NamedTopic;
 pub use position::Position;
 pub use producer::Producer;
-pub use worker::{Job, Worker};
+pub use proto::share::AbandonReason;
+pub use worker::Worker;
 
 #[cfg(any(feature = "cli", test))]
 pub(crate) use channels::ReceivedRange;

@@ -15,3 +15,12 @@ pub struct Position {
     pub(super) producers: Vec<(PeerId, subscription::Position)>,
     pub(super) fence: u64,
 }
+
+impl Position {
+    /// Forgets the fencing token, so that the resumed consumer accepts producers with smaller tokens.
+    ///
+    /// Call it if the tokens have started again, for example with the terms of a new group.
+    pub fn forget_fence(&mut self) {
+        self.fence = 0;
+    }
+}

@@ -16,13 +16,14 @@ use std::{
 };
 
 use futures::{Sink, Stream, StreamExt as _, future::BoxFuture};
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     condition::When,
-    error::{SendError, TrySendError},
+    dead_letters::DeadLetters,
+    error::{RemoveShareError, SendError, TrySendError},
     handle::{Inner, ProducerGuard},
-    info::ChannelInfo,
+    info::{ChannelInfo, ShareInfo},
     reason::WatchedHandle,
     topic_producer::{Refusal, TopicProducer},
     writing::DatumEncoder,
@@ -70,12 +71,29 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     pub async fn send(&self, datum: T) -> Result<(), SendError> {
         // A write with room never yields, so a send loop would otherwise starve other tasks.
         tokio::task::consume_budget().await;
-        match self.topic_producer().try_push(&datum, &self.writing) {
+        match self.topic_producer().try_push(&datum, &self.writing, false) {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
         let (topic_producer, streams) = (self.topic_producer(), self.guard.streams());
-        Box::pin(push(topic_producer, streams, &self.writing, datum)).await
+        Box::pin(push(topic_producer, streams, &self.writing, datum, false)).await
+    }
+
+    /// Sends a datum as the last one of its key, and deletes that key from the history.
+    ///
+    /// Connected and resuming consumers receive the datum, so let the datum say that its key has ended. New
+    /// consumers receive nothing of the key. Otherwise this call is like [`send`](Self::send).
+    ///
+    /// # Errors
+    /// Fails as `send` does, and with [`SendError::Encode`] if the topic has no key.
+    pub async fn delete_key(&self, last: T) -> Result<(), SendError> {
+        tokio::task::consume_budget().await;
+        let (topic_producer, streams) = (self.topic_producer(), self.guard.streams());
+        if topic_producer.refused().is_none() && topic_producer.topic().options.key.is_none() {
+            let why = format!("topic `{}` has no `#[key]` to delete", self.topic());
+            return Err(SendError::Encode(why));
+        }
+        push(topic_producer, streams, &self.writing, last, true).await
     }
 
     /// Tries to send a datum without waiting.
@@ -83,7 +101,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// # Errors
     /// Returns the datum if the buffer is full or too few consumers are connected.
     pub fn try_send(&self, datum: T) -> Result<(), TrySendError<T>> {
-        match self.topic_producer().try_push(&datum, &self.writing) {
+        match self.topic_producer().try_push(&datum, &self.writing, false) {
             Ok(()) => Ok(()),
             Err(Refusal::Full { .. }) => Err(TrySendError::Full(datum)),
             Err(Refusal::Offline) => Err(TrySendError::Offline(datum)),
@@ -105,17 +123,19 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     }
 
     /// Waits until every connected consumer's node has received all datums sent before the call.
-    /// Each [share](super::ConsumerBuilder::share) must have acknowledged them.
+    /// Each [share](super::ConsumerBuilder::share) must have acknowledged or abandoned them.
     ///
     /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
     /// `stall` timeout.
     ///
     /// # Errors
-    /// [`SendError::Undelivered`] says how many datums no consumer received. All producers of the topic on this node
-    /// share a buffer, so their datums count too. Each datum is reported once: the next `flush` of this producer or
-    /// of a clone counts only later losses.
+    /// [`SendError::Undelivered`] says how many datums no consumer received, or a share has abandoned. All
+    /// producers of the topic on this node share a buffer, so their datums count too. Each datum is reported once:
+    /// the next `flush` of this producer or of a clone counts only later losses.
     ///
-    /// [`SendError::Refused`] when the handle was refused.
+    /// [`SendError::Unacknowledged`] says how many jobs wait in a share without workers.
+    ///
+    /// The call also fails if the producer is fenced, if the network shuts down first, or if the handle was refused.
     pub async fn flush(&self) -> Result<(), SendError> {
         let topic_producer = self.topic_producer();
         if let Some(reason) = topic_producer.refused() {
@@ -124,22 +144,51 @@ impl<T: Serialize + Send + 'static> Producer<T> {
         let seq = topic_producer.next();
         self.request_acks();
         let reported = self.reported.load(Ordering::Relaxed);
-        loop {
-            let changed = topic_producer.changed();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            if topic_producer.is_flushed(seq) {
-                let undelivered = topic_producer.undelivered_before(seq);
-                self.reported.fetch_max(undelivered, Ordering::Relaxed);
-                let unattended = topic_producer.state().shares.unattended_before(seq);
-                return match (undelivered - reported, unattended) {
-                    (0, 0) => Ok(()),
-                    (0, datums) => Err(SendError::Unacknowledged(datums)),
-                    (datums, _) => Err(SendError::Undelivered(datums)),
-                };
-            }
-            changed.await;
+        let has_ended = || topic_producer.is_flushed(seq) || topic_producer.is_fenced();
+        tokio::select! {
+            biased;
+            () = topic_producer.until(has_ended) => {}
+            () = self.guard.streams().tasks().cancelled() => return Err(SendError::Closed),
         }
+        if topic_producer.is_fenced() {
+            return Err(SendError::Fenced);
+        }
+        // A job may be abandoned between the two calls, and must be in one of the counts.
+        let waiting = topic_producer.state().shares.open_before(seq);
+        let undelivered = topic_producer.undelivered_before(seq);
+        self.reported.fetch_max(undelivered, Ordering::Relaxed);
+        match (undelivered - reported, waiting) {
+            (0, 0) => Ok(()),
+            (0, waiting) => Err(SendError::Unacknowledged(waiting)),
+            (lost, waiting) => Err(SendError::Undelivered(lost + waiting)),
+        }
+    }
+
+    /// Returns a stream of the jobs that shares have abandoned, for a dead-letter queue.
+    ///
+    /// The producer keeps these jobs until a stream reads them, within the topic's `capacity` and
+    /// `capacity_bytes`. If there are several streams, each job goes to one of them.
+    pub fn abandoned(&self) -> DeadLetters<T>
+    where
+        T: DeserializeOwned,
+    {
+        DeadLetters::new(self.topic_producer().clone())
+    }
+
+    /// Returns the state of each share.
+    pub fn shares(&self) -> Vec<ShareInfo> {
+        self.topic_producer().state().shares.infos()
+    }
+
+    /// Removes a share that has no workers, so that it collects no more jobs. Abandons its open jobs, and
+    /// returns their number.
+    ///
+    /// # Errors
+    /// Fails if the share does not exist, or has workers.
+    pub fn remove_share(&self, name: &str) -> Result<u64, RemoveShareError> {
+        let removed = self.topic_producer().state().remove_share(name);
+        self.topic_producer().wake_waiting();
+        removed
     }
 
     /// Returns conditions to await, such as `when().online()`.
@@ -236,13 +285,14 @@ async fn push<T: Serialize + 'static>(
     streams: &Inner,
     writing: &DatumEncoder,
     datum: T,
+    is_tombstone: bool,
 ) -> Result<(), SendError> {
     let (mut waiting, mut patience) = (None, Patience::new(streams.tasks()));
     loop {
         let changed = topic_producer.changed();
         tokio::pin!(changed);
         changed.as_mut().enable();
-        match topic_producer.try_push(&datum, writing) {
+        match topic_producer.try_push(&datum, writing, is_tombstone) {
             Ok(()) => return Ok(()),
             Err(Refusal::Full { deadline }) => {
                 waiting.get_or_insert_with(|| topic_producer.wait());
@@ -305,14 +355,14 @@ impl<T: Serialize + Send + 'static> Sink<T> for Producer<T> {
     }
 
     fn start_send(mut self: Pin<&mut Self>, datum: T) -> Result<(), SendError> {
-        match self.topic_producer().try_push(&datum, &self.writing) {
+        match self.topic_producer().try_push(&datum, &self.writing, false) {
             Ok(()) => return Ok(()),
             Err(refusal) => failed(refusal)?,
         }
         let (topic_producer, streams) =
             (self.topic_producer().clone(), self.guard.streams().clone());
         let writing = self.writing.clone();
-        let sending = async move { push(&topic_producer, &streams, &writing, datum).await };
+        let sending = async move { push(&topic_producer, &streams, &writing, datum, false).await };
         *self.pending() = Some(Pending::Send(Box::pin(sending)));
         Ok(())
     }

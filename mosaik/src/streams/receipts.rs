@@ -1,31 +1,105 @@
 //! Carries a worker's receipts to the subscription that delivered the jobs.
+//!
+//! A worker may hold several jobs of one key. If one job goes back, the later jobs must not run before it.
+//! So the worker remembers each such *setback* until the producer has received it, and hands back the jobs
+//! of that key that the producer has sent before.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
 
-use super::{consumed::ConsumedBytes, proto::share::Receipt};
+use super::{
+    consumed::ConsumedBytes,
+    proto::{
+        receipt::{Outcome, Receipt},
+        record::{JobHeader, KeyOrder},
+    },
+};
 use crate::rt::lock;
 
-/// The receipts that are not sent yet. The number of held jobs bounds them.
+/// The receipts of one subscription.
 #[derive(Debug)]
 pub(crate) struct Receipts {
-    unsent: Mutex<Vec<Receipt>>,
+    /// Whether the producer runs version 0.1.1, which knows only `Done`, `Failed` and `Ready`.
+    pub(super) is_legacy: bool,
+    state: Mutex<State>,
     session: Arc<ConsumedBytes>,
 }
 
+#[derive(Debug, Default)]
+struct State {
+    /// The number of held jobs bounds these receipts.
+    unsent: Vec<Receipt>,
+    /// The number of receipts so far.
+    count: u64,
+    /// The key of each setback, with the number of earlier receipts.
+    setbacks: VecDeque<KeyOrder>,
+}
+
 impl Receipts {
-    pub(super) fn new(session: Arc<ConsumedBytes>) -> Arc<Self> {
+    pub(super) fn new(session: Arc<ConsumedBytes>, is_legacy: bool) -> Arc<Self> {
         Arc::new(Self {
-            unsent: Mutex::default(),
+            is_legacy,
+            state: Mutex::default(),
             session,
         })
     }
 
     pub(super) fn add(&self, receipt: Receipt) {
-        lock(&self.unsent).push(receipt);
+        self.add_with_setback(receipt, None);
+    }
+
+    fn add_with_setback(&self, receipt: Receipt, key: Option<u64>) {
+        let receipt = match receipt {
+            _ if !self.is_legacy => receipt,
+            Receipt::Unfinished(_, Outcome::Unseen) | Receipt::Paused(_) | Receipt::Alive => return,
+            Receipt::Unfinished(seq, _) => Receipt::Failed(seq),
+            Receipt::Done(_) | Receipt::Failed(_) | Receipt::Ready => receipt,
+        };
+        {
+            let mut state = lock(&self.state);
+            let receipts = state.count;
+            (state.setbacks).extend(key.map(|key| KeyOrder { key, receipts }));
+            state.count += 1;
+            state.unsent.push(receipt);
+        }
         self.session.wake();
     }
 
     pub(super) fn take(&self) -> Vec<Receipt> {
-        std::mem::take(&mut lock(&self.unsent))
+        std::mem::take(&mut lock(&self.state).unsent)
+    }
+}
+
+/// One delivery of a job, and the means to answer it.
+#[derive(Clone, Debug)]
+pub(crate) struct Ticket {
+    pub(super) header: JobHeader,
+    pub(super) order: Option<KeyOrder>,
+    pub(super) receipts: Arc<Receipts>,
+}
+
+impl Ticket {
+    pub(super) fn acknowledge(&self) {
+        self.receipts.add(Receipt::Done(self.header.seq));
+    }
+
+    pub(super) fn give_back(&self, outcome: Outcome) {
+        let is_retried = !matches!(outcome, Outcome::Rejected(_) | Outcome::Fenced);
+        let key = self.order.filter(|_| is_retried).map(|order| order.key);
+        let receipt = Receipt::Unfinished(self.header.seq, outcome);
+        self.receipts.add_with_setback(receipt, key);
+    }
+
+    /// Whether an earlier job of the key has gone back since the producer sent this job. Tickets must be
+    /// checked in the order of their arrival.
+    pub(super) fn is_out_of_order(&self) -> bool {
+        self.order.is_some_and(|order| {
+            let setbacks = &mut lock(&self.receipts.state).setbacks;
+            let is_known = |setback: &mut KeyOrder| setback.receipts < order.receipts;
+            while setbacks.pop_front_if(is_known).is_some() {}
+            setbacks.iter().any(|setback| setback.key == order.key)
+        })
     }
 }

@@ -14,29 +14,34 @@ use std::{
 
 use bytes::Bytes;
 use futures::task::AtomicWaker;
+use tracing::warn;
 
 use super::{
     consumed::ConsumedBytes,
+    desk::Desk,
     info::{ChannelInfo, ChannelState, Counters},
     negotiation::Negotiation,
     proto::{
-        record::JobHeader,
-        subscription::{Filter, Position},
+        receipt::Outcome,
+        subscription::{Extras, Filter, Position},
     },
-    receipts::Receipts,
+    receipts::{Receipts, Ticket},
     subscribers::{Status, Subscriber},
     topic::Topic,
 };
 use crate::{
     declare::Plan,
+    discovery::{Entry, TopicInfo},
     id::PeerId,
     metrics,
-    rt::{self, watch},
+    rt::{self, Tasks, watch},
 };
 
 /// Maximum number of departed producers whose positions are kept. Gaps of evicted producers are not
 /// reported.
 const MAX_GONE: usize = 4096;
+/// The number of producers that stay in a position after they were lost and replaced. They may return.
+const KEPT_LOST: usize = 4;
 /// Overhead per queued item, in bytes, which counts against the window.
 const ITEM_COST: u64 = 128;
 /// Batches smaller than this, in bytes, are merged into the previous item.
@@ -54,6 +59,11 @@ pub(crate) struct ReceiveQueue {
     window: u64,
     refused: Option<String>,
     filter: Filter,
+    extras: Extras,
+    /// Set for a worker.
+    desk: Option<Arc<Desk>>,
+    /// The number of datums that were dropped for their fencing token.
+    fenced: AtomicU64,
     /// The greatest fencing token that is known.
     fence: AtomicU64,
     state: Mutex<State>,
@@ -81,6 +91,8 @@ struct DepartedProducer {
     position: Position,
     negotiation: Negotiation,
     may_have_missed: bool,
+    /// Whether positions leave the producer out, because it was reported as gone or has a successor.
+    is_retired: bool,
 }
 
 #[derive(Debug)]
@@ -99,6 +111,8 @@ struct Source {
     counters: Arc<Counters>,
     /// Whether the source's session has ended.
     ended: bool,
+    /// Whether the producer was reported as gone.
+    is_retired: bool,
 }
 
 /// An item, with the producer's position before and after it.
@@ -151,6 +165,8 @@ pub(crate) enum Item {
     Left,
     /// The epoch of a saved position has ended, at an unknown length.
     Restarted,
+    /// The producer's history ends here.
+    HistoryEnd,
     /// The producer waits until this worker asks for a job again.
     Revoked(Arc<Receipts>),
 }
@@ -163,7 +179,7 @@ pub(crate) struct Envelope {
     /// The producer's fencing token, or 0.
     pub(crate) fence: u64,
     /// Set if the record is a job.
-    pub(crate) job: Option<(JobHeader, Arc<Receipts>)>,
+    pub(crate) job: Option<Ticket>,
 }
 
 /// Whole datum records.
@@ -183,6 +199,9 @@ impl ReceiveQueue {
             window,
             refused,
             filter: Filter::All,
+            extras: Extras::default(),
+            desk: None,
+            fenced: AtomicU64::new(0),
             fence: AtomicU64::new(0),
             state: Mutex::default(),
             waker: AtomicWaker::new(),
@@ -191,7 +210,12 @@ impl ReceiveQueue {
     }
 
     /// Sets the datums to ask for, and the saved positions to resume from.
-    pub(super) fn selecting(self, filter: Filter, saved: &[(PeerId, Position)]) -> Self {
+    pub(super) fn selecting(
+        self,
+        filter: Filter,
+        extras: Extras,
+        saved: &[(PeerId, Position)],
+    ) -> Self {
         let mut state = self.state();
         for &(peer, position) in saved.iter().rev().take(MAX_GONE) {
             state.restored.insert(peer);
@@ -200,10 +224,92 @@ impl ReceiveQueue {
                 position,
                 negotiation: Negotiation::default(),
                 may_have_missed: true,
+                is_retired: false,
             });
         }
         drop(state);
-        Self { filter, ..self }
+        let desk = match &filter {
+            Filter::Share { terms, .. } => Some(Arc::new(Desk::new(*terms))),
+            _ => None,
+        };
+        Self {
+            filter,
+            extras,
+            desk,
+            ..self
+        }
+    }
+
+    pub(super) fn extras(&self) -> Extras {
+        self.extras
+    }
+
+    pub(super) fn desk(&self) -> Option<&Arc<Desk>> {
+        self.desk.as_ref()
+    }
+
+    /// Drains a worker, whose subscriptions end with `sessions`.
+    pub(super) async fn drain(&self, sessions: &Tasks) {
+        if let Some(desk) = &self.desk {
+            desk.drain(self, sessions).await;
+            self.close();
+        }
+    }
+
+    /// Describes the topic if a peer produces it, or has open jobs for this worker.
+    pub(super) fn offer_in<'a>(&self, entry: &'a Entry) -> Option<&'a TopicInfo> {
+        let jobs = || {
+            self.desk
+                .as_ref()
+                .and_then(|_| entry.open_jobs(&self.topic.name))
+        };
+        entry.produces(self.topic.id).or_else(jobs)
+    }
+
+    /// Counts datums that were dropped for their fencing token, and warns about the first ones.
+    pub(super) fn count_fenced(&self, peer: PeerId, token: u64, dropped: u64) {
+        metrics::fenced(dropped);
+        if self.fenced.fetch_add(dropped, Ordering::Relaxed) == 0 {
+            let (topic, peer, known) = (&self.topic.name, peer.short(), self.fence());
+            warn!(topic, %peer, token, known, "dropping the datums of a producer with a smaller fencing token");
+        }
+    }
+
+    pub(super) fn fenced(&self) -> u64 {
+        self.fenced.load(Ordering::Relaxed)
+    }
+
+    /// Whether a producer of the saved position has been neither reached nor reported as gone.
+    pub(super) fn awaits_saved_producers(&self) -> bool {
+        !self.state().restored.is_empty()
+    }
+
+    /// Whether the consumer has no position for this producer.
+    pub(super) fn is_new(&self, peer: &PeerId) -> bool {
+        let state = self.state();
+        !state.sources.contains_key(peer) && state.gone.iter().all(|gone| gone.peer != *peer)
+    }
+
+    /// Reports the saved producers that `is_gone`, unless a session is trying to reach them.
+    pub(super) fn report_gone(&self, is_gone: impl Fn(&PeerId) -> bool) {
+        let restored = self.state().restored.clone();
+        for peer in restored.into_iter().filter(is_gone) {
+            let mut state = self.state();
+            if !state.sources.contains_key(&peer) {
+                state.revive(peer).ended = true;
+                state.report_gone(peer);
+            }
+        }
+        self.waker.wake();
+    }
+
+    /// Registers the task that `wake` wakes.
+    pub(super) fn register(&self, cx: &Context<'_>) {
+        self.waker.register(cx.waker());
+    }
+
+    pub(super) fn wake(&self) {
+        self.waker.wake();
     }
 
     pub(super) fn filter(&self) -> &Filter {
@@ -223,15 +329,18 @@ impl ReceiveQueue {
     pub(super) fn positions(&self) -> Vec<(PeerId, Position)> {
         let state = self.state();
         let sources = state.sources.iter().filter_map(|(peer, source)| {
-            let unread = source
-                .queue
-                .iter()
-                .find(|queued| !matches!(queued.item, Item::Joined | Item::Left));
+            let unread = source.queue.iter().find(|queued| {
+                !matches!(queued.item, Item::Joined | Item::Left | Item::HistoryEnd)
+            });
+            if source.is_retired && unread.is_none() {
+                return None;
+            }
             Some((*peer, unread.map_or(source.position, |queued| queued.from)?))
         });
         state
             .gone
             .iter()
+            .filter(|gone| !gone.is_retired)
             .map(|gone| (gone.peer, gone.position))
             .chain(sources)
             .collect()
@@ -246,20 +355,26 @@ impl ReceiveQueue {
         }
     }
 
-    /// Removes the queued jobs of a producer.
+    /// Whether the application has not taken a job that has arrived.
+    pub(super) fn has_jobs(&self) -> bool {
+        let state = self.state();
+        let mut queued = state.sources.values().flat_map(|source| &source.queue);
+        queued.any(|queued| matches!(&queued.item, Item::Datums(_, it) if it.job.is_some()))
+    }
+
+    /// Removes the queued jobs of a producer, and hands them back.
     pub(super) fn drop_jobs(&self, peer: PeerId) {
         let mut state = self.state();
-        let Source {
-            queue,
-            consumed_bytes,
-            ..
-        } = state.source(peer);
-        queue.retain(|queued| match &queued.item {
-            Item::Datums(records, Envelope { job: Some(_), .. }) => {
-                consumed_bytes.take(records.as_slice().len());
+        let Some(source) = state.sources.get_mut(&peer) else {
+            return;
+        };
+        source.queue.retain(|queued| match &queued.item {
+            Item::Datums(records, Envelope { job: Some(job), .. }) => {
+                source.consumed_bytes.take(records.as_slice().len());
+                job.give_back(Outcome::Unseen);
                 false
             }
-            item => !matches!(item, Item::Revoked(_)),
+            _ => true,
         });
     }
 
@@ -286,15 +401,8 @@ impl ReceiveQueue {
     /// Prepares a subscription to `peer`, restoring its position if it departed earlier.
     pub(crate) fn begin(&self, peer: PeerId) -> Start {
         let mut state = self.state();
-        let returned = state.gone.iter().position(|gone| gone.peer == peer);
-        let returned = returned.and_then(|at| state.gone.remove(at));
-        let source = state.source(peer);
+        let source = state.revive(peer);
         source.ended = false;
-        if let (None, Some(returned)) = (source.position, returned) {
-            source.position = Some(returned.position);
-            source.negotiation = returned.negotiation;
-            source.may_have_missed = returned.may_have_missed;
-        }
         Start {
             consumed_bytes: source.consumed_bytes.clone(),
             counters: source.counters.clone(),
@@ -316,8 +424,11 @@ impl ReceiveQueue {
             {
                 state.enqueue(peer, 0, Item::Restarted);
             }
+            if state.source(peer).position.is_none() {
+                state.retire_predecessor();
+            }
             let source = state.source(peer);
-            source.state = ChannelState::Connected;
+            (source.state, source.is_retired) = (ChannelState::Connected, false);
             source.position = Some(Position {
                 next: position.next.saturating_sub(missed),
                 ..position
@@ -354,7 +465,10 @@ impl ReceiveQueue {
 
     /// Records that the producer has no more datums, or no longer knows the epoch.
     pub(crate) fn mark_complete(&self, peer: PeerId) {
-        self.state().source(peer).may_have_missed = false;
+        let mut state = self.state();
+        state.source(peer).may_have_missed = false;
+        state.report_gone(peer);
+        self.waker.wake();
     }
 
     /// Departed producers that may still have datums or a gap to report.
@@ -549,7 +663,42 @@ impl State {
             state: ChannelState::Connecting,
             counters: Arc::default(),
             ended: false,
+            is_retired: false,
         })
+    }
+
+    /// Returns the source of a peer, with the peer's resume state if it has departed.
+    fn revive(&mut self, peer: PeerId) -> &mut Source {
+        let returned = self.gone.iter().position(|gone| gone.peer == peer);
+        let returned = returned.and_then(|at| self.gone.remove(at));
+        let source = self.source(peer);
+        if let (None, Some(returned)) = (source.position, returned) {
+            source.position = Some(returned.position);
+            source.negotiation = returned.negotiation;
+            source.may_have_missed = returned.may_have_missed;
+            source.is_retired = returned.is_retired;
+        }
+        source
+    }
+
+    /// Queues `Restarted` if the peer is a saved producer that was never reached.
+    fn report_gone(&mut self, peer: PeerId) {
+        if self.restored.remove(&peer) {
+            self.source(peer).is_retired = true;
+            self.enqueue(peer, 0, Item::Restarted);
+        }
+    }
+
+    /// Takes a departed producer out of the position, because a new producer has come. So a producer that
+    /// restarts with a new key does not make the position grow.
+    fn retire_predecessor(&mut self) {
+        let is_kept =
+            |gone: &&mut DepartedProducer| !gone.is_retired && !self.restored.contains(&gone.peer);
+        let mut kept: Vec<_> = self.gone.iter_mut().filter(is_kept).collect();
+        let finished = kept.iter().position(|gone| !gone.may_have_missed);
+        if let Some(at) = finished.or((kept.len() > KEPT_LOST).then_some(0)) {
+            kept[at].is_retired = true;
+        }
     }
 
     /// Removes an ended, empty source and keeps only its resume state.
@@ -566,6 +715,7 @@ impl State {
                 position,
                 negotiation: source.negotiation,
                 may_have_missed: source.may_have_missed,
+                is_retired: source.is_retired,
             });
         }
     }

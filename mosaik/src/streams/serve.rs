@@ -16,14 +16,14 @@ use tracing::{debug, warn};
 
 use super::{
     admission::{Admission, Denied},
-    channels::Identity,
+    channels::{Identity, Wishes},
     closed_producers::ProducerLookup,
     handle::Inner,
     proto::{
         credit::Sending,
         record::{Control, Piece},
         subscription::{
-            self, Accept, ConsumerMessage, Filter, MAX_MESSAGE, ProducerMessage, Subscribe,
+            self, Accept, ConsumerMessage, Extras, Filter, MAX_MESSAGE, ProducerMessage, Subscribe,
         },
     },
     subscriber_slot::{Next, SubscriberSlot},
@@ -55,7 +55,8 @@ type ConsumerLink = Link<ProducerMessage, ConsumerMessage>;
 #[derive(Default)]
 struct Checks {
     lengths: Option<Vec<u8>>,
-    reports_unchecked: bool,
+    /// `None` for a plain `Subscribe`.
+    extras: Option<Extras>,
 }
 
 impl Checks {
@@ -65,7 +66,7 @@ impl Checks {
             first,
             ack_every: topic_producer.ack_every(),
         };
-        match self.reports_unchecked && topic_producer.topic().schema.is_none() {
+        match self.extras.is_some() && topic_producer.topic().schema.is_none() {
             true => ProducerMessage::AcceptUnchecked(accept),
             false => ProducerMessage::Accept(accept),
         }
@@ -109,10 +110,14 @@ async fn stream(
         Ok(Some(ConsumerMessage::Subscribe(request))) => {
             subscribed(streams, connection, link, request, Checks::default()).await
         }
-        Ok(Some(ConsumerMessage::SubscribeChecked { request, lengths })) => {
+        Ok(Some(ConsumerMessage::SubscribeChecked {
+            request,
+            lengths,
+            extras,
+        })) => {
             let checks = Checks {
                 lengths,
-                reports_unchecked: true,
+                extras: Some(extras),
             };
             subscribed(streams, connection, link, request, checks).await
         }
@@ -125,7 +130,9 @@ async fn stream(
             })
             .await
         }
-        Ok(Some(ConsumerMessage::Ack(_) | ConsumerMessage::Receipts(_))) => {
+        Ok(Some(
+            ConsumerMessage::Ack(_) | ConsumerMessage::Receipts(_) | ConsumerMessage::Fenced,
+        )) => {
             refuse(
                 link,
                 CloseCode::Malformed,
@@ -150,7 +157,8 @@ async fn describe(
     topic: TopicId,
     encode: fn(&Schema) -> Vec<u8>,
 ) -> Result<(), LinkError> {
-    let Some(topic_producer) = streams.topic_producer(&topic) else {
+    let live = streams.topic_producer(&topic);
+    let Some(topic_producer) = live.or_else(|| streams.closed_with_jobs(&topic)) else {
         return refuse(link, CloseCode::NotFound, NOT_PRODUCED).await;
     };
     let topic = topic_producer.topic();
@@ -239,7 +247,11 @@ async fn subscribed(
         peer,
         consumer: request.consumer,
     };
-    let slot = match topic_producer.subscribe(consumer, request.resume, None, &request.filter) {
+    let wishes = Wishes {
+        filter: &request.filter,
+        extras: checks.extras,
+    };
+    let slot = match topic_producer.subscribe(consumer, request.resume, None, wishes) {
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
@@ -348,7 +360,7 @@ async fn write(
                 tokio::select! {
                     biased;
                     driven = half.drive() => driven?,
-                    () = slot.wake.notified() => {}
+                    () = slot.woken() => {}
                 }
             }
             Next::End(code, reason) => return finish(slot, half, code, reason).await,
@@ -423,7 +435,8 @@ async fn acks(
                 }
                 slot.wake.notify_one();
             }
-            Ok(Some(ConsumerMessage::Receipts(receipts))) => slot.receive(&receipts),
+            Ok(Some(ConsumerMessage::Receipts(receipts))) => slot.receive(receipts),
+            Ok(Some(ConsumerMessage::Fenced)) => slot.set_fencing(),
             Ok(Some(other)) => {
                 warn!(peer = %connection.peer().short(), ?other, "unexpected message");
                 metrics::malformed();

@@ -1,17 +1,26 @@
-//! Connects a producer's shares to its ring and to the clock.
+//! Connects a producer's shares to the clock, to the members' channels and to the dead letters.
 //!
-//! Each share has one cursor, which stays at the oldest datum that no member has acknowledged.
+//! A share copies its jobs, so one open job keeps no other datum in memory. The topic's `capacity` and
+//! `capacity_bytes` limit the open jobs of each share.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::proto::{
-    key::RingKeys,
-    record::{self, Piece},
-    ring::{CursorId, Ring},
-    share::{Receipt, Share, Terms},
+use super::{
+    dead_letters::Letters,
+    error::RemoveShareError,
+    info::ShareInfo,
+    proto::{
+        key::Key,
+        receipt::Receipt,
+        record::Piece,
+        ring::CursorId,
+        share::{AbandonReason, Profile, Share},
+    },
+    topic::Topic,
 };
 use crate::{
     metrics,
@@ -22,114 +31,174 @@ use crate::{
 const MAX_SHARES: usize = 64;
 
 /// The shares of one producer. A member is identified by the id of its channel.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Shares {
+    topic: Arc<Topic>,
+    /// The origin of the shares' clock.
+    began: Instant,
     shares: BTreeMap<String, Attached>,
     wakers: BTreeMap<CursorId, Arc<Notify>>,
-    /// The open jobs of all shares that were given up.
-    pub(super) dropped: u64,
+    /// The number of jobs that all shares have abandoned.
+    pub(super) abandoned: u64,
+    pub(super) letters: Letters,
 }
 
 #[derive(Debug)]
 struct Attached {
     share: Share<CursorId>,
-    cursor: CursorId,
     /// The sequence number of the share's first datum.
     first: u64,
-    /// The origin of the share's clock.
-    began: Instant,
-    /// When a member last left or was revoked.
-    left: Instant,
+    /// When the share was last seen with an active member.
+    last_active: Instant,
     /// Whether the share has lacked active members for so long that writers no longer wait for it.
     has_lapsed: bool,
+    abandoned: u64,
+    /// The number of abandoned jobs since the last warning, and the last reason.
+    unlogged: Option<(u64, AbandonReason)>,
 }
 
 impl Attached {
-    /// Forgets all jobs, and continues at the ring's end. Returns `false` if the share has no members.
-    fn begin_anew(&mut self, ring: &mut Ring) -> bool {
-        if !self.share.has_members() {
-            return false;
+    fn has_work(&self) -> bool {
+        self.share.size().0 > 0
+    }
+
+    fn is_full(&self, topic: &Topic) -> bool {
+        let (jobs, bytes) = self.share.size();
+        jobs > 0 && (jobs >= topic.options.capacity || bytes >= topic.options.capacity_bytes)
+    }
+
+    fn is_unused(&self) -> bool {
+        self.share.member_counts().0 == 0 && !self.has_work()
+    }
+
+    fn log_abandoned(&mut self, topic: &str, share: &str) {
+        if let Some((jobs, reason)) = self.unlogged.take() {
+            warn!(topic, share, jobs, %reason, "a share has abandoned jobs");
         }
-        self.share.clear();
-        let attached = ring.attach(None);
-        (self.cursor, self.first) = (attached.cursor, attached.first);
-        if self.has_lapsed {
-            ring.unpin(self.cursor);
-        }
-        true
     }
 }
 
 impl Shares {
+    pub(super) fn new(topic: Arc<Topic>) -> Self {
+        Self {
+            letters: Letters::new(&topic.options),
+            topic,
+            began: rt::now(),
+            shares: BTreeMap::new(),
+            wakers: BTreeMap::new(),
+            abandoned: 0,
+        }
+    }
+
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.shares.is_empty()
     }
 
-    pub(super) fn has_room_for(&self, name: &str) -> bool {
-        self.shares.len() < MAX_SHARES || self.shares.contains_key(name)
+    /// Whether writers must wait for a share.
+    pub(super) fn is_full(&self) -> bool {
+        let mut shares = self.shares.values();
+        shares.any(|one| !one.has_lapsed && one.is_full(&self.topic))
     }
 
     /// Whether any share has open jobs.
     pub(super) fn has_work(&self) -> bool {
-        self.shares
-            .values()
-            .any(|one| one.share.oldest_open().is_some())
+        self.shares.values().any(Attached::has_work)
     }
 
     pub(super) fn has_work_for(&self, name: &str) -> bool {
-        self.shares
-            .get(name)
-            .is_some_and(|one| one.share.oldest_open().is_some())
+        self.shares.get(name).is_some_and(Attached::has_work)
     }
 
+    /// Returns `None` if a share of this name exists or fits. Otherwise, returns the unused share that gives
+    /// way, if there is one.
+    pub(super) fn rival_of(&self, name: &str) -> Option<Option<String>> {
+        let unused = self.shares.iter().filter(|(_, one)| one.is_unused());
+        (self.shares.len() >= MAX_SHARES && !self.shares.contains_key(name)).then(|| {
+            let oldest = unused.min_by_key(|(_, one)| one.last_active);
+            oldest.map(|(name, _)| name.clone())
+        })
+    }
+
+    /// Adds a member. A new share begins with the datum `next`.
     pub(super) fn join(
         &mut self,
-        ring: &mut Ring,
         name: &str,
-        member: CursorId,
-        terms: Terms,
-        wake: Arc<Notify>,
+        next: u64,
+        (member, wake): (CursorId, Arc<Notify>),
+        profile: Profile,
     ) {
-        let one = self.shares.entry(name.into()).or_insert_with(|| {
-            let (attached, now) = (ring.attach(None), rt::now());
-            Attached {
-                share: Share::new(),
-                cursor: attached.cursor,
-                first: attached.first,
-                began: now,
-                left: now,
-                has_lapsed: false,
-            }
+        let one = self.shares.entry(name.into()).or_insert_with(|| Attached {
+            share: Share::new(),
+            first: next,
+            last_active: rt::now(),
+            has_lapsed: false,
+            abandoned: 0,
+            unlogged: None,
         });
-        one.has_lapsed = false;
-        ring.pin(one.cursor);
-        one.share.join(member, terms);
+        one.share.join(member, profile);
         self.wakers.insert(member, wake);
     }
 
     /// Returns whether the channel was a member.
     pub(super) fn leave(&mut self, member: CursorId) -> bool {
+        let now = self.began.elapsed();
         if let Some(one) = self.of(member) {
-            one.share.leave(member);
-            one.left = rt::now();
+            if one.share.has_active_members() {
+                one.last_active = rt::now();
+            }
+            one.share.leave(member, now);
         }
         self.wakers.remove(&member).is_some()
     }
 
-    pub(super) fn receive(&mut self, member: CursorId, receipts: &[Receipt]) {
+    /// Removes a share without members, and abandons its jobs. Returns their number, and the sequence number
+    /// of the share's first datum.
+    pub(super) fn remove(&mut self, name: &str) -> Result<(u64, u64), RemoveShareError> {
+        let one = self.shares.get_mut(name);
+        let one = one.ok_or(RemoveShareError::NotFound)?;
+        if let (workers @ 1.., _) = one.share.member_counts() {
+            return Err(RemoveShareError::HasWorkers(workers));
+        }
+        let removed = (one.share.open_before(u64::MAX).count() as u64, one.first);
+        while one.share.abandon_oldest(&AbandonReason::Removed) {}
+        self.advance();
+        if let Some(mut one) = self.shares.remove(name) {
+            one.log_abandoned(&self.topic.name, name);
+        }
+        Ok(removed)
+    }
+
+    /// Abandons the open jobs of all shares.
+    pub(super) fn abandon_all(&mut self, reason: &AbandonReason) {
+        for one in self.shares.values_mut() {
+            while one.share.abandon_oldest(reason) {}
+        }
+        self.advance();
+        self.log_abandoned();
+    }
+
+    /// Makes a datum a job of each share. A lapsed share makes room by abandoning its oldest jobs.
+    pub(super) fn push(&mut self, seq: u64, key: Option<Key>, record: &Bytes) {
+        for one in self.shares.values_mut() {
+            while one.is_full(&self.topic) && one.share.abandon_oldest(&AbandonReason::NoWorker) {}
+            one.share.push(seq, key, record.clone());
+        }
+    }
+
+    pub(super) fn receive(&mut self, member: CursorId, receipts: Vec<Receipt>) {
+        let now = self.began.elapsed();
         if let Some(one) = self.of(member) {
-            let now = one.began.elapsed();
             for receipt in receipts {
-                one.share.receive(member, *receipt, now);
+                one.share.receive(member, receipt, now);
             }
         }
     }
 
     /// Takes a member's records. Also returns whether its share has open jobs.
     pub(super) fn take(&mut self, member: CursorId) -> Option<(Vec<Piece>, bool)> {
-        let share = &mut self.of(member)?.share;
-        Some((share.take(member), share.oldest_open().is_some()))
+        let one = self.of(member)?;
+        Some((one.share.take(member), one.has_work()))
     }
 
     /// The number of jobs that a channel holds, or `None` if it is no member.
@@ -139,78 +208,94 @@ impl Shares {
             .find_map(|one| one.share.held_by(member))
     }
 
-    /// Turns new datums into jobs, dispatches jobs, and frees acknowledged datums.
-    pub(super) fn advance(&mut self, ring: &mut Ring, keys: &RingKeys) {
-        self.shares.retain(|name, one| {
-            while let Some(batch) = ring.read(one.cursor) {
-                for (seq, range) in (batch.first..).zip(record::ranges(&batch.records)) {
-                    one.share
-                        .push(seq, keys.get(seq), batch.records.slice(range));
-                }
-            }
-            let oldest = one.share.oldest_open().unwrap_or(ring.next());
-            if oldest < ring.oldest() {
-                let dropped = one.share.open_before(ring.next());
-                warn!(
-                    share = name,
-                    dropped, "the buffer is full, so an inactive share loses its jobs"
-                );
-                metrics::dropped(dropped);
-                self.dropped += dropped;
-                ring.detach(one.cursor);
-                return one.begin_anew(ring);
-            }
-            ring.ack(one.cursor, oldest);
-            if one.has_lapsed && one.share.has_active_members() {
-                one.has_lapsed = false;
-                ring.pin(one.cursor);
-            }
-            one.share.dispatch(one.began.elapsed(), |member| {
-                self.wakers[&member].notify_one()
-            });
-            for seq in one.share.take_abandoned() {
-                warn!(
-                    share = name,
-                    seq, "abandoning a datum that failed in every try"
-                );
-                metrics::abandoned(1);
-            }
-            true
-        });
+    /// The time by which a member's share must advance. `None` also stands for the far future.
+    pub(super) fn deadline(&mut self, member: CursorId) -> Option<Instant> {
+        let began = self.began;
+        began.checked_add(self.of(member)?.share.deadline(began.elapsed())?)
     }
 
-    /// Handles late members and shares without members.
-    pub(super) fn sweep(&mut self, ring: &mut Ring, stall: Duration) {
+    /// Dispatches jobs, and collects the abandoned jobs.
+    pub(super) fn advance(&mut self) {
+        let now = self.began.elapsed();
         for (name, one) in &mut self.shares {
-            let members = one.share.expire(one.began.elapsed()).len();
-            if members > 0 {
-                one.left = rt::now();
-                warn!(
-                    share = name,
-                    members, "revoking the jobs of members that take too long"
-                );
-            }
-            if !one.share.has_active_members() && one.left.elapsed() >= stall {
-                one.has_lapsed = true;
-                ring.unpin(one.cursor);
+            one.has_lapsed = one.has_lapsed && !one.share.has_active_members();
+            let wake = |member| self.wakers[&member].notify_one();
+            one.share.dispatch(now, wake);
+            for job in one.share.take_abandoned() {
+                match job.reason {
+                    AbandonReason::NoWorker => metrics::dropped(1),
+                    _ => metrics::abandoned(1),
+                }
+                let unlogged = one.unlogged.take().map_or(0, |(count, _)| count);
+                one.unlogged = Some((unlogged + 1, job.reason.clone()));
+                one.abandoned += 1;
+                self.abandoned += 1;
+                self.letters.push(name, job);
             }
         }
     }
 
-    /// The ranges that each share has acknowledged.
-    pub(super) fn acknowledged(&self, ring: &Ring) -> impl Iterator<Item = Range<u64>> {
-        self.shares
-            .values()
-            .filter_map(|one| Some(one.first..ring.acked(one.cursor)?))
+    /// Handles silent members and shares without members.
+    pub(super) fn sweep(&mut self) {
+        let (topic, stall) = (&self.topic.name, self.topic.options.stall);
+        for (share, one) in &mut self.shares {
+            if one.share.has_active_members() {
+                one.last_active = rt::now();
+            }
+            let members = one.share.expire(self.began.elapsed());
+            if members > 0 {
+                warn!(
+                    topic,
+                    share, members, "revoking the jobs of members that take too long"
+                );
+            }
+            one.has_lapsed |= !one.share.has_active_members() && one.last_active.elapsed() >= stall;
+        }
+        self.log_abandoned();
+        self.letters.log_missed(&self.topic.name);
     }
 
-    /// The number of datums before `seq` that wait in lapsed shares.
-    pub(super) fn unattended_before(&self, seq: u64) -> u64 {
-        self.shares
-            .values()
-            .filter(|one| one.has_lapsed)
-            .map(|one| one.share.open_before(seq))
-            .sum()
+    pub(super) fn log_abandoned(&mut self) {
+        for (name, one) in &mut self.shares {
+            one.log_abandoned(&self.topic.name, name);
+        }
+    }
+
+    /// The datums before `next` that each share accounts for.
+    pub(super) fn ranges(&self, next: u64) -> impl Iterator<Item = Range<u64>> {
+        self.shares.values().map(move |one| one.first..next)
+    }
+
+    /// Whether each share that has not lapsed has settled all datums before `seq`.
+    pub(super) fn is_settled(&self, seq: u64) -> bool {
+        let mut shares = self.shares.values();
+        shares.all(|one| one.has_lapsed || one.share.open_before(seq).next().is_none())
+    }
+
+    /// The number of datums before `seq` that are neither acknowledged nor abandoned.
+    pub(super) fn open_before(&self, seq: u64) -> u64 {
+        let shares = self.shares.values();
+        shares.flat_map(|one| one.share.open_before(seq)).count() as u64
+    }
+
+    /// The size of the jobs of the fullest share.
+    pub(super) fn bytes(&self) -> usize {
+        let sizes = self.shares.values().map(|one| one.share.size().1);
+        sizes.max().unwrap_or(0)
+    }
+
+    pub(super) fn infos(&self) -> Vec<ShareInfo> {
+        let info = |(name, one): (&String, &Attached)| {
+            let (workers, failing_workers) = one.share.member_counts();
+            ShareInfo {
+                name: name.clone(),
+                workers,
+                failing_workers,
+                open: one.share.open_before(u64::MAX).count() as u64,
+                abandoned: one.abandoned,
+            }
+        };
+        self.shares.iter().map(info).collect()
     }
 
     fn of(&mut self, member: CursorId) -> Option<&mut Attached> {

@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use super::{
-    info::{ChannelInfo, ChannelState},
+    info::{ChannelInfo, ChannelState, ShareInfo},
     receive_queue::ReceiveQueue,
     topic_producer::TopicProducer,
 };
@@ -26,6 +26,9 @@ struct ProducerStatus {
     online_when: usize,
     online: bool,
     ended: bool,
+    is_fenced: bool,
+    dropped_keys: u64,
+    shares: Vec<ShareInfo>,
     unchecked: Option<String>,
     channels: Vec<ChannelInfo>,
 }
@@ -33,6 +36,8 @@ struct ProducerStatus {
 #[derive(Clone, Debug)]
 struct ConsumerStatus {
     topic: String,
+    /// The greatest known fencing token, and the number of datums that were dropped for a smaller one.
+    fenced: (u64, u64),
     unchecked: Option<String>,
     channels: Vec<ChannelInfo>,
 }
@@ -57,7 +62,12 @@ impl StreamsStatus {
             // The producer publishes its status under its lock. Release the status borrow before
             // taking that lock.
             let online = topic_producer.status().borrow().online;
+            let shares = topic_producer.state().shares.infos();
+            let dropped_keys = topic_producer.state().dropped_keys();
             ProducerStatus {
+                shares,
+                dropped_keys,
+                is_fenced: topic_producer.is_fenced(),
                 topic: topic_producer.topic().name.clone(),
                 online_when: topic_producer.topic().options.online_when,
                 online,
@@ -72,6 +82,7 @@ impl StreamsStatus {
         };
         let consumer = |receive_queue: &Arc<ReceiveQueue>| ConsumerStatus {
             topic: receive_queue.topic().name.clone(),
+            fenced: (receive_queue.fence(), receive_queue.fenced()),
             unchecked: receive_queue
                 .topic()
                 .unchecked
@@ -110,6 +121,7 @@ impl fmt::Display for StreamsStatus {
                 &producer.channels,
                 "datum(s) behind",
             )?;
+            producer.notes(f)?;
         }
         for consumer in &self.consumers {
             let connected = connected(&consumer.channels);
@@ -125,6 +137,12 @@ impl fmt::Display for StreamsStatus {
                 &consumer.channels,
                 "byte(s) not taken yet",
             )?;
+            if let (token, dropped @ 1..) = consumer.fenced {
+                writeln!(
+                    f,
+                    "  has dropped {dropped} datum(s) with a fencing token below {token}"
+                )?;
+            }
         }
         if let Some(reason) = &self.unannounced {
             writeln!(f, "the latest topics are not announced: {reason}")?;
@@ -132,6 +150,32 @@ impl fmt::Display for StreamsStatus {
         for refused in &self.refusals {
             let (topic, peer, reason) = (&refused.topic, refused.peer.short(), &refused.reason);
             writeln!(f, "refused {peer} on `{topic}`: {reason}")?;
+        }
+        Ok(())
+    }
+}
+
+impl ProducerStatus {
+    fn notes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_fenced {
+            writeln!(
+                f,
+                "  fenced: a producer with a greater token has taken over"
+            )?;
+        }
+        if let keys @ 1.. = self.dropped_keys {
+            writeln!(
+                f,
+                "  the history is full, and has dropped {keys} key(s); raise `history_bytes`"
+            )?;
+        }
+        for share in &self.shares {
+            let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
+            write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
+            if share.failing_workers > 0 {
+                write!(f, ", of which {} fail most jobs", share.failing_workers)?;
+            }
+            writeln!(f, ", {open} open job(s), {abandoned} abandoned")?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use tracing::{debug, info, warn};
 use super::{
     ack_timer::AckTimer,
     admission::Admission,
-    channels::Identity,
+    channels::{Identity, Wishes},
     closed_producers::ProducerLookup,
     describe::{self, DescribeError},
     driver::Active,
@@ -39,8 +39,8 @@ use crate::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for delivering the final acknowledgement.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of receipts in one message.
-const MAX_RECEIPTS: usize = 4096;
+/// Maximum number of receipts in one message. They fit even if each has a reason.
+const MAX_RECEIPTS: usize = 512;
 
 /// Bytes read ahead at once.
 const READ_SIZE: usize = 128 * 1024;
@@ -139,7 +139,7 @@ impl Session {
             }
             let wanted = || {
                 let (streams, peer) = (&self.streams, &self.peer);
-                let wanted = streams.produces(peer, &self.receive_queue.topic().id)
+                let wanted = streams.offers(peer, &self.receive_queue)
                     || (streams.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
                 if !wanted {
                     // Do this under the lock, before a new session with the peer can start.
@@ -158,11 +158,13 @@ impl Session {
                     () = self.receive_queue.has_room(self.peer) => {}
                 }
             }
+            // While another share has open jobs, a closed producer stays in the catalog.
+            let awaits_producer = ended.is_complete() && self.receive_queue.desk().is_some();
             tokio::select! {
                 biased;
                 () = self.consumer.cancelled() => break,
                 () = self.streams.rebooted(&self.peer, boot) => backoff = BACKOFF_FIRST,
-                () = self.streams.entry_changed(&self.peer), if ended.is_for_admission() => {
+                () = self.streams.entry_changed(&self.peer), if ended.is_for_admission() || awaits_producer => {
                     backoff = BACKOFF_FIRST;
                 }
                 () = rt::sleep(rt::jitter(backoff)) => backoff = (backoff * 2).min(BACKOFF_LAST),
@@ -265,7 +267,7 @@ impl Session {
         negotiation: &mut Negotiation,
     ) -> Result<(), AttemptEnd> {
         let topic = self.receive_queue.topic();
-        let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
+        let announced = self.streams.fingerprint_of(&self.peer, &self.receive_queue);
         if negotiation.needs_schema(topic, announced) {
             match describe::announced_schema(connection, topic.id, announced).await {
                 Ok(written) => negotiation.learn(topic, written.as_ref()),
@@ -305,16 +307,25 @@ impl Session {
             consumer,
             start.position,
             Some(start.consumed_bytes.clone()),
-            self.receive_queue.filter(),
+            Wishes {
+                filter: self.receive_queue.filter(),
+                extras: Some(self.receive_queue.extras()),
+            },
         ) {
             Ok(slot) => slot,
             Err((code, reason)) => return AttemptEnd::Refused(code, reason.into()),
         };
         self.joined(topic_producer.epoch(), slot.first, &start);
-        let intake = Intake::new(&self.receive_queue, self.peer, negotiation.plan(), &start);
-        let receipts = intake.receipts.clone();
-        let ended = self.read_local(&slot, intake, &start).await;
-        slot.receive(&receipts.take());
+        let mut intake = Intake::new(
+            &self.receive_queue,
+            self.peer,
+            negotiation.plan(),
+            &start,
+            false,
+        );
+        let ended = self.read_local(&slot, &mut intake, &start).await;
+        intake.drop_jobs();
+        slot.receive(intake.receipts.take());
         slot.leave();
         ended
     }
@@ -322,13 +333,13 @@ impl Session {
     async fn read_local(
         &self,
         slot: &SubscriberSlot,
-        mut intake: Intake<'_>,
+        intake: &mut Intake<'_>,
         start: &Start,
     ) -> AttemptEnd {
         let mut received = slot.first;
         let mut pieces = Vec::new();
         while !self.consumer.is_cancelled() {
-            slot.receive(&intake.receipts.take());
+            slot.receive(intake.receipts.take());
             let held = self.receive_queue.held(self.peer);
             let limit = self.receive_queue.window().saturating_sub(held);
             match slot.read(limit, &mut pieces) {
@@ -339,6 +350,9 @@ impl Session {
                         }
                         received += intake.take(piece);
                     }
+                    if intake.take_fencing() {
+                        slot.set_fencing();
+                    }
                     slot.ack(received, 0);
                     // Yield, because a producer on another thread may keep this loop busy indefinitely.
                     tokio::task::consume_budget().await;
@@ -346,7 +360,7 @@ impl Session {
                 Next::Go | Next::Idle => tokio::select! {
                     biased;
                     () = self.consumer.cancelled() => {}
-                    () = slot.wake.notified() => {}
+                    () = slot.woken() => {}
                     () = start.consumed_bytes.woken() => {}
                 },
                 Next::End(code, _) => return AttemptEnd::Finished(code),
@@ -404,7 +418,7 @@ impl Session {
         let start = self.receive_queue.begin(self.peer);
         let window = self.receive_queue.window();
         let topic = self.receive_queue.topic();
-        let announced = self.streams.fingerprint_of(&self.peer, &topic.id);
+        let announced = self.streams.fingerprint_of(&self.peer, &self.receive_queue);
         let schema = negotiation.written().cloned();
         let schema = schema.or_else(|| topic.schema_for(announced));
         let request = Subscribe {
@@ -416,8 +430,16 @@ impl Session {
             limit: Receiving::first_limit(start.held, window),
         };
         let has_plan = negotiation.written().is_some();
-        let (link, answer, is_checked) =
-            send_request(connection, request, has_plan, topic.lengths()).await?;
+        let is_legacy = !connection.is_streams_v3();
+        let request = match is_legacy {
+            true => ConsumerMessage::Subscribe(request),
+            false => ConsumerMessage::SubscribeChecked {
+                request,
+                lengths: topic.lengths().map(Lengths::encode),
+                extras: self.receive_queue.extras(),
+            },
+        };
+        let (link, answer) = exchange(connection, request).await?;
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
                 (accept, negotiation.clone())
@@ -444,42 +466,25 @@ impl Session {
         let flow = Receiving::new(first, start.held, consumed, window, accept.ack_every);
         Ok(ActiveSubscription {
             session: self,
-            intake: Intake::new(&self.receive_queue, self.peer, negotiation.plan(), &start),
+            intake: Intake::new(
+                &self.receive_queue,
+                self.peer,
+                negotiation.plan(),
+                &start,
+                is_legacy,
+            ),
             start,
             flow,
             ack_timer: AckTimer::default(),
             half: self.streams.tcp().receiver(connection, link.rx.into_half()),
             buffer: BytesMut::new(),
             tx: link.tx,
-            has_unconfirmed_plan: has_plan && !is_checked,
+            has_unconfirmed_plan: has_plan && is_legacy,
         })
     }
 }
 
 type ProducerLink = Link<ConsumerMessage, ProducerMessage>;
-
-/// Sends a request, with checks if the consumer has a plan or fixed lengths. Returns the stream, the
-/// answer, and whether the producer has run those checks.
-async fn send_request(
-    connection: &Connection,
-    request: Subscribe,
-    has_plan: bool,
-    lengths: Option<&Lengths>,
-) -> Result<(ProducerLink, Option<ProducerMessage>, bool), AttemptEnd> {
-    if (has_plan || lengths.is_some()) && !connection.is_streams_v1() {
-        let checked = ConsumerMessage::SubscribeChecked {
-            request: request.clone(),
-            lengths: lengths.map(Lengths::encode),
-        };
-        match exchange(connection, checked).await? {
-            (_, Some(ProducerMessage::Refuse { code, .. }))
-                if CloseCode::from_code(code) == CloseCode::Malformed => {}
-            (link, answer) => return Ok((link, answer, true)),
-        }
-    }
-    let (link, answer) = exchange(connection, ConsumerMessage::Subscribe(request)).await?;
-    Ok((link, answer, false))
-}
 
 async fn exchange(
     connection: &Connection,
@@ -582,6 +587,9 @@ impl ActiveSubscription<'_> {
     }
 
     async fn send_receipts(&mut self) -> Result<(), LinkError> {
+        if self.intake.take_fencing() {
+            self.tx.send(&ConsumerMessage::Fenced).await?;
+        }
         for receipts in self.intake.receipts.take().chunks(MAX_RECEIPTS) {
             self.tx
                 .send(&ConsumerMessage::Receipts(receipts.to_vec()))
@@ -632,6 +640,7 @@ impl ActiveSubscription<'_> {
 
     /// Sends the final acknowledgement and finishes the stream.
     async fn leave(mut self, ended: AttemptEnd) -> AttemptEnd {
+        self.intake.drop_jobs();
         let goodbye = async {
             self.send_receipts().await?;
             self.tx

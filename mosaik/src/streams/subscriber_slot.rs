@@ -8,7 +8,7 @@ use tracing::info;
 use super::{
     channels::{Attached, SubscriberState},
     info::Counters,
-    proto::{record::Piece, ring::CursorId, share::Receipt},
+    proto::{receipt::Receipt, record::Piece, ring::CursorId},
     topic_producer::TopicProducer,
 };
 use crate::{rt, transport::CloseCode};
@@ -25,6 +25,7 @@ pub(crate) struct SubscriberSlot {
     pub(crate) first: u64,
     /// Notified when there are datums to read or the channel must close.
     pub(crate) wake: Arc<Notify>,
+    is_member: bool,
     pub(crate) counters: Arc<Counters>,
 }
 
@@ -46,6 +47,7 @@ impl SubscriberSlot {
             cursor: attached.cursor,
             first: attached.first,
             wake: attached.wake,
+            is_member: attached.is_member,
             counters: attached.counters,
         }
     }
@@ -70,6 +72,27 @@ impl SubscriberSlot {
         }
         state.mark_idle(self.cursor);
         Next::Idle
+    }
+
+    /// Waits until there may be records to read. The members of a share also run the share's timers.
+    pub(crate) async fn woken(&self) {
+        let deadline = || self.topic_producer.state().shares.deadline(self.cursor);
+        let Some(deadline) = self.is_member.then(deadline).flatten() else {
+            return self.wake.notified().await;
+        };
+        if rt::timeout_at(deadline, self.wake.notified())
+            .await
+            .is_err()
+        {
+            self.topic_producer.state().advance_shares();
+            self.topic_producer.wake_waiting();
+        }
+    }
+
+    /// Records that the consumer drops the datums for their fencing token.
+    pub(crate) fn set_fencing(&self) {
+        self.topic_producer.state().set_fencing(self.cursor);
+        self.topic_producer.wake_waiting();
     }
 
     /// Completes when the channel must close early, because it stalled or was replaced.
@@ -97,9 +120,11 @@ impl SubscriberSlot {
     }
 
     /// Handles the receipts of a share's member.
-    pub(crate) fn receive(&self, receipts: &[Receipt]) {
+    pub(crate) fn receive(&self, receipts: Vec<Receipt>) {
         if !receipts.is_empty() {
             self.topic_producer.state().receive(self.cursor, receipts);
+            // The share may have an earlier deadline now.
+            self.wake.notify_one();
             self.topic_producer.wake_waiting();
         }
     }

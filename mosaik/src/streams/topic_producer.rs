@@ -6,18 +6,20 @@
 use std::{
     any::type_name,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::{
-    channels::{Channels, Identity},
+    channels::{Channels, Identity, Wishes},
     consumed::ConsumedBytes,
     info::ChannelInfo,
     proto::{
         record::Control,
         ring::PushError,
+        share::{AbandonReason, Abandoned},
         subscription::{Filter, Position},
     },
     subscriber_slot::SubscriberSlot,
@@ -39,6 +41,9 @@ use super::channels::ReceivedRange;
 const ACK_DIVISOR: usize = 8;
 /// The longest interval between the acknowledgements of a steady stream, in milliseconds.
 const ACK_PACE: u128 = 100;
+
+/// A writer that waits for a share is notified of room, so its own checks can be this far apart.
+const MIN_WAIT: Duration = Duration::from_secs(1);
 
 /// The producers of a topic on this node.
 #[derive(Debug)]
@@ -88,13 +93,62 @@ impl TopicProducer {
     }
 
     /// Whether a share has open jobs, while nothing is left for this consumer.
-    pub(super) fn serves_only_others(&self, resume: Position, filter: &Filter) -> bool {
+    pub(super) fn serves_only_others(&self, resume: Position) -> bool {
         let state = self.state();
-        state.shares.has_work()
-            && match filter {
-                Filter::Share { name, .. } => !state.shares.has_work_for(name),
-                _ => resume.next >= state.ring.next(),
-            }
+        state.shares.has_work() && resume.next >= state.ring.next()
+    }
+
+    /// Whether the share of this name has open jobs, or any share for `None`.
+    pub(super) fn has_jobs(&self, share: Option<&str>) -> bool {
+        let shares = &self.state().shares;
+        share.map_or_else(|| shares.has_work(), |name| shares.has_work_for(name))
+    }
+
+    /// Accepts writes again if the last handle was dropped while jobs were open. Returns whether it does.
+    pub(super) fn reopen(&self) -> bool {
+        let is_reopened = {
+            let mut state = self.state();
+            let has_work = state.shares.has_work();
+            let dropped = |(code, _): &mut (CloseCode, _)| has_work && *code == CloseCode::Done;
+            state.closing.take_if(dropped).is_some()
+        };
+        self.refresh();
+        is_reopened
+    }
+
+    /// Closes the producer, because another producer has a greater fencing token.
+    pub(super) fn fence(&self) {
+        self.close(
+            CloseCode::Superseded,
+            "a producer with a greater token took over",
+        );
+        self.abandon_jobs(&AbandonReason::Fenced);
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        let state = self.state();
+        state.is_fenced_by_all || matches!(state.closing, Some((CloseCode::Superseded, _)))
+    }
+
+    pub(super) fn abandon_jobs(&self, reason: &AbandonReason) {
+        {
+            let mut state = self.state();
+            state.shares.abandon_all(reason);
+            state.wake_all();
+        }
+        self.wake_waiting();
+    }
+
+    /// Waits for an abandoned job and the name of its share. Returns `None` once no more can follow.
+    pub(super) async fn next_dead_letter(&self) -> Option<(String, Abandoned)> {
+        let mut letter = None;
+        let has_news = || {
+            let mut state = self.state();
+            letter = state.shares.letters.read();
+            letter.is_some() || state.closing.is_some() && !state.shares.has_work()
+        };
+        self.until(has_news).await;
+        letter
     }
 
     /// The number of datums after which a consumer should acknowledge.
@@ -119,6 +173,7 @@ impl TopicProducer {
         &self,
         datum: &T,
         writing: &DatumEncoder,
+        is_tombstone: bool,
     ) -> Result<(), Refusal> {
         if let Some(reason) = &self.refused {
             return Err(Refusal::Refused(reason.clone()));
@@ -130,12 +185,23 @@ impl TopicProducer {
             match state.closing {
                 Some((CloseCode::Superseded, _)) => return Err(Refusal::Fenced),
                 Some(_) => return Err(Refusal::Closed),
+                None if state.is_fenced_by_all => return Err(Refusal::Fenced),
                 None => {}
             }
-            if state.connected < self.topic.options.online_when {
+            if state.counted < self.topic.options.online_when {
                 return Err(Refusal::Offline);
             }
-            match state.push(key, |out| writing.write(datum, out)) {
+            let has_shares = !state.shares.is_empty();
+            if has_shares && state.shares.is_full() {
+                let deadline = rt::now() + self.topic.options.stall.max(MIN_WAIT);
+                return Err(Refusal::Full { deadline });
+            }
+            let abandoned = state.shares.abandoned;
+            match state.push(key, is_tombstone, |out| writing.write(datum, out)) {
+                Ok(()) if has_shares && state.shares.abandoned != abandoned => {
+                    self.wake_waiting();
+                    return Ok(());
+                }
                 Ok(()) => return Ok(()),
                 Err(PushError::Encode(error)) => {
                     drop(state);
@@ -181,9 +247,10 @@ impl TopicProducer {
         self.changed.notify_waiters();
     }
 
-    /// Whether every awaited consumer has acknowledged all datums before `seq`.
+    /// Whether every awaited consumer and share has settled all datums before `seq`.
     pub(crate) fn is_flushed(&self, seq: u64) -> bool {
-        self.state().ring.is_acked(seq)
+        let state = self.state();
+        state.ring.is_acked(seq) && state.shares.is_settled(seq)
     }
 
     /// The number of datums so far that were sent to consumers and that no consumer received.
@@ -208,13 +275,17 @@ impl TopicProducer {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
-        filter: &Filter,
+        wishes: Wishes<'_>,
     ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
         let resume = resume.filter(|resume| resume.epoch == self.epoch);
         let attached = {
             let mut state = self.state();
-            // A closed producer still serves resuming consumers, but accepts no new consumers.
-            if let (Some(closing), None) = (state.closing, resume) {
+            // A closed producer serves only resuming consumers, and workers for its open jobs.
+            let is_owed = match wishes.filter {
+                Filter::Share { name, .. } => state.shares.has_work_for(name),
+                _ => resume.is_some(),
+            };
+            if let Some(closing) = state.closing.filter(|_| !is_owed) {
                 return Err(closing);
             }
             if !state.has_slot_for(consumer, self.topic.options.max_consumers) {
@@ -223,20 +294,20 @@ impl TopicProducer {
                     "the producer serves as many consumers as it may",
                 ));
             }
-            match filter {
+            match wishes.filter {
                 Filter::Some { keys: Some(_), .. } if self.topic.options.key.is_none() => {
                     return Err((
                         CloseCode::NotAllowed,
                         "the producer's topic has no `#[key]`",
                     ));
                 }
-                Filter::Share { name, .. } if !state.shares.has_room_for(name) => {
+                Filter::Share { name, .. } if !state.make_room_for_share(name) => {
                     return Err((
                         CloseCode::NoCapacity,
                         "the producer has as many shares as it may",
                     ));
                 }
-                _ => state.attach(consumer, resume, consumed_bytes, filter),
+                _ => state.attach(consumer, resume, consumed_bytes, wishes),
             }
         };
         self.refresh();
@@ -256,11 +327,16 @@ impl TopicProducer {
 
     /// Waits until every connected consumer has everything and has left.
     pub(crate) async fn drained(&self) {
+        self.until(|| self.is_idle()).await;
+    }
+
+    /// Waits until a condition on this producer holds.
+    pub(super) async fn until(&self, mut holds: impl FnMut() -> bool) {
         loop {
             let changed = self.changed();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if self.is_idle() {
+            if holds() {
                 return;
             }
             changed.await;
@@ -292,7 +368,8 @@ impl TopicProducer {
     }
 
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.state().ring.bytes()
+        let state = self.state();
+        state.ring.bytes().max(state.shares.bytes())
     }
 
     #[inline]
@@ -369,8 +446,6 @@ pub(crate) enum Refusal {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::{
         declare::TopicOptions,
@@ -390,7 +465,15 @@ mod tests {
             resume: Option<Position>,
             consumed: Option<Arc<ConsumedBytes>>,
         ) -> Result<SubscriberSlot, (CloseCode, &'static str)> {
-            self.subscribe(consumer, resume, consumed, &Filter::All)
+            self.subscribe(
+                consumer,
+                resume,
+                consumed,
+                Wishes {
+                    filter: &Filter::All,
+                    extras: None,
+                },
+            )
         }
     }
 
@@ -405,7 +488,7 @@ mod tests {
     }
 
     fn push(topic_producer: &TopicProducer, datum: u64) -> Result<(), Refusal> {
-        topic_producer.try_push(&datum, &DatumEncoder::default())
+        topic_producer.try_push(&datum, &DatumEncoder::default(), false)
     }
 
     fn of(peer: u8, consumer: u64) -> Identity {

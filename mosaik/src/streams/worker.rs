@@ -1,9 +1,8 @@
-//! The public handles of a share: a worker, and the jobs that it acknowledges.
+//! The public handle of a share's member.
 
 use std::{
     fmt,
     future::poll_fn,
-    ops::{Deref, DerefMut},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -15,10 +14,12 @@ use serde::de::DeserializeOwned;
 use super::{
     condition::When,
     consumer::{Consumer, Event},
+    desk::Desk,
     error::RecvError,
     info::ChannelInfo,
-    proto::{record::JobHeader, share::Receipt},
-    receipts::Receipts,
+    job::Job,
+    proto::receipt::Outcome,
+    receipts::Ticket,
 };
 
 /// A member of a [share](super::ConsumerBuilder::share). Each datum goes to one member.
@@ -27,10 +28,14 @@ use super::{
 /// dropped without [`Job::ack`], or if its worker leaves or takes too long.
 ///
 /// A worker is also a [`Stream`].
-pub struct Worker<T>(pub(super) Consumer<T>);
+pub struct Worker<T> {
+    pub(super) consumer: Consumer<T>,
+    pub(super) desk: Arc<Desk>,
+}
 
 impl<T: DeserializeOwned> Worker<T> {
-    /// The next job; `None` once the network is shut down or the handle was refused. Cancel-safe.
+    /// The next job; `None` once the worker drains, the network shuts down or the handle was refused.
+    /// Cancel-safe.
     pub async fn next(&mut self) -> Option<Job<T>> {
         poll_fn(|cx| self.poll_job(cx)).await
     }
@@ -38,9 +43,9 @@ impl<T: DeserializeOwned> Worker<T> {
     /// The next job. Cancel-safe.
     ///
     /// # Errors
-    /// Fails if the network is shut down or the handle was refused.
+    /// Fails if the worker drains, the network shuts down or the handle was refused.
     pub async fn recv(&mut self) -> Result<Job<T>, RecvError> {
-        self.next().await.ok_or_else(|| self.0.closed())
+        self.next().await.ok_or_else(|| self.consumer.closed())
     }
 
     /// The next job or other event, such as [`Event::Abandoned`]. Cancel-safe.
@@ -48,14 +53,24 @@ impl<T: DeserializeOwned> Worker<T> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
 
+    /// Leaves the share in good order.
+    ///
+    /// The worker takes no more jobs, and hands back those that the application has not seen. The call then
+    /// waits until each other job is acknowledged, dropped or timed out, and until the producers know that.
+    /// So do not hold a job in the task that drains. If the future is dropped early, the worker still takes no
+    /// more jobs.
+    pub async fn drain(&mut self) {
+        self.consumer.subscription().drain().await;
+    }
+
     /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
-        self.0.when()
+        self.consumer.when()
     }
 
     /// Returns the state and statistics of the channel from each producer.
     pub fn producers(&self) -> Vec<ChannelInfo> {
-        self.0.producers()
+        self.consumer.producers()
     }
 
     fn poll_job(&mut self, cx: &mut Context<'_>) -> Poll<Option<Job<T>>> {
@@ -69,44 +84,51 @@ impl<T: DeserializeOwned> Worker<T> {
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<Job<T>>>> {
-        while let Some(event) = ready!(self.0.poll_event(cx)) {
-            if let Some(event) = self.convert(event) {
+        // A drain that begins after the first check must still wake this task.
+        self.consumer.subscription().receive_queue().register(cx);
+        while self.desk.ask()
+            && let Some(event) = ready!(self.consumer.poll_event(cx))
+        {
+            let ticket = self.consumer.job.take();
+            if let Some(event) = self.convert(event, ticket) {
                 return Poll::Ready(Some(event));
             }
         }
         Poll::Ready(None)
     }
 
-    fn convert(&mut self, event: Event<T>) -> Option<Event<Job<T>>> {
-        let mut claim = Claim(self.0.job.take());
-        let (failures, is_abandoned) = claim
-            .0
-            .as_ref()
-            .map_or((0, false), |(job, _)| (job.failures, job.is_abandoned));
-        if is_abandoned || matches!(event, Event::Fenced { .. }) {
-            claim.settle(Receipt::Done);
+    /// Returns `None` if the application must not see the event.
+    fn convert(&self, event: Event<T>, ticket: Option<Ticket>) -> Option<Event<Job<T>>> {
+        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_out_of_order()) {
+            ticket.give_back(Outcome::Unseen);
+            return None;
         }
-        Some(match event {
-            Event::Datum(datum) if !is_abandoned => Event::Datum(Job {
-                datum,
-                failures,
-                claim,
-            }),
-            Event::Datum(datum) | Event::Abandoned { datum, .. } => Event::Abandoned {
-                producer: self.0.origin()?,
-                datum: Job {
-                    datum,
-                    failures,
-                    claim,
-                },
-            },
+        Some(match (event, ticket) {
+            (Event::Datum(datum), Some(ticket)) if !ticket.header.is_abandoned => {
+                Event::Datum(Job::new(datum, ticket, self.desk.clone()))
+            }
+            (Event::Datum(datum) | Event::Abandoned { datum, .. }, ticket) => {
+                let job = Job::new(datum, ticket?, self.desk.clone());
+                job.acknowledge();
+                Event::Abandoned {
+                    producer: self.consumer.origin()?,
+                    datum: job,
+                }
+            }
             // This worker cannot decode the job, and another worker may.
-            Event::Lagged { .. } if claim.0.is_some() => return None,
-            Event::Lagged { producer, missed } => Event::Lagged { producer, missed },
-            Event::Fenced { producer, dropped } => Event::Fenced { producer, dropped },
-            Event::Joined(peer) => Event::Joined(peer),
-            Event::Left(peer) => Event::Left(peer),
-            Event::Restarted(peer) => Event::Restarted(peer),
+            (Event::Lagged { .. }, Some(ticket)) => {
+                ticket.give_back(Outcome::Unreadable);
+                return None;
+            }
+            (Event::Fenced { producer, dropped }, ticket) => {
+                ticket.inspect(|ticket| ticket.give_back(Outcome::Fenced));
+                Event::Fenced { producer, dropped }
+            }
+            (Event::Lagged { producer, missed }, None) => Event::Lagged { producer, missed },
+            (Event::Joined(peer), _) => Event::Joined(peer),
+            (Event::Left(peer), _) => Event::Left(peer),
+            (Event::Restarted(peer), _) => Event::Restarted(peer),
+            (Event::HistoryEnd(peer), _) => Event::HistoryEnd(peer),
         })
     }
 }
@@ -121,63 +143,6 @@ impl<T: DeserializeOwned> Stream for Worker<T> {
 
 impl<T> fmt::Debug for Worker<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Worker").field(&self.0).finish()
-    }
-}
-
-/// A datum that its worker must acknowledge. Dereferences to the datum.
-#[derive(Debug)]
-#[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
-pub struct Job<T> {
-    datum: T,
-    failures: u32,
-    claim: Claim,
-}
-
-impl<T> Job<T> {
-    /// Marks the job as done, and returns the datum.
-    ///
-    /// The acknowledgement is sent in the background. If the connection or the worker ends first, the
-    /// job is delivered again.
-    pub fn ack(mut self) -> T {
-        self.claim.settle(Receipt::Done);
-        self.datum
-    }
-
-    /// The number of tries that have failed. Even with 0, a worker that died may have seen the datum.
-    pub fn failures(&self) -> u32 {
-        self.failures
-    }
-}
-
-impl<T> Deref for Job<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.datum
-    }
-}
-
-impl<T> DerefMut for Job<T> {
-    fn deref_mut(&mut self) -> &mut T {
-        &mut self.datum
-    }
-}
-
-/// The duty to send one receipt.
-#[derive(Debug)]
-struct Claim(Option<(JobHeader, Arc<Receipts>)>);
-
-impl Claim {
-    fn settle(&mut self, receipt: fn(u64) -> Receipt) {
-        if let Some((job, receipts)) = self.0.take() {
-            receipts.add(receipt(job.seq));
-        }
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        self.settle(Receipt::Failed);
+        f.debug_tuple("Worker").field(&self.consumer).finish()
     }
 }

@@ -136,6 +136,11 @@ impl Connection {
         matches!(&self.carrier, Carrier::Iroh(c) if c.is_streams_v1())
     }
 
+    /// Whether the peer knows the messages of streams that version 0.1.2 has added.
+    pub(crate) fn is_streams_v3(&self) -> bool {
+        !matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v3())
+    }
+
     /// Whether both ends frame a subscription's data, so that the data can move to TCP.
     pub(super) fn has_tcp_frames(&self) -> bool {
         matches!(&self.carrier, Carrier::Iroh(c) if !c.is_streams_v1())

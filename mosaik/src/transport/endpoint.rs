@@ -38,8 +38,9 @@ pub(crate) enum Alpn {
 impl Alpn {
     pub(crate) const ALL: [Self; 3] = [Self::Discovery, Self::Streams, Self::Groups];
 
-    /// The preferred identifier of `Streams`. It adds the frames of TCP and paced acknowledgements.
-    pub(super) const STREAMS_V2: &str = "mosaik/streams/2";
+    /// The later identifiers of `Streams`, the preferred one first. Version 2 adds the frames of TCP and paced
+    /// acknowledgements. Version 3 adds the messages of mosaik 0.1.2.
+    pub(super) const NEWER_STREAMS: [&str; 2] = ["mosaik/streams/3", "mosaik/streams/2"];
 
     /// The ALPN identifier that all releases know.
     pub(crate) const fn name(self) -> &'static str {
@@ -51,7 +52,7 @@ impl Alpn {
     }
 
     pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
-        if name == Self::STREAMS_V2.as_bytes() {
+        if Self::NEWER_STREAMS.iter().any(|it| it.as_bytes() == name) {
             return Some(Self::Streams);
         }
         Self::ALL

@@ -128,7 +128,7 @@ impl Endpoint {
                 })?;
         }
         // The acceptor chooses the first identifier that the dialer knows too.
-        let alpns = [Alpn::STREAMS_V2]
+        let alpns = Alpn::NEWER_STREAMS
             .into_iter()
             .chain(Alpn::ALL.map(Alpn::name));
         let inner = builder
@@ -195,8 +195,8 @@ impl Endpoint {
         let addr = endpoint_addr(addr, &self.shared.reach)?;
         let inner = self.inner().clone().ok_or(ConnectError::Closed)?;
         let handshake = async move {
-            let newer = (alpn == Alpn::Streams).then(|| Alpn::STREAMS_V2.into());
-            let options = ConnectOptions::new().with_additional_alpns(Vec::from_iter(newer));
+            let newer = (alpn == Alpn::Streams).then(|| Alpn::NEWER_STREAMS.map(Vec::from).into());
+            let options = ConnectOptions::new().with_additional_alpns(newer.unwrap_or_default());
             let connecting = inner.connect_with_opts(addr, alpn.name().as_bytes(), options);
             let connected = match connecting.await {
                 Ok(connecting) => connecting.await.map_err(Into::into),
@@ -293,6 +293,10 @@ impl Connection {
             .find(|path| path.is_selected())
             .or_else(|| paths.iter().next())
             .map(|path| path.rtt())
+    }
+
+    pub(super) fn is_streams_v3(&self) -> bool {
+        self.0.alpn() == Alpn::NEWER_STREAMS[0].as_bytes()
     }
 
     pub(super) fn is_streams_v1(&self) -> bool {

@@ -1,9 +1,11 @@
 //! The last datums of each key, for consumers that join or return later.
 //!
 //! The history copies its records. A slice of the ring would keep a whole chunk alive for a rare key.
+//!
+//! The datum that deletes a key stays as a *tombstone*. Only consumers that may know the key read it.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Range,
 };
 
@@ -13,6 +15,8 @@ use super::key::Key;
 
 /// The approximate memory of a datum besides its record, in bytes.
 const OVERHEAD: usize = 256;
+/// Maximum number of datums that one page looks at. Writers wait meanwhile.
+pub(crate) const PAGE: usize = 256;
 
 /// At most `depth` datums of each key, and at most `max_bytes` in all.
 #[derive(Debug)]
@@ -20,9 +24,45 @@ pub(crate) struct History {
     depth: usize,
     max_bytes: usize,
     bytes: usize,
-    records: BTreeMap<u64, (Key, Bytes)>,
+    records: BTreeMap<u64, Past>,
     /// The sequence numbers of each key, oldest first.
     by_key: BTreeMap<Key, VecDeque<u64>>,
+    tombstones: BTreeSet<u64>,
+    /// The number of times that a key has lost its last datum for lack of room.
+    dropped_keys: u64,
+}
+
+/// A datum of the history.
+#[derive(Clone, Debug)]
+pub(crate) struct Past {
+    pub(crate) seq: u64,
+    pub(crate) key: Key,
+    pub(crate) record: Bytes,
+    pub(crate) is_tombstone: bool,
+}
+
+/// Selects from the history as it was before the datum `end`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct View {
+    pub(crate) end: u64,
+    /// The number of datums of each key.
+    pub(crate) depth: usize,
+    pub(crate) shows_tombstones: bool,
+}
+
+impl View {
+    /// `of_key` lists at least the later datums of the key.
+    pub(crate) fn shows(&self, datum: &Past, of_key: &VecDeque<u64>) -> bool {
+        let later = || before(of_key, self.end) - before(of_key, datum.seq + 1);
+        datum.seq < self.end
+            && (self.shows_tombstones || !datum.is_tombstone)
+            && later() < self.depth
+    }
+}
+
+/// The number of sequence numbers before `end`.
+fn before(seqs: &VecDeque<u64>, end: u64) -> usize {
+    seqs.partition_point(|seq| *seq < end)
 }
 
 impl History {
@@ -33,6 +73,8 @@ impl History {
             bytes: 0,
             records: BTreeMap::new(),
             by_key: BTreeMap::new(),
+            tombstones: BTreeSet::new(),
+            dropped_keys: 0,
         }
     }
 
@@ -41,49 +83,84 @@ impl History {
         self.depth > 0
     }
 
-    pub(crate) fn push(&mut self, seq: u64, key: Key, record: Bytes) {
-        self.bytes += record.len() + OVERHEAD;
-        self.records.insert(seq, (key, record));
+    pub(crate) fn dropped_keys(&self) -> u64 {
+        self.dropped_keys
+    }
+
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    /// Adds a datum. Calls `evicted` with each datum that gives way, and with the later datums of its key.
+    pub(crate) fn push(&mut self, datum: Past, mut evicted: impl FnMut(&Past, &VecDeque<u64>)) {
+        let (seq, key) = (datum.seq, datum.key);
+        let depth = if datum.is_tombstone { 1 } else { self.depth };
+        self.bytes += datum.record.len() + OVERHEAD;
+        self.tombstones.extend(datum.is_tombstone.then_some(seq));
+        self.records.insert(seq, datum);
         let of_key = self.by_key.entry(key).or_default();
         of_key.push_back(seq);
-        if of_key.len() > self.depth {
-            self.drop_oldest_of(key);
+        for _ in depth..of_key.len() {
+            self.drop_oldest_of(key, &mut evicted);
         }
         while self.bytes > self.max_bytes
-            && let Some((_, (key, _))) = self.records.first_key_value()
+            && let Some(seq) = (self.tombstones.first()).or(self.records.keys().next())
         {
-            self.drop_oldest_of(*key);
+            let Past {
+                key, is_tombstone, ..
+            } = self.records[seq];
+            self.drop_oldest_of(key, &mut evicted);
+            self.dropped_keys += u64::from(!is_tombstone && !self.has(&key));
         }
     }
 
-    fn drop_oldest_of(&mut self, key: Key) {
+    fn drop_oldest_of(&mut self, key: Key, evicted: &mut impl FnMut(&Past, &VecDeque<u64>)) {
         let Some(of_key) = self.by_key.get_mut(&key) else {
             return;
         };
-        if let Some((_, record)) = of_key.pop_front().and_then(|seq| self.records.remove(&seq)) {
-            self.bytes -= record.len() + OVERHEAD;
+        if let Some(datum) = of_key.pop_front().and_then(|seq| self.records.remove(&seq)) {
+            self.bytes -= datum.record.len() + OVERHEAD;
+            self.tombstones.remove(&datum.seq);
+            evicted(&datum, of_key);
         }
         if of_key.is_empty() {
             self.by_key.remove(&key);
         }
     }
 
-    /// Lists the datums in `range` that are among the last `depth` of their key.
-    pub(crate) fn range(
-        &self,
-        range: Range<u64>,
-        depth: usize,
-    ) -> impl Iterator<Item = (u64, Key, &Bytes)> {
-        let all = self
-            .records
-            .range(range)
-            .map(|(seq, (key, record))| (*seq, *key, record));
-        all.filter(move |(seq, key, _)| {
-            self.by_key[key]
-                .iter()
-                .nth_back(depth)
-                .is_none_or(|older| older < seq)
-        })
+    /// The sequence number of the first datum in `range`, or else the end of the range.
+    pub(crate) fn first_in(&self, range: Range<u64>) -> u64 {
+        let first = self.records.range(range.clone()).next();
+        first.map_or(range.end, |(seq, _)| *seq)
+    }
+
+    /// Returns the next datums of a view, and the sequence number at which the next page begins.
+    pub(crate) fn page(&self, from: u64, view: View) -> (Vec<Past>, u64) {
+        let mut datums = self.records.range(from..view.end).map(|(_, datum)| datum);
+        let page = datums.by_ref().take(PAGE);
+        let shown = page.filter(|datum| view.shows(datum, &self.by_key[&datum.key]));
+        let shown = shown.cloned().collect();
+        (shown, datums.next().map_or(view.end, |datum| datum.seq))
+    }
+
+    /// Like `page`, but looks only at the given keys.
+    pub(crate) fn page_of(&self, keys: &BTreeSet<Key>, from: u64, view: View) -> (Vec<Past>, u64) {
+        let (mut seqs, mut end) = (BTreeSet::new(), view.end);
+        for of_key in keys.iter().filter_map(|key| self.by_key.get(key)) {
+            let first_shown = before(of_key, view.end).saturating_sub(view.depth);
+            for seq in of_key.range(first_shown.max(before(of_key, from))..) {
+                if *seq >= end {
+                    break;
+                }
+                seqs.insert(*seq);
+                if seqs.len() > PAGE {
+                    end = seqs.pop_last().unwrap_or(end);
+                }
+            }
+        }
+        let page = seqs.iter().map(|seq| &self.records[seq]);
+        let shown = page.filter(|datum| view.shows(datum, &self.by_key[&datum.key]));
+        (shown.cloned().collect(), end)
     }
 }
 
@@ -91,29 +168,59 @@ impl History {
 mod tests {
     use super::*;
 
+    fn push(history: &mut History, seq: u64, key: &str, is_tombstone: bool) {
+        let (key, record) = (Key::of(key), Bytes::new());
+        let datum = Past {
+            seq,
+            key,
+            record,
+            is_tombstone,
+        };
+        history.push(datum, |_, _| {});
+    }
+
+    fn seqs(history: &History, depth: usize, shows_tombstones: bool) -> Vec<u64> {
+        let view = View {
+            end: u64::MAX,
+            depth,
+            shows_tombstones,
+        };
+        let (page, _) = history.page(0, view);
+        page.iter().map(|datum| datum.seq).collect()
+    }
+
     #[test]
     fn flooded_history_stays_fair_and_bounded() {
         let mut history = History::new(2, 10 * OVERHEAD);
         for seq in 0..100 {
-            history.push(
+            push(
+                &mut history,
                 seq,
-                Key::of(if seq == 3 { "rare" } else { "flood" }),
-                Bytes::new(),
+                if seq == 3 { "rare" } else { "flood" },
+                false,
             );
         }
         for (depth, expected) in [(9, &[3, 98, 99][..]), (1, &[3, 99]), (0, &[])] {
-            assert_eq!(
-                history
-                    .range(0..100, depth)
-                    .map(|datum| datum.0)
-                    .collect::<Vec<_>>(),
-                expected
-            );
+            assert_eq!(seqs(&history, depth, false), expected);
         }
+        assert_eq!(history.dropped_keys(), 0);
         for seq in 100..1000 {
-            history.push(seq, Key::of(&seq.to_string()), Bytes::new());
+            push(&mut history, seq, &seq.to_string(), false);
         }
         assert!(history.records.keys().copied().eq(990..1000));
-        assert_eq!(history.by_key.len(), 10);
+        assert_eq!((history.by_key.len(), history.dropped_keys()), (10, 892));
+    }
+
+    #[test]
+    fn tombstone_replaces_its_key_and_gives_way_first() {
+        let mut history = History::new(2, 3 * OVERHEAD);
+        for (seq, key) in (0..).zip(["kept", "gone", "gone", "gone"]) {
+            push(&mut history, seq, key, seq == 3);
+        }
+        assert_eq!(seqs(&history, 2, true), [0, 3]);
+        assert_eq!(seqs(&history, 2, false), [0]);
+        (4..6).for_each(|seq| push(&mut history, seq, "new", false));
+        assert_eq!(seqs(&history, 2, true), [0, 4, 5]);
+        assert_eq!(history.dropped_keys(), 0);
     }
 }

@@ -18,6 +18,11 @@ impl Key {
         Self::EMPTY.with(text)
     }
 
+    /// A shorter digest, for hashing and for messages.
+    pub(crate) fn short(self) -> u64 {
+        (self.0 >> 64) as u64 ^ self.0 as u64
+    }
+
     fn with(self, text: &str) -> Self {
         const PRIME: u128 = (1 << 88) + 0x13b;
         Self(text.bytes().fold(self.0, |hash, byte| {

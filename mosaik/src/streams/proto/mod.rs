@@ -5,6 +5,7 @@ pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod losses;
 pub(crate) mod reader;
+pub(crate) mod receipt;
 pub(crate) mod record;
 pub(crate) mod ring;
 pub(crate) mod share;

@@ -2,13 +2,16 @@
 //!
 //! Every sequence number reaches the consumer as a datum, in a gap or in a skip. So the consumer
 //! knows its position without a number on each datum.
+//!
+//! The history is read page by page, so that writers never wait long. The reader keeps the datums that the
+//! history evicts meanwhile. So the consumer gets the history as it was when the consumer joined.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use super::{
-    history::History,
+    history::{History, PAGE, Past, View},
     key::{Key, RingKeys},
     record::{self, Control, Piece},
     ring::Batch,
@@ -22,42 +25,126 @@ pub(crate) struct Reader {
     /// The sequence number after the selected records.
     next: u64,
     selected: VecDeque<Piece>,
+    replay: Option<Replay>,
+    /// The sequence number at which the consumer wants `Control::HistoryEnd`.
+    history_end: Option<u64>,
+}
+
+/// The part of the history that is not selected yet.
+#[derive(Debug)]
+struct Replay {
+    view: View,
+    /// Whether the consumer has had earlier datums. It has then missed the holes, and needs the tombstones.
+    is_continued: bool,
+    /// The datums that the history has evicted since the replay began.
+    rescued: BTreeMap<u64, Past>,
 }
 
 impl Reader {
-    pub(crate) fn new(keys: Option<BTreeSet<Key>>, fence: Option<u64>) -> Self {
+    pub(crate) fn new(
+        keys: Option<BTreeSet<Key>>,
+        fence: Option<u64>,
+        history_end: Option<u64>,
+    ) -> Self {
+        let fence = fence.map(|token| Piece::Control(Control::Fence { token }));
         Self {
             keys,
-            next: 0,
-            selected: fence
-                .map(|token| Piece::Control(Control::Fence { token }))
-                .into_iter()
-                .collect(),
+            selected: fence.into_iter().collect(),
+            history_end,
+            ..Self::default()
         }
     }
 
-    /// Selects the history before `live`, where the consumer's cursor starts. Returns the first sequence
-    /// number. A consumer that resumes has missed the holes, and a new consumer has not.
-    pub(crate) fn replay(
+    /// Starts a new consumer with the history before `live`, where its cursor starts. Returns the first sequence
+    /// number. If the history has `dropped_keys` that the consumer may want, a gap of that size comes first.
+    pub(crate) fn start(
         &mut self,
         history: &History,
-        resume: Option<u64>,
         depth: usize,
         live: u64,
+        dropped_keys: u64,
     ) -> u64 {
-        let (from, depth) = resume.map_or((0, depth), |next| (next.min(live), usize::MAX));
-        let mut past = history.range(from..live, depth).peekable();
-        let first = past.peek().map_or(live, |(seq, ..)| *seq);
+        if depth == 0 {
+            self.next = live;
+            return live;
+        }
+        let oldest = history.first_in(0..live);
+        let has_all = |keys: &BTreeSet<Key>| keys.iter().all(|key| history.has(key));
+        let first = match self.keys.as_ref().is_some_and(has_all) {
+            true => oldest,
+            false => oldest.saturating_sub(dropped_keys),
+        };
         self.next = first;
-        for (seq, key, record) in past {
-            self.pass(seq, resume.is_some());
-            match self.wants(key) {
-                true => self.select(1, record.clone()),
-                false => self.pass(seq + 1, false),
+        self.pass(oldest, true);
+        self.replay(live, depth, false);
+        first
+    }
+
+    /// Like `start`, for a consumer that has the datums before `from`.
+    pub(crate) fn resume(&mut self, history: &History, from: u64, live: u64) -> u64 {
+        self.next = history.first_in(from.min(live)..live);
+        self.replay(live, usize::MAX, true);
+        self.next
+    }
+
+    /// Replaces the datums that the ring has dropped before `live` with the last datum of each key.
+    pub(crate) fn fill_gap(&mut self, live: u64) {
+        if self.replay.is_none() {
+            self.replay(live, 1, true);
+        }
+    }
+
+    fn replay(&mut self, end: u64, depth: usize, is_continued: bool) {
+        let view = View {
+            end,
+            depth,
+            shows_tombstones: is_continued,
+        };
+        self.replay = (self.next < end).then(|| Replay {
+            view,
+            is_continued,
+            rescued: BTreeMap::new(),
+        });
+    }
+
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.replay.is_some()
+    }
+
+    /// Keeps a datum that the history evicts, if the replay needs that datum.
+    pub(crate) fn rescue(&mut self, datum: &Past, later: &VecDeque<u64>) {
+        let is_wanted = datum.seq >= self.next && self.wants(datum.key);
+        if let Some(replay) = &mut self.replay
+            && is_wanted
+            && replay.view.shows(datum, later)
+        {
+            replay.rescued.insert(datum.seq, datum.clone());
+        }
+    }
+
+    /// Selects the next page of the replay.
+    pub(crate) fn read_page(&mut self, history: &History) {
+        let Some(mut replay) = self.replay.take() else {
+            return;
+        };
+        // A gap counts the datums of all keys, so a continued replay must see the other keys too.
+        let (mut page, end) = match self.keys.as_ref().filter(|_| !replay.is_continued) {
+            Some(keys) => history.page_of(keys, self.next, replay.view),
+            None => history.page(self.next, replay.view),
+        };
+        let end = (replay.rescued.keys().nth(PAGE)).map_or(end, |seq| end.min(*seq));
+        page.retain(|datum| datum.seq < end);
+        page.extend((replay.rescued.extract_if(..end, |_, _| true)).map(|(_, datum)| datum));
+        page.sort_unstable_by_key(|datum| datum.seq);
+        for datum in page {
+            self.pass(datum.seq, replay.is_continued);
+            match self.wants(datum.key) {
+                true => self.select(1, datum.record),
+                false => self.pass(datum.seq + 1, false),
             }
         }
-        self.pass(live, resume.is_some());
-        first
+        self.pass(end, replay.is_continued);
+        self.replay = (end < replay.view.end).then_some(replay);
     }
 
     /// Selects from a batch of the ring. The ring may have dropped datums before the batch.
@@ -76,7 +163,10 @@ impl Reader {
     }
 
     pub(crate) fn pop(&mut self) -> Option<Piece> {
-        self.selected.pop_front()
+        self.selected.pop_front().or_else(|| {
+            let reached = self.history_end.take_if(|end| *end <= self.next);
+            reached.map(|_| Piece::Control(Control::HistoryEnd))
+        })
     }
 
     fn wants(&self, key: Key) -> bool {

@@ -42,6 +42,19 @@ pub(crate) enum Control {
     PaceAcks { millis: u16, bytes: u64 },
     /// The producer waits for an acknowledgement.
     AckNow,
+    /// Like `Job`, for a datum with a key. Version 0.1.1 knows neither this message nor the next.
+    KeyedJob(JobHeader, KeyOrder),
+    /// The consumer has received the datums that the producer had when the subscription began.
+    HistoryEnd,
+}
+
+/// Relates a job of a key to the receipts of its worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyOrder {
+    /// The short digest of the key.
+    pub(crate) key: u64,
+    /// The number of the subscription's receipts that came before.
+    pub(crate) receipts: u64,
 }
 
 /// Describes one delivery of a shared datum.

@@ -190,24 +190,13 @@ impl Ring {
         }
     }
 
-    /// Lets a cursor block the writer again. Its datums must still be buffered.
-    pub(crate) fn pin(&mut self, cursor: CursorId) {
-        if let Some(position) = self.cursors.get_mut(&cursor) {
-            position.pinned = true;
-            self.update_bounds();
-        }
-    }
-
-    /// Moves the slowest pinned cursors past an eighth of their datums, if `may_skip` allows it. Returns
-    /// each moved cursor with the number of datums that it had not read.
-    pub(crate) fn drop_oldest(
-        &mut self,
-        may_skip: impl Fn(CursorId) -> bool,
-    ) -> Vec<(CursorId, u64)> {
+    /// Moves the slowest pinned cursors past an eighth of their datums. Returns each moved cursor with the
+    /// number of datums that it had not read.
+    pub(crate) fn drop_oldest(&mut self) -> Vec<(CursorId, u64)> {
         let to = self.floor + (self.next - self.floor).div_ceil(8);
         let mut moved = Vec::new();
         for (id, cursor) in &mut self.cursors {
-            if cursor.pinned && cursor.acked < to && may_skip(*id) {
+            if cursor.pinned && cursor.acked < to {
                 moved.push((*id, to.saturating_sub(cursor.sent)));
                 (cursor.acked, cursor.sent) = (to, cursor.sent.max(to));
             }
@@ -226,9 +215,14 @@ impl Ring {
         }
     }
 
+    /// Sequence number of the next datum that a cursor reads. An unpinned cursor may have lost earlier datums.
+    pub(crate) fn unread(&self, cursor: CursorId) -> Option<u64> {
+        Some(self.cursors.get(&cursor)?.sent.max(self.oldest()))
+    }
+
     /// Reads at most one chunk and advances the cursor.
     pub(crate) fn read(&mut self, cursor: CursorId) -> Option<Batch> {
-        let from = self.cursors.get(&cursor)?.sent;
+        let from = self.unread(cursor)?;
         if from >= self.next {
             return None;
         }

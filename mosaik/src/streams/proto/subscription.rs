@@ -4,14 +4,14 @@
 //! and a reason. After accepting, the producer sends [records](super::record) and the consumer
 //! sends [`Ack`]s.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     credit::Ack,
     key::Key,
-    share::{Receipt, Terms},
+    receipt::{RETRY_DELAY, Receipt, Terms},
 };
 use crate::id::TopicId;
 
@@ -40,12 +40,36 @@ pub(crate) enum ConsumerMessage {
     /// From a member of a share.
     Receipts(Vec<Receipt>),
     /// Like `Subscribe`, and a producer without a schema answers with `AcceptUnchecked`. Versions 0.1.0
-    /// and 0.1.1 refuse this message as malformed.
+    /// and 0.1.1 know neither this message nor the next.
     SubscribeChecked {
         request: Subscribe,
         /// The encoded fixed lengths of the consumer's type.
         lengths: Option<Vec<u8>>,
+        extras: Extras,
     },
+    /// The consumer knows a greater fencing token, and drops the datums of this subscription.
+    Fenced,
+}
+
+/// The options of a consumer that `Subscribe` has no place for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extras {
+    /// Whether the producer must behave as if the consumer were not there.
+    pub(crate) is_passive: bool,
+    /// Whether to send `Control::HistoryEnd`.
+    pub(crate) marks_history_end: bool,
+    /// The delay after the first failure of a job.
+    pub(crate) retry_delay: Duration,
+}
+
+impl Default for Extras {
+    fn default() -> Self {
+        Self {
+            is_passive: false,
+            marks_history_end: false,
+            retry_delay: RETRY_DELAY,
+        }
+    }
 }
 
 /// Asks for a topic's datums.

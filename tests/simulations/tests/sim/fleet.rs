@@ -17,6 +17,7 @@ pub(crate) struct Fleet<'a> {
 /// Runs `test` with `count` nodes, once for each of `seeds` seeds.
 pub(crate) fn simulate(seeds: u64, count: usize, test: impl AsyncFn(Fleet<'_>)) {
     for seed in 0..seeds {
+        println!("seed {seed}");
         let world = World::new(seed);
         world.set_limit(Duration::from_secs(900));
         world.run(async {

@@ -132,7 +132,7 @@ fn saved_position_keeps_token() {
         let mut consumer = topic(2).consume();
         new.send(2).await.unwrap();
         assert_eq!(consumer.next().await, Some(2));
-        let position = consumer.position();
+        let mut position = consumer.position();
         drop(consumer);
         fleet.hosts[1].crash().await;
         while fleet.nodes[2]
@@ -143,10 +143,13 @@ fn saved_position_keeps_token() {
             fleet.world.sleep(Duration::from_millis(100)).await;
         }
         let old = topic(0).producer_builder().fence(1).build();
-        let mut consumer = topic(2).consumer_builder().resume(position).build();
+        let mut consumer = topic(2).consumer_builder().resume(position.clone()).build();
         old.send(1).await.unwrap();
+        assert_eq!(old.flush().await, Err(SendError::Fenced));
+        assert_eq!(old.send(2).await, Err(SendError::Fenced));
         let producer = fleet.hosts[0].peer();
         for event in [
+            Event::Restarted(fleet.hosts[1].peer()),
             Event::Joined(producer),
             Event::Fenced {
                 producer,
@@ -154,6 +157,44 @@ fn saved_position_keeps_token() {
             },
         ] {
             assert_eq!(consumer.next_event().await, Some(event));
+        }
+        let explained = fleet.nodes[2].explain().to_string();
+        assert!(explained.contains("dropped 1 datum(s) with a fencing token below 2"));
+        position.forget_fence();
+        let mut consumer = topic(2).consumer_builder().resume(position).build();
+        old.when().subscribed().at_least(2).await;
+        old.send(3).await.unwrap();
+        assert_eq!(consumer.next().await, Some(3));
+    });
+}
+
+#[test]
+fn passive_consumer_neither_counts_nor_blocks() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            fleet.nodes[at]
+                .streams()
+                .topic::<u64>("blocks")
+                .capacity(16)
+        };
+        let producer = topic(0).produce();
+        let mut passive = topic(1).consumer_builder().window(64).passive().build();
+        passive.when().online().await;
+        assert!(!producer.is_online() && producer.try_send(0).is_err());
+        let began = fleet.world.elapsed();
+        let counted = futures::StreamExt::take(topic(1).consume(), 1000);
+        let sent = producer.send_all(futures::stream::iter(0..1000));
+        futures::join!(sent, futures::StreamExt::count(counted))
+            .0
+            .unwrap();
+        assert!(fleet.world.elapsed() - began < Duration::from_secs(2));
+        let mut seen = 0;
+        while seen < 1000 {
+            match passive.next_event().await.unwrap() {
+                Event::Datum(n) => assert_eq!(n, std::mem::replace(&mut seen, n + 1)),
+                Event::Lagged { missed, .. } => seen += missed,
+                event => assert!(matches!(event, Event::Joined(_))),
+            }
         }
     });
 }

@@ -6,6 +6,7 @@
 
 mod decoding;
 mod ours;
+mod shares;
 
 use std::time::Duration;
 
@@ -91,6 +92,9 @@ pub(crate) async fn run(plan: &Plan) -> anyhow::Result<()> {
                 "{LATENCY}: half the raw round trip {half:?}, {name} {ours:?}, ratio {ratio:.2}"
             );
         }
+    }
+    if plan.wants(SUBJECT, shares::ROW) {
+        shares::run(plan).await?;
     }
     if plan.wants(SUBJECT, decoding::ROW) {
         decoding::run(plan.samples() * 400)?;

@@ -134,7 +134,7 @@ pub(crate) async fn latency(tcp: bool, samples: usize) -> anyhow::Result<Duratio
     Ok(measure::median_duration(&mut trips))
 }
 
-async fn node(tcp: bool, bootstrap: Option<PeerAddr>) -> anyhow::Result<Network> {
+pub(super) async fn node(tcp: bool, bootstrap: Option<PeerAddr>) -> anyhow::Result<Network> {
     let network = Network::builder(format!("bench {}", std::process::id()))
         .offline()
         .tcp(tcp)

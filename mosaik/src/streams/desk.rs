@@ -1,0 +1,299 @@
+//! A worker's jobs in hand, across all its producers.
+//!
+//! The desk times each job from the moment that the application takes it. While the application is busy with
+//! an unusually long job, the desk pauses the subscriptions and hands the unseen jobs back.
+
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::{
+    proto::receipt::{Outcome, Pause, Receipt, Terms},
+    receipts::{Receipts, Ticket},
+    receive_queue::ReceiveQueue,
+};
+use crate::{
+    id::PeerId,
+    rt::{self, Instant, Tasks, lock},
+};
+
+/// The interval at which a desk with jobs checks its times.
+const TICK: Duration = Duration::from_millis(100);
+/// The interval at which a desk with jobs sends `Receipt::Alive`.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+/// No shorter job counts as long.
+const MIN_LONG: Duration = Duration::from_millis(500);
+/// A job is long if it takes this many times the usual time.
+const LONG_FACTOR: u32 = 4;
+/// The usual time of a job is an average in which the latest job has one part of this many.
+const AVERAGE_OVER: u32 = 8;
+
+/// The state shared by a worker, its jobs and its subscriptions.
+#[derive(Debug)]
+pub(crate) struct Desk {
+    terms: Terms,
+    state: Mutex<State>,
+    /// Notified when a job arrives.
+    arrival: Notify,
+    /// Notified when a job or a subscription ends during a drain.
+    ending: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    subscriptions: BTreeMap<PeerId, Subscription>,
+    /// The jobs that the application has taken, by their numbers.
+    in_hand: BTreeMap<u64, InHand>,
+    /// The number of jobs that the application has taken so far.
+    taken: u64,
+    /// The pause of all subscriptions.
+    pause: Option<Pause>,
+    has_asked: bool,
+    /// Since when unseen jobs have waited while the application has made no progress.
+    blocked_since: Option<Instant>,
+    /// The average time of a job.
+    usual: Option<Duration>,
+    last_alive: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Subscription {
+    receipts: Arc<Receipts>,
+    /// The pause that the producer knows.
+    known: Option<Pause>,
+    /// Whether long jobs take up the whole prefetch.
+    is_clogged: bool,
+}
+
+#[derive(Debug)]
+struct InHand {
+    ticket: Ticket,
+    taken_at: Instant,
+    /// The start of the time-out.
+    renewed_at: Instant,
+}
+
+impl Desk {
+    pub(super) fn new(terms: Terms) -> Self {
+        Self {
+            terms,
+            state: Mutex::default(),
+            arrival: Notify::new(),
+            ending: Notify::new(),
+        }
+    }
+
+    pub(super) fn subscribed(&self, peer: PeerId, receipts: Arc<Receipts>) {
+        let mut state = lock(&self.state);
+        if state.has_asked && state.pause.is_none() {
+            receipts.add(Receipt::Ready);
+        }
+        let subscription = Subscription {
+            receipts,
+            known: None,
+            is_clogged: false,
+        };
+        state.subscriptions.insert(peer, subscription);
+        state.announce();
+        self.arrival.notify_one();
+    }
+
+    pub(super) fn unsubscribed(&self, peer: PeerId) {
+        lock(&self.state).subscriptions.remove(&peer);
+        self.ending.notify_waiters();
+    }
+
+    pub(super) fn job_arrived(&self) {
+        self.arrival.notify_one();
+    }
+
+    /// Records that the application asks for a job. Returns `false` if the worker drains.
+    pub(super) fn ask(&self) -> bool {
+        let mut state = lock(&self.state);
+        if state.pause == Some(Pause::Draining) {
+            return false;
+        }
+        state.blocked_since = None;
+        if state.pause.take().is_some() {
+            state.announce();
+        }
+        if !std::mem::replace(&mut state.has_asked, true) {
+            let subscriptions = state.subscriptions.values();
+            subscriptions.for_each(|it| it.receipts.add(Receipt::Ready));
+        }
+        true
+    }
+
+    /// Starts the time-out of a job, and returns the job's number.
+    pub(super) fn take(&self, ticket: Ticket) -> u64 {
+        let (mut state, now) = (lock(&self.state), rt::now());
+        state.taken += 1;
+        let (number, taken_at, renewed_at) = (state.taken, now, now);
+        let job = InHand {
+            ticket,
+            taken_at,
+            renewed_at,
+        };
+        state.in_hand.insert(number, job);
+        number
+    }
+
+    /// Starts the time-out of a job again. Returns `false` if the job has ended.
+    pub(super) fn renew(&self, number: u64) -> bool {
+        let mut state = lock(&self.state);
+        let job = state.in_hand.get_mut(&number);
+        job.map(|job| job.renewed_at = rt::now()).is_some()
+    }
+
+    /// Ends a job with an outcome, or acknowledges it. Returns `false` if the job has ended before.
+    pub(super) fn settle(&self, number: u64, outcome: Option<Outcome>) -> bool {
+        let mut state = lock(&self.state);
+        let Some(job) = state.in_hand.remove(&number) else {
+            return false;
+        };
+        match outcome {
+            Some(outcome) => job.ticket.give_back(outcome),
+            None => job.ticket.acknowledge(),
+        }
+        let took = job.taken_at.elapsed();
+        let average = |usual: Duration| (usual * (AVERAGE_OVER - 1) + took) / AVERAGE_OVER;
+        state.usual = Some(state.usual.map_or(took, average));
+        state.blocked_since = None;
+        let mut subscriptions = state.subscriptions.values_mut();
+        let own = subscriptions.find(|it| Arc::ptr_eq(&it.receipts, &job.ticket.receipts));
+        if own.is_some_and(|own| std::mem::take(&mut own.is_clogged)) {
+            state.announce();
+        }
+        if state.pause == Some(Pause::Draining) {
+            self.ending.notify_waiters();
+        }
+        true
+    }
+
+    /// Watches the jobs of the worker that reads `queue`. Runs until it is dropped.
+    pub(super) async fn watch(&self, queue: &ReceiveQueue) {
+        loop {
+            self.arrival.notified().await;
+            loop {
+                rt::sleep(TICK).await;
+                if !self.check(queue) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Times jobs out, and pauses the subscriptions. Returns whether there is anything left to watch.
+    fn check(&self, queue: &ReceiveQueue) -> bool {
+        let (now, has_unseen) = (rt::now(), queue.has_jobs());
+        let mut state = lock(&self.state);
+        let is_late = |_: &u64, job: &mut InHand| {
+            now >= job.renewed_at && now - job.renewed_at >= self.terms.timeout
+        };
+        let late = state.in_hand.extract_if(.., is_late);
+        let jobs = late
+            .map(|(_, job)| job.ticket.give_back(Outcome::TimedOut))
+            .count();
+        if jobs > 0 {
+            let topic = &queue.topic().name;
+            warn!(
+                topic,
+                jobs, "jobs took longer than `ack_timeout`, and have failed"
+            );
+            self.ending.notify_waiters();
+        }
+        state.judge(now, has_unseen, &self.terms);
+        state.announce();
+        let is_at_work =
+            has_unseen || !state.in_hand.is_empty() || state.pause == Some(Pause::Busy);
+        if is_at_work && state.last_alive.is_none_or(|at| at + ALIVE_EVERY <= now) {
+            state.last_alive = Some(now);
+            let subscriptions = state.subscriptions.values();
+            subscriptions.for_each(|it| it.receipts.add(Receipt::Alive));
+        }
+        drop(state);
+        self.hand_back(queue);
+        is_at_work
+    }
+
+    /// Hands the unseen jobs back if the worker has paused. A legacy producer cannot take them back.
+    fn hand_back(&self, queue: &ReceiveQueue) {
+        let peers: Vec<PeerId> = {
+            let state = lock(&self.state);
+            let subscriptions = state.subscriptions.iter();
+            let paused =
+                subscriptions.filter(|(_, it)| state.pause.is_some() && !it.receipts.is_legacy);
+            paused.map(|(peer, _)| *peer).collect()
+        };
+        peers.into_iter().for_each(|peer| queue.drop_jobs(peer));
+    }
+
+    /// Takes no more jobs, waits for the jobs in hand, and then ends the subscriptions in `sessions`.
+    pub(super) async fn drain(&self, queue: &ReceiveQueue, sessions: &Tasks) {
+        {
+            let mut state = lock(&self.state);
+            state.pause = Some(Pause::Draining);
+            state.announce();
+        }
+        self.hand_back(queue);
+        queue.wake();
+        self.until(|state| state.in_hand.is_empty()).await;
+        sessions.cancel();
+        self.until(|state| state.subscriptions.is_empty()).await;
+    }
+
+    async fn until(&self, holds: impl Fn(&State) -> bool) {
+        loop {
+            let mut ending = pin!(self.ending.notified());
+            ending.as_mut().enable();
+            if holds(&lock(&self.state)) {
+                return;
+            }
+            ending.await;
+        }
+    }
+}
+
+impl State {
+    /// Decides whether the application is busy or hangs.
+    fn judge(&mut self, now: Instant, has_unseen: bool, terms: &Terms) {
+        let usual = self.usual.unwrap_or_default();
+        let long = (usual * LONG_FACTOR).max(MIN_LONG);
+        for subscription in self.subscriptions.values_mut() {
+            let jobs = self.in_hand.values().filter(|job| {
+                Arc::ptr_eq(&job.ticket.receipts, &subscription.receipts)
+                    && job.taken_at + long <= now
+            });
+            subscription.is_clogged = jobs.count() >= terms.prefetch.max(1) as usize;
+        }
+        let is_blocked = has_unseen || self.pause.is_some();
+        self.blocked_since = is_blocked.then(|| self.blocked_since.unwrap_or(now));
+        let blocked_for = self
+            .blocked_since
+            .map_or(Duration::ZERO, |since| now - since);
+        self.pause = match self.pause {
+            None if blocked_for >= long.min(terms.timeout).max(TICK) => Some(Pause::Busy),
+            Some(Pause::Busy) if blocked_for >= terms.timeout && self.in_hand.is_empty() => {
+                Some(Pause::Hung)
+            }
+            pause => pause,
+        };
+    }
+
+    /// Notifies the producers whose pause has changed.
+    fn announce(&mut self) {
+        for subscription in self.subscriptions.values_mut() {
+            let pause = (self.pause).or(subscription.is_clogged.then_some(Pause::Busy));
+            if std::mem::replace(&mut subscription.known, pause) != pause {
+                let receipt = pause.map_or(Receipt::Ready, Receipt::Paused);
+                subscription.receipts.add(receipt);
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! A datum that a worker has taken, and the ways to end its try.
+
+use std::{
+    fmt,
+    ops::{Deref, DerefMut},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{desk::Desk, proto::receipt::Outcome, receipts::Ticket};
+
+/// Longest reason of a rejection, in bytes.
+const MAX_REASON: usize = 256;
+
+/// A datum that its worker must acknowledge. Dereferences to the datum.
+#[derive(Debug)]
+#[must_use = "a job that is dropped without `ack` has failed, and is delivered again"]
+pub struct Job<T> {
+    datum: T,
+    claim: Claim,
+}
+
+impl<T> Job<T> {
+    pub(super) fn new(datum: T, ticket: Ticket, desk: Arc<Desk>) -> Self {
+        let number = desk.take(ticket.clone());
+        let control = JobControl { desk, number };
+        Self {
+            datum,
+            claim: Claim { control, ticket },
+        }
+    }
+
+    /// Marks the job as done, and returns the datum.
+    ///
+    /// The acknowledgement is sent in the background. If the connection or the worker ends first, the
+    /// job is delivered again.
+    pub fn ack(self) -> T {
+        let Claim { control, ticket } = &self.claim;
+        // An acknowledgement after the time-out may still prevent the next try.
+        if !control.desk.settle(control.number, None) && !ticket.header.is_abandoned {
+            ticket.acknowledge();
+        }
+        self.datum
+    }
+
+    /// The number of tries that have failed. Even with 0, a worker that died may have seen the datum.
+    pub fn failures(&self) -> u32 {
+        self.claim.ticket.header.failures
+    }
+
+    /// Returns a handle that prolongs or ends the job's try: `Job::control(&job).still_working()`.
+    ///
+    /// This is an associated function, so that it hides no method of the datum.
+    pub fn control(job: &Self) -> JobControl {
+        job.claim.control.clone()
+    }
+
+    /// Acknowledges the report of an abandoned job.
+    pub(super) fn acknowledge(&self) {
+        let JobControl { desk, number } = &self.claim.control;
+        desk.settle(*number, None);
+    }
+}
+
+impl<T> Deref for Job<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.datum
+    }
+}
+
+impl<T> DerefMut for Job<T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.datum
+    }
+}
+
+/// Prolongs or ends one try of a job. Returned by [`Job::control`], and can move to another task.
+///
+/// Once the try has ended, the calls do nothing. A producer of mosaik 0.1.1 ignores `still_working`, and takes
+/// the other calls for an ordinary failure.
+#[derive(Clone)]
+pub struct JobControl {
+    desk: Arc<Desk>,
+    number: u64,
+}
+
+impl JobControl {
+    /// Starts the job's `ack_timeout` again. Returns `false` if the try has ended, for example by that time-out.
+    pub fn still_working(&self) -> bool {
+        self.desk.renew(self.number)
+    }
+
+    /// Ends this try as failed. The next try begins after `delay`, in place of the usual delay. Drop the job
+    /// afterwards.
+    pub fn retry_after(&self, delay: Duration) {
+        self.end(Outcome::RetryAfter(delay));
+    }
+
+    /// Abandons the job without another try. The producer gets the first 256 bytes of `reason`. Drop the job
+    /// afterwards.
+    pub fn never_retry(&self, reason: impl fmt::Display) {
+        let mut reason = reason.to_string();
+        reason.truncate(reason.floor_char_boundary(MAX_REASON));
+        self.end(Outcome::Rejected(reason));
+    }
+
+    fn end(&self, outcome: Outcome) {
+        self.desk.settle(self.number, Some(outcome));
+    }
+}
+
+impl fmt::Debug for JobControl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JobControl").finish_non_exhaustive()
+    }
+}
+
+/// Fails the try when it is dropped, unless the try has ended.
+#[derive(Debug)]
+struct Claim {
+    control: JobControl,
+    ticket: Ticket,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.control.end(Outcome::Dropped);
+    }
+}

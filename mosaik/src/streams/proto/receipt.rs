@@ -1,0 +1,61 @@
+//! The terms on which a worker joins a share, and the worker's messages about its jobs.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The delay before a job's second try, unless the worker sets another delay.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The options of one worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Terms {
+    /// The maximum number of jobs that the worker holds.
+    pub(crate) prefetch: u32,
+    /// The time that the worker may spend on a job.
+    pub(crate) timeout: Duration,
+    pub(crate) tries: u32,
+}
+
+/// A message from a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Receipt {
+    Done(u64),
+    /// The application has dropped the job.
+    Failed(u64),
+    /// The application asks for jobs.
+    Ready,
+    /// The worker gives a job back. Version 0.1.1 knows neither this message nor the following ones.
+    Unfinished(u64, Outcome),
+    /// The worker wants no more jobs until it is ready.
+    Paused(Pause),
+    /// The worker still watches the time-outs of its jobs.
+    Alive,
+}
+
+/// Why a worker gives a job back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    /// The application has not seen the job.
+    Unseen,
+    /// The worker cannot decode the job.
+    Unreadable,
+    /// The worker knows a greater fencing token than the producer's.
+    Fenced,
+    Dropped,
+    TimedOut,
+    RetryAfter(Duration),
+    /// The application has ruled out another try, with this reason.
+    Rejected(String),
+}
+
+/// Why a worker wants no more jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Pause {
+    /// A job takes unusually long.
+    Busy,
+    /// The application has asked for no job within its time-out.
+    Hung,
+    /// The worker finishes its jobs, and then leaves.
+    Draining,
+}

@@ -1,0 +1,164 @@
+//! The producer's view of one worker.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use crate::streams::proto::{
+    receipt::{Pause, Terms},
+    record::Piece,
+};
+
+/// Each delay of a job is this many times the delay before.
+const DELAY_GROWTH: u32 = 4;
+/// The number of times that the delay grows.
+const MAX_GROWTHS: u32 = 3;
+/// A member is sick from this surplus of failed over acknowledged jobs, until the surplus is gone.
+const SICK_FROM: u8 = 4;
+/// The surplus stops growing here, so that a repaired member recovers soon.
+const MAX_SURPLUS: u8 = 8;
+/// How long a sick member gets no job after a failure, if a sound member takes jobs.
+const REST: Duration = Duration::from_secs(1);
+/// The time beyond its time-out for which a member may be silent. A worker times its jobs out itself.
+const SILENCE_GRACE: Duration = Duration::from_secs(3);
+
+/// The fixed facts about a worker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Profile {
+    /// A random number that is the same at all producers, and across reconnects.
+    pub(crate) id: u64,
+    pub(crate) terms: Terms,
+    /// The delay after a job's first failure.
+    pub(crate) retry_delay: Duration,
+    /// Whether the worker runs version 0.1.1, which only acknowledges and fails jobs.
+    pub(crate) is_legacy: bool,
+}
+
+impl Profile {
+    /// The delay after a job has failed this number of times.
+    pub(super) fn delay(&self, failures: u32) -> Duration {
+        let growths = failures.saturating_sub(1).min(MAX_GROWTHS);
+        self.retry_delay.saturating_mul(DELAY_GROWTH.pow(growths))
+    }
+
+    /// The sum of the delays of a job that fails each try.
+    pub(super) fn all_delays(&self) -> Duration {
+        let count = self.terms.tries.saturating_sub(1);
+        let growing = (1..=count.min(MAX_GROWTHS)).map(|failures| self.delay(failures));
+        let longest = self.delay(u32::MAX);
+        let rest = longest.saturating_mul(count.saturating_sub(MAX_GROWTHS));
+        growing.fold(rest, Duration::saturating_add)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) profile: Profile,
+    /// The jobs that wait for this member.
+    pub(super) queue: BTreeSet<u64>,
+    /// The delivered jobs, oldest first.
+    pub(super) held: VecDeque<u64>,
+    /// The start of the member's time-out: its last message, or for a legacy member the end of the job before
+    /// its oldest job.
+    pub(super) since: Duration,
+    /// Whether the last delivered job must stay the only job.
+    pub(super) holds_suspect: bool,
+    pub(super) pause: Option<Pause>,
+    /// Whether the application has ever asked for a job.
+    pub(super) has_asked: bool,
+    /// The number of receipts so far.
+    pub(super) receipts: u64,
+    /// The surplus of failed over acknowledged jobs.
+    surplus: u8,
+    is_sick: bool,
+    pub(super) rests_until: Duration,
+    /// The standing by which the waiting jobs were routed.
+    pub(super) standing: Standing,
+    pub(super) turn: u64,
+    pub(super) outbox: Vec<Piece>,
+}
+
+/// The facts about a member that decide which jobs it gets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// Whether the member takes jobs, now or after its current job.
+    pub(super) is_present: bool,
+    /// Whether the member takes jobs now.
+    pub(super) is_open: bool,
+    /// Whether the member fails most jobs.
+    pub(super) is_sick: bool,
+    pub(super) has_asked: bool,
+}
+
+impl Member {
+    pub(super) fn new(profile: Profile) -> Self {
+        Self {
+            profile,
+            queue: BTreeSet::new(),
+            held: VecDeque::new(),
+            since: Duration::ZERO,
+            holds_suspect: false,
+            pause: None,
+            has_asked: profile.is_legacy,
+            receipts: 0,
+            surplus: 0,
+            is_sick: false,
+            rests_until: Duration::ZERO,
+            standing: Standing::default(),
+            turn: 0,
+            outbox: Vec::new(),
+        }
+    }
+
+    /// Whether the member takes jobs, and completes most of them.
+    pub(super) fn is_sound(&self) -> bool {
+        self.pause.is_none() && !self.is_sick
+    }
+
+    /// Whether the member works on jobs, or will take some.
+    pub(super) fn is_active(&self) -> bool {
+        matches!(self.pause, None | Some(Pause::Busy)) || !self.held.is_empty()
+    }
+
+    /// Beside a sound member, a sick member takes one job at a time, and rests after each failure.
+    pub(super) fn standing_at(&self, now: Duration, has_sound_member: bool) -> Standing {
+        let is_rested = self.held.is_empty() && self.rests_until <= now;
+        Standing {
+            is_present: matches!(self.pause, None | Some(Pause::Busy)),
+            is_open: self.pause.is_none() && (!self.is_sick || !has_sound_member || is_rested),
+            is_sick: self.is_sick,
+            has_asked: self.has_asked,
+        }
+    }
+
+    pub(super) fn can_take(&self, is_suspect: bool) -> bool {
+        let has_room = self.held.len() < self.profile.terms.prefetch as usize
+            && !self.holds_suspect
+            && !is_suspect;
+        self.standing.is_open && (self.held.is_empty() || has_room)
+    }
+
+    pub(super) fn is_late(&self, now: Duration) -> bool {
+        let timeout = self.profile.terms.timeout;
+        let limit = match self.profile.is_legacy {
+            true => timeout,
+            false => timeout.saturating_add(SILENCE_GRACE),
+        };
+        let is_at_work = !self.held.is_empty() || self.pause == Some(Pause::Busy);
+        is_at_work && now.saturating_sub(self.since) >= limit
+    }
+
+    pub(super) fn count_success(&mut self) {
+        self.surplus = self.surplus.saturating_sub(1);
+        self.is_sick &= self.surplus > 0;
+    }
+
+    pub(super) fn count_failure(&mut self, now: Duration) {
+        self.surplus = (self.surplus + 1).min(MAX_SURPLUS);
+        self.is_sick |= self.surplus >= SICK_FROM;
+        if self.is_sick {
+            self.rests_until = now + REST;
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Chooses the member for each job, and delivers the job.
+//!
+//! A key belongs to the member with the greatest hash of key and worker id, so all producers choose alike.
+//! See D. Thaler, C. Ravishankar, *Using Name-Based Mappings to Increase Hit Rates* (rendezvous hashing).
+//! The jobs of a key are held by one member at a time, so a key moves only when no job of it is held.
+
+use std::time::Duration;
+
+use super::{
+    jobs::{AbandonReason, Job, Place, Share},
+    member::Member,
+};
+use crate::{
+    streams::proto::record::{Control, JobHeader, KeyOrder, Piece},
+    wire,
+};
+
+impl<M: Copy + Ord> Share<M> {
+    /// Gives waiting jobs to members, oldest first. Calls `wake` for each member that has records to send.
+    pub(crate) fn dispatch(&mut self, now: Duration, mut wake: impl FnMut(M)) {
+        let due = self.timers.range(..=(now, u64::MAX));
+        self.unrouted.extend(due.map(|(_, seq)| seq));
+        loop {
+            self.update_standings(now);
+            while let Some(seq) = self.unrouted.pop_first() {
+                self.route(seq, now);
+            }
+            let Some((id, seq)) = self.next_delivery() else {
+                break;
+            };
+            self.deliver(id, seq, now);
+        }
+        let waiting = self.members.iter().filter(|(_, it)| !it.outbox.is_empty());
+        waiting.for_each(|(id, _)| wake(*id));
+    }
+
+    /// The time by which to dispatch again.
+    pub(crate) fn deadline(&self, now: Duration) -> Option<Duration> {
+        let rests = self.members.values().map(|member| member.rests_until);
+        let retry = self.timers.first().map(|(at, _)| *at);
+        rests.filter(|at| *at > now).chain(retry).min()
+    }
+
+    /// Routes the waiting jobs again if a member has changed.
+    fn update_standings(&mut self, now: Duration) {
+        let has_sound_member = self.members.values().any(Member::is_sound);
+        let mut has_changed = std::mem::take(&mut self.has_lost_member);
+        for member in self.members.values_mut() {
+            let standing = member.standing_at(now, has_sound_member);
+            has_changed |= std::mem::replace(&mut member.standing, standing) != standing;
+        }
+        if has_changed {
+            let queued = self.members.values().flat_map(|member| &member.queue);
+            self.unrouted.extend(queued.chain(&self.parked));
+        }
+    }
+
+    fn route(&mut self, seq: u64, now: Duration) {
+        self.unplace(seq);
+        let job = &self.jobs[&seq];
+        let place = if job.due > now {
+            Place::Parked(Some(job.due))
+        } else if job.key.is_none() && !job.is_choosy() {
+            Place::Pool
+        } else if let Some(id) = self.choose(seq, job) {
+            Place::Queued(id)
+        } else if !self.is_unreadable(job) {
+            Place::Parked(None)
+        } else if job.readable_by > now {
+            Place::Parked(Some(job.readable_by))
+        } else {
+            return self.abandon(seq, AbandonReason::Unreadable);
+        };
+        match place {
+            Place::Pool => drop(self.pool.insert(seq)),
+            Place::Queued(id) => drop(self.members.get_mut(&id).map(|it| it.queue.insert(seq))),
+            Place::Parked(until) => {
+                self.parked.insert(seq);
+                self.timers.extend(until.map(|until| (until, seq)));
+            }
+            Place::Nowhere | Place::Held(_) => {}
+        }
+        self.jobs.entry(seq).and_modify(|job| job.place = place);
+    }
+
+    /// Whether the share has members, and each has failed to decode the job.
+    fn is_unreadable(&self, job: &Job<M>) -> bool {
+        let members = self.members.values();
+        let mut present = members.filter(|it| it.standing.is_present).peekable();
+        present.peek().is_some() && present.all(|it| job.unreadable_by.contains(&it.profile.id))
+    }
+
+    /// Returns the member for a job, or `None` if the job must wait.
+    fn choose(&self, seq: u64, job: &Job<M>) -> Option<M> {
+        let able = self.members.iter().filter(|(_, member)| {
+            member.standing.is_present
+                && !job.unreadable_by.contains(&member.profile.id)
+                // A member's death counts against a suspect, so the member must be known to read.
+                && (member.standing.has_asked || !job.is_suspect())
+        });
+        // A job that has failed waits for the best members, even if they are busy.
+        let flaws = |member: &Member| {
+            let is_sick = member.standing.is_sick && !job.failed_by.is_empty();
+            (is_sick, job.failed_by.contains(&member.profile.id))
+        };
+        let fewest = able.clone().map(|(_, member)| flaws(member)).min()?;
+        let open = able.filter(|(_, member)| member.standing.is_open && flaws(member) == fewest);
+        let lane = job.key.and_then(|key| self.lanes.get(&key));
+        let detour = lane.and_then(|lane| lane.detour.filter(|(_, last)| seq <= *last));
+        let hash = job.key.map_or(seq, |key| key.short());
+        let (id, _) = open.max_by_key(|(id, member)| {
+            let is_detour = detour.is_some_and(|(to, _)| to == **id);
+            (is_detour, wire::mix(wire::mix(0, hash), member.profile.id))
+        })?;
+        let is_held_back = |holder| holder != *id || lane.is_some_and(|lane| lane.is_halted);
+        let holder = lane.and_then(|lane| lane.holder);
+        (!holder.is_some_and(|(holder, _)| is_held_back(holder))).then_some(*id)
+    }
+
+    /// Finds a member that can take a job. The jobs that wait for one member come before the pool.
+    fn next_delivery(&self) -> Option<(M, u64)> {
+        let own = self.members.iter().find_map(|(id, member)| {
+            let seq = *member.queue.first()?;
+            (member.can_take(self.jobs[&seq].is_suspect())).then_some((*id, seq))
+        });
+        own.or_else(|| {
+            let seq = *self.pool.first()?;
+            let members = self.members.iter();
+            let free = members.filter(|(_, it)| it.queue.is_empty() && it.can_take(false));
+            let (id, _) = free.min_by_key(|(_, member)| (member.held.len(), member.turn))?;
+            Some((*id, seq))
+        })
+    }
+
+    fn deliver(&mut self, id: M, seq: u64, now: Duration) {
+        self.unplace(seq);
+        let (Some(job), Some(member)) = (self.jobs.get_mut(&seq), self.members.get_mut(&id)) else {
+            return;
+        };
+        job.place = Place::Held(id);
+        if let Some(lane) = job.key.and_then(|key| self.lanes.get_mut(&key)) {
+            if job.is_choosy() {
+                lane.detour = lane.waiting.last().map(|last| (id, *last));
+            }
+            lane.waiting.remove(&seq);
+            lane.holder = Some((id, lane.holder.map_or(1, |(_, count)| count + 1)));
+            self.unrouted.extend(lane.waiting.first());
+        }
+        if member.held.is_empty() {
+            member.since = now;
+        }
+        self.turn += 1;
+        (member.turn, member.holds_suspect) = (self.turn, job.is_suspect());
+        member.held.push_back(seq);
+        let header = JobHeader {
+            seq,
+            failures: job.failures,
+            is_abandoned: job.lost_reports.is_some(),
+        };
+        let order = job.key.map(|key| KeyOrder {
+            key: key.short(),
+            receipts: member.receipts,
+        });
+        let control = match order.filter(|_| !member.profile.is_legacy) {
+            Some(order) => Control::KeyedJob(header, order),
+            None => Control::Job(header),
+        };
+        let datum = Piece::Datums {
+            count: 1,
+            records: job.record.clone(),
+        };
+        member.outbox.extend([Piece::Control(control), datum]);
+    }
+}

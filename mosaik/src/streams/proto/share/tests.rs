@@ -1,0 +1,248 @@
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use bytes::Bytes;
+
+use super::{AbandonReason, Profile, Share};
+use crate::streams::proto::{
+    key::Key,
+    receipt::{Outcome, Pause, RETRY_DELAY, Receipt, Terms},
+    record::{Control, JobHeader, Piece},
+};
+
+const TERMS: Terms = Terms {
+    prefetch: 4,
+    timeout: Duration::from_secs(30),
+    tries: 5,
+};
+
+fn profile(member: u8) -> Profile {
+    Profile {
+        id: u64::from(member),
+        terms: TERMS,
+        retry_delay: RETRY_DELAY,
+        is_legacy: false,
+    }
+}
+
+/// A share with its clock.
+struct Bench {
+    share: Share<u8>,
+    now: Duration,
+}
+
+impl Bench {
+    fn new(members: Range<u8>, jobs: Range<u64>, key: impl Fn(u64) -> Option<Key>) -> Self {
+        let mut bench = Self {
+            share: Share::new(),
+            now: Duration::ZERO,
+        };
+        members.for_each(|member| bench.join(member));
+        jobs.for_each(|seq| bench.share.push(seq, key(seq), Bytes::new()));
+        bench
+    }
+
+    fn join(&mut self, member: u8) {
+        self.share.join(member, profile(member));
+        self.send(member, Receipt::Ready);
+    }
+
+    fn send(&mut self, member: u8, receipt: Receipt) {
+        self.share.receive(member, receipt, self.now);
+    }
+
+    fn headers(&mut self, member: u8) -> Vec<JobHeader> {
+        self.share.dispatch(self.now, drop);
+        let pieces = self.share.take(member).into_iter();
+        let headers = pieces.filter_map(|piece| match piece {
+            Piece::Control(Control::Job(header) | Control::KeyedJob(header, _)) => Some(header),
+            _ => None,
+        });
+        headers.collect()
+    }
+
+    fn jobs(&mut self, member: u8) -> Vec<u64> {
+        self.headers(member).iter().map(|job| job.seq).collect()
+    }
+
+    /// Advances the clock to the share's deadline, if it has one.
+    fn wait(&mut self) {
+        self.share.dispatch(self.now, drop);
+        self.now = self.share.deadline(self.now).unwrap_or(self.now);
+    }
+
+    fn reasons(&mut self) -> Vec<AbandonReason> {
+        self.share.dispatch(self.now, drop);
+        let abandoned = self.share.take_abandoned().into_iter();
+        abandoned.map(|job| job.reason).collect()
+    }
+
+    fn is_open(&self) -> bool {
+        self.share.open_before(u64::MAX).next().is_some()
+    }
+}
+
+fn own_key(seq: u64) -> Option<Key> {
+    Some(Key::of(&seq.to_string()))
+}
+
+#[test]
+fn only_job_that_kills_members_is_abandoned() {
+    for key in [None, Some(Key::EMPTY)] {
+        let (mut bench, mut member) = (Bench::new(0..1, 0..10, |_| key), 0);
+        let mut done = Vec::new();
+        while bench.is_open() {
+            bench.wait();
+            for job in bench.headers(member) {
+                if job.seq == 1 && !job.is_abandoned {
+                    bench.share.leave(member, bench.now);
+                    member += 1;
+                    bench.join(member);
+                    break;
+                }
+                assert_eq!(job.failures, if job.seq == 1 { 5 } else { 0 });
+                done.extend((!job.is_abandoned).then_some(job.seq));
+                bench.send(member, Receipt::Done(job.seq));
+            }
+        }
+        assert!(key.is_none() || done.is_sorted());
+        assert_eq!((done.len(), member), (9, 7));
+        assert_eq!(bench.reasons(), [AbandonReason::WorkerDied]);
+    }
+}
+
+#[test]
+fn one_death_slows_no_member() {
+    let mut bench = Bench::new(0..1, 0..4, |_| None);
+    assert_eq!(bench.jobs(0).len(), 4);
+    bench.share.leave(0, bench.now);
+    bench.join(1);
+    assert_eq!(bench.jobs(1), [0, 1, 2, 3]);
+}
+
+#[test]
+fn default_tries_outlast_half_a_minute() {
+    let (mut bench, mut times) = (Bench::new(0..1, 0..1, |_| None), Vec::new());
+    while bench.is_open() {
+        for seq in bench.jobs(0) {
+            times.push(bench.now.as_millis());
+            bench.send(0, Receipt::Failed(seq));
+        }
+        bench.wait();
+    }
+    assert_eq!(times, [0, 500, 2500, 10_500, 42_500]);
+    assert_eq!(profile(0).all_delays().as_millis(), 42_500);
+    assert_eq!(bench.reasons(), [AbandonReason::Failed]);
+}
+
+#[test]
+fn silent_member_gets_nothing_until_ready_and_its_ack_counts() {
+    for is_legacy in [false, true] {
+        let mut bench = Bench::new(0..0, 0..2, |_| None);
+        let profile = Profile {
+            is_legacy,
+            ..profile(0)
+        };
+        bench.share.join(0, profile);
+        assert_eq!(bench.jobs(0), [0, 1]);
+        assert_eq!(bench.share.expire(TERMS.timeout / 2), 0);
+        assert_eq!(bench.share.expire(TERMS.timeout * 2), 1);
+        bench.send(0, Receipt::Done(0));
+        assert_eq!(bench.jobs(0), []);
+        bench.send(0, Receipt::Ready);
+        assert_eq!(bench.jobs(0), [1]);
+    }
+}
+
+#[test]
+fn key_follows_its_failed_job_in_order() {
+    let mut bench = Bench::new(0..2, 0..6, |_| Some(Key::EMPTY));
+    let owner = u8::from(bench.jobs(0).is_empty());
+    bench.jobs(1);
+    bench.send(owner, Receipt::Failed(0));
+    bench.wait();
+    for seq in 1..4 {
+        assert_eq!([bench.jobs(0), bench.jobs(1)], [[], []]);
+        bench.send(owner, Receipt::Unfinished(seq, Outcome::Unseen));
+    }
+    assert_eq!(bench.jobs(1 - owner), [0, 1, 2, 3]);
+    (0..4).for_each(|seq| bench.send(1 - owner, Receipt::Done(seq)));
+    assert_eq!(bench.jobs(1 - owner), [4, 5]);
+    bench.share.push(6, Some(Key::EMPTY), Bytes::new());
+    assert_eq!(bench.jobs(owner), []);
+    (4..6).for_each(|seq| bench.send(1 - owner, Receipt::Done(seq)));
+    assert_eq!(bench.jobs(owner), [6]);
+}
+
+#[test]
+fn keys_spread_evenly_and_only_move_to_a_new_member() {
+    let owned = |members: u8| {
+        let mut bench = Bench::new(0..members, 0..3000, own_key);
+        let mut owned = vec![BTreeSet::new(); members.into()];
+        while bench.is_open() {
+            for member in 0..members {
+                for seq in bench.jobs(member) {
+                    owned[usize::from(member)].insert(seq);
+                    bench.send(member, Receipt::Done(seq));
+                }
+            }
+        }
+        assert!(bench.share.lanes.is_empty());
+        owned
+    };
+    let (two, three) = (owned(2), owned(3));
+    assert!(three.iter().all(|keys| (900..1100).contains(&keys.len())));
+    assert!(two.iter().zip(&three).all(|(old, new)| new.is_subset(old)));
+}
+
+#[test]
+fn sick_member_gets_few_jobs_until_it_recovers() {
+    for key in [own_key, |_| None] {
+        let (mut bench, mut counts) = (Bench::new(0..2, 0..2000, key), [0, 0]);
+        while bench.is_open() {
+            let is_repaired = bench.now > Duration::from_secs(2);
+            for seq in bench.jobs(0) {
+                counts[usize::from(is_repaired)] += 1;
+                match is_repaired {
+                    true => bench.send(0, Receipt::Done(seq)),
+                    false => bench.send(0, Receipt::Failed(seq)),
+                }
+            }
+            for job in bench.headers(1) {
+                assert!(job.failures <= 1);
+                bench.send(1, Receipt::Done(job.seq));
+            }
+            bench.now += Duration::from_millis(10);
+        }
+        assert!(counts[0] < 10 && counts[1] > 200, "{counts:?}");
+    }
+}
+
+#[test]
+fn unreadable_job_spends_no_try_and_waits_for_a_reader() {
+    for has_reader in [true, false] {
+        let mut bench = Bench::new(0..1, 0..1, |_| None);
+        bench.jobs(0);
+        bench.send(0, Receipt::Unfinished(0, Outcome::Unreadable));
+        assert_eq!((bench.jobs(0), bench.reasons()), (vec![], vec![]));
+        bench.wait();
+        assert_eq!(bench.now, profile(0).all_delays());
+        if has_reader {
+            bench.join(1);
+            assert_eq!(bench.headers(1)[0].failures, 0);
+        } else {
+            assert_eq!(bench.reasons(), [AbandonReason::Unreadable]);
+            assert_eq!(bench.share.size(), (0, 0));
+        }
+    }
+}
+
+#[test]
+fn busy_member_gives_up_its_other_keys() {
+    let mut bench = Bench::new(0..1, 0..4, own_key);
+    assert_eq!(bench.jobs(0).len(), 4);
+    bench.join(1);
+    bench.send(0, Receipt::Paused(Pause::Busy));
+    (1..4).for_each(|seq| bench.send(0, Receipt::Unfinished(seq, Outcome::Unseen)));
+    bench.share.push(4, own_key(0), Bytes::new());
+    assert_eq!(bench.jobs(1), [1, 2, 3]);
+}

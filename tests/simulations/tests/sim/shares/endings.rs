@@ -1,0 +1,162 @@
+//! Workers, producers and shares that end while jobs are open.
+
+use mosaik::streams::{AbandonReason, RemoveShareError, SendError};
+
+use super::*;
+
+#[test]
+fn leaving_worker_finishes_its_job_and_hands_back_the_rest() {
+    for is_shutdown in [false, true] {
+        simulate(1, 3, async |fleet| {
+            let (producer, mut leaving) =
+                (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 1));
+            producer
+                .send_all(stream::iter(0..4).map(task))
+                .await
+                .unwrap();
+            let (in_hand, mut staying) =
+                (leaving.recv().await.unwrap(), worker(&fleet.nodes[2], 1));
+            let has_finished = std::cell::Cell::new(false);
+            let leave = async {
+                match is_shutdown {
+                    true => fleet.nodes[1].shutdown().await,
+                    false => leaving.drain().await,
+                }
+                assert!(has_finished.get() && leaving.next().await.is_none());
+            };
+            let work = async {
+                for id in 1..4 {
+                    assert_eq!(staying.recv().await.unwrap().ack().id, id);
+                }
+                has_finished.set(in_hand.ack().id == 0);
+            };
+            futures::join!(leave, work);
+            producer.flush().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn jobs_of_dropped_producer_reach_a_later_worker() {
+    for (at, is_recreated) in [(0, false), (2, false), (2, true)] {
+        simulate(1, 3, async |fleet| {
+            let (producer, first) = (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 1));
+            let mut monitor = Task::consumer(&fleet.nodes[1]);
+            producer.when().subscribed().at_least(2).await;
+            producer
+                .send_all(stream::iter(0..8).map(task))
+                .await
+                .unwrap();
+            drop((producer, first));
+            while !matches!(monitor.next_event().await, Some(Event::Left(_))) {}
+            fleet.world.sleep(Duration::from_secs(60)).await;
+            if is_recreated {
+                Task::producer(&fleet.nodes[0]).send(task(8)).await.unwrap();
+            }
+            let count = 8 + usize::from(is_recreated);
+            let jobs = worker(&fleet.nodes[at], 1).take(count);
+            let ids: Vec<_> = jobs.map(|job| job.ack().id).collect().await;
+            assert_eq!(ids, Vec::from_iter(0..count as u64));
+        });
+    }
+}
+
+#[test]
+fn share_without_worker_counts_each_job_until_it_is_removed() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            fleet.nodes[at]
+                .streams()
+                .topic::<u64>("jobs")
+                .capacity(10)
+                .online_when(0)
+        };
+        let (producer, worker) = (
+            topic(0).produce(),
+            topic(1).consumer_builder().share("old").build(),
+        );
+        producer.when().subscribed().await;
+        assert_eq!(
+            producer.remove_share("old"),
+            Err(RemoveShareError::HasWorkers(1))
+        );
+        drop(worker);
+        producer.send_all(stream::iter(0..50)).await.unwrap();
+        assert_eq!(producer.flush().await, Err(SendError::Undelivered(50)));
+        assert_eq!(producer.flush().await, Err(SendError::Unacknowledged(10)));
+        let mut letters = producer.abandoned();
+        let letter = letters.next().await.unwrap();
+        assert_eq!(
+            (letter.datum, letter.reason, letters.missed()),
+            (30, AbandonReason::NoWorker, 30)
+        );
+        assert!(
+            fleet.nodes[0]
+                .explain()
+                .to_string()
+                .contains("10 open job(s), 40 abandoned")
+        );
+        assert_eq!(producer.remove_share("old"), Ok(10));
+        producer.send(50).await.unwrap();
+        assert_eq!(producer.flush().await, Err(SendError::Undelivered(10)));
+    });
+}
+
+#[test]
+fn unused_share_gives_way() {
+    simulate(1, 1, async |fleet| {
+        let producer = Task::producer(&fleet.nodes[0]);
+        for n in 0..70 {
+            let builder = Task::consumer_builder(&fleet.nodes[0]).share(n.to_string());
+            builder.build().when().online().await;
+        }
+        assert_eq!(producer.shares().len(), 64);
+    });
+}
+
+#[test]
+fn fenced_jobs_go_back_to_their_producer() {
+    simulate(1, 3, async |fleet| {
+        let fenced = |at: usize| {
+            Task::producer_builder(&fleet.nodes[at])
+                .fence(at as u64)
+                .build()
+        };
+        let (old, _worker) = (fenced(1), worker(&fleet.nodes[0], 5));
+        old.send_all(stream::iter(0..20).map(task)).await.unwrap();
+        let _new = fenced(2);
+        assert_eq!(old.flush().await, Err(SendError::Fenced));
+        let reasons = old.abandoned().map(|letter| letter.reason);
+        assert_eq!(
+            reasons.collect::<Vec<_>>().await,
+            vec![AbandonReason::Fenced; 20]
+        );
+        assert_eq!(old.send(task(20)).await, Err(SendError::Fenced));
+    });
+}
+
+#[test]
+fn shutdown_ends_flush_and_returns_open_jobs() {
+    simulate(1, 2, async |fleet| {
+        let (jobs, _worker) = (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 5));
+        jobs.send_all(stream::iter(0..20).map(task)).await.unwrap();
+        let topic = |at: usize| fleet.nodes[at].streams().topic::<Vec<u8>>("plain");
+        let (plain, _consumer) = (
+            topic(0).produce(),
+            topic(1).consumer_builder().window(1).build(),
+        );
+        plain
+            .send_all(stream::repeat(vec![0; 100_000]).take(9))
+            .await
+            .unwrap();
+        let (of_jobs, of_plain, ()) =
+            futures::join!(jobs.flush(), plain.flush(), fleet.nodes[0].shutdown());
+        assert_eq!(of_jobs, Err(SendError::Undelivered(20)));
+        assert!(of_plain.is_err());
+        let reasons = jobs.abandoned().map(|letter| letter.reason);
+        assert_eq!(
+            reasons.collect::<Vec<_>>().await,
+            vec![AbandonReason::ShutDown; 20]
+        );
+    });
+}
