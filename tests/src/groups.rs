@@ -528,11 +528,8 @@ pub fn run(world: &World, schedule: &Schedule, plan: Plan) -> Seen {
             host.start(move |host| run.clone().run_process(host, n));
         }
         // A founder that is damaged before its group exists has no peers to heal from.
-        if schedule
-            .steps()
-            .iter()
-            .any(|step| matches!(step.fault, Fault::DamageFile(..) | Fault::RollBackFile(..)))
-        {
+        let damages = |it: &Fault| matches!(it, Fault::DamageFile(..) | Fault::RollBackFile(..));
+        if schedule.steps().iter().any(|step| damages(&step.fault)) {
             run.healed(&hosts).await;
         }
         let is_over = Cell::new(false);

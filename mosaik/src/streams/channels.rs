@@ -84,6 +84,8 @@ pub(super) struct Channels {
     pub(super) counted: usize,
     /// Whether these channels exist, and each consumer drops the datums for their fencing token.
     pub(super) is_fenced_by_all: bool,
+    /// Whether that has become true since the last `flush`. The dropped datums count as received.
+    pub(super) was_fenced_by_all: bool,
     /// The channels that may still read the history as it was when they joined.
     replaying: Vec<CursorId>,
     /// Whether a warning has said that the history lacks keys.
@@ -176,6 +178,7 @@ impl Channels {
             connected: 0,
             counted: 0,
             is_fenced_by_all: false,
+            was_fenced_by_all: false,
             replaying: Vec::new(),
             has_logged_history: false,
             losses: Losses::default(),
@@ -394,9 +397,9 @@ impl Channels {
         consumer: Identity,
         resume: Option<Position>,
         consumed_bytes: Option<Arc<ConsumedBytes>>,
-        Wishes { filter, extras }: Wishes<'_>,
+        wishes: Wishes<'_>,
     ) -> Attached {
-        let (is_legacy, extras) = (extras.is_none(), extras.unwrap_or_default());
+        let (filter, extras) = (wishes.filter, wishes.extras.unwrap_or_default());
         let (keys, depth, resume) = match filter {
             Filter::All => (None, usize::MAX, resume),
             Filter::Some { keys, history } => (keys.clone(), *history as usize, resume),
@@ -451,21 +454,27 @@ impl Channels {
             counters: channel.counters.clone(),
         };
         self.channels.insert(attached.cursor, channel);
-        if let Filter::Share { name, terms } = filter {
-            // A member gets copies from its share.
-            self.ring.detach(made.cursor);
-            let profile = Profile {
-                id: consumer.consumer,
-                terms: *terms,
-                retry_delay: extras.retry_delay,
-                is_legacy,
-            };
-            let member = (made.cursor, made.wake.clone());
-            self.shares.join(name, self.ring.next(), member, profile);
-            self.advance_shares();
-        }
+        self.join_share(consumer, &made, wishes);
         self.recount();
         made
+    }
+
+    /// Makes a new channel a member of its share, if the consumer is a worker.
+    fn join_share(&mut self, consumer: Identity, channel: &Attached, wishes: Wishes<'_>) {
+        let Filter::Share { name, terms } = wishes.filter else {
+            return;
+        };
+        // A member gets copies from its share.
+        self.ring.detach(channel.cursor);
+        let profile = Profile {
+            id: consumer.consumer,
+            terms: *terms,
+            retry_delay: wishes.extras.unwrap_or_default().retry_delay,
+            is_legacy: wishes.extras.is_none(),
+        };
+        let member = (channel.cursor, channel.wake.clone());
+        self.shares.join(name, self.ring.next(), member, profile);
+        self.advance_shares();
     }
 
     /// Under `Lag::Disconnect`, a consumer that resumed a full ring behind would be cut again at once.
@@ -747,7 +756,9 @@ impl Channels {
         self.connected = connected.count();
         let mut counted = self.channels.values().filter(|c| c.is_counted());
         self.counted = counted.clone().count();
-        self.is_fenced_by_all = self.counted > 0 && counted.all(|c| c.is_fencing);
+        let is_fenced = self.counted > 0 && counted.all(|c| c.is_fencing);
+        self.was_fenced_by_all |= is_fenced && !self.is_fenced_by_all;
+        self.is_fenced_by_all = is_fenced;
     }
 
     /// Records that a writer stopped waiting.

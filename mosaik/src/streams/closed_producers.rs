@@ -6,12 +6,18 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{proto::subscription::Position, topic::Topic, topic_producer::TopicProducer};
+use super::{
+    proto::{share::AbandonReason, subscription::Position},
+    topic::Topic,
+    topic_producer::TopicProducer,
+};
 use crate::id::TopicId;
 
 /// Maximum number of closed producers that keep datums while no consumer is connected. The oldest
 /// is evicted first.
 const MAX_KEPT: usize = 64;
+/// Maximum number of closed producers with open jobs. The oldest one without a worker abandons its jobs first.
+const MAX_WITH_JOBS: usize = 256;
 /// Maximum number of remembered sequence lengths. The oldest is evicted first.
 const MAX_LENGTHS: usize = 1024;
 
@@ -72,6 +78,10 @@ impl ClosedProducers {
 
     /// Drops the producers that no consumer needs, keeping only their sequence lengths.
     pub(super) fn sweep(&mut self) {
+        let excess = self.with_jobs().count().saturating_sub(MAX_WITH_JOBS);
+        for oldest in self.with_jobs().filter(|it| it.is_idle()).take(excess) {
+            oldest.abandon_jobs(&AbandonReason::NoWorker);
+        }
         let may_evict = |it: &TopicProducer| it.is_idle() && !it.is_empty() && !it.has_jobs(None);
         let kept = self.topic_producers.iter().filter(|it| may_evict(it));
         let mut excess = kept.count().saturating_sub(MAX_KEPT);

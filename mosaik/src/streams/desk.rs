@@ -39,7 +39,7 @@ const AVERAGE_OVER: u32 = 8;
 pub(crate) struct Desk {
     terms: Terms,
     state: Mutex<State>,
-    /// Notified when a job arrives.
+    /// Notified when a job arrives or is taken.
     arrival: Notify,
     /// Notified when a job or a subscription ends during a drain.
     ending: Notify,
@@ -141,6 +141,8 @@ impl Desk {
             renewed_at,
         };
         state.in_hand.insert(number, job);
+        // A check may have seen the job neither in the queue nor in hand.
+        self.arrival.notify_one();
         number
     }
 

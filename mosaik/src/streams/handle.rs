@@ -26,7 +26,7 @@ use super::{
     topic_producer::TopicProducer,
 };
 use crate::{
-    declare::Fingerprint,
+    declare::{Fingerprint, Schema},
     discovery::{Discovery, Entry},
     id::{PeerAddr, PeerId, TopicId},
     rt::{self, Tasks, watch},
@@ -89,7 +89,8 @@ impl Streams {
         self.inner.changed();
     }
 
-    /// Drains the workers for at most `limit`. A worker continues while its own node has open jobs for it.
+    /// Drains the workers for at most `limit`. A worker first gets three quarters of that time for
+    /// the open jobs of its own node, which end with the node.
     pub(crate) async fn drain_workers(&self, limit: Duration) {
         let (producers, mut workers) = {
             let state = self.inner.state();
@@ -103,8 +104,16 @@ impl Streams {
             let Filter::Share { name, .. } = queue.filter() else {
                 return;
             };
-            for producer in own {
-                producer.until(|| !producer.has_jobs(Some(name))).await;
+            let done = join_all(own.map(async |producer| {
+                let next = producer.next();
+                let is_done = || producer.state().shares.is_settled_in(name, next);
+                producer.until(is_done).await;
+            }));
+            if rt::timeout(limit * 3 / 4, done).await.is_err() {
+                debug!(
+                    share = name,
+                    "a worker drains before its own node's jobs are done"
+                );
             }
             queue.drain(tasks).await;
         });
@@ -287,12 +296,13 @@ impl Inner {
     }
 
     /// Finds the producer for a subscription. A closed producer takes precedence over the live producer if it
-    /// has jobs for a worker. So does a closed producer that matches `resume`, unless only jobs keep it open.
+    /// has jobs for a worker with this `schema`. So does a closed producer that matches `resume`, unless only jobs keep it open.
     pub(super) fn find(
         &self,
         topic: &TopicId,
         resume: Option<Position>,
         filter: &Filter,
+        schema: Option<&Schema>,
     ) -> ProducerLookup {
         let state = self.state();
         let live = state
@@ -301,7 +311,10 @@ impl Inner {
             .map(|(topic_producer, _)| topic_producer);
         if let Filter::Share { name, .. } = filter {
             let mut closed = state.closed_producers.with_jobs();
-            let closed = closed.find(|it| it.topic().id == *topic && it.has_jobs(Some(name)));
+            let closed = closed.find(|it| {
+                let fits = || live.is_none() || it.topic().compare(schema).is_ok();
+                it.topic().id == *topic && it.has_jobs(Some(name)) && fits()
+            });
             let found = closed.or(live).cloned();
             return found.map_or(ProducerLookup::Nothing, ProducerLookup::Serving);
         }
@@ -484,17 +497,23 @@ impl Inner {
                 .close(CloseCode::ShuttingDown, "shut down");
             return guard;
         }
+        let earlier = state.closed_producers.with_jobs();
+        let mut earlier: Vec<_> = earlier
+            .filter(|it| it.topic().id == topic.id)
+            .cloned()
+            .collect();
         if let Some((current, guard)) = state.topic_producers.get(&topic.id) {
             if let Err(reason) = current.topic().admits_producer(&topic) {
                 drop(state);
                 return self.refused_guard(topic, reason);
             }
-            if topic.fence > current.topic().fence {
-                // An epoch has one token.
-                current.fence();
-            } else if let Some(guard) = guard.upgrade() {
+            // An epoch has one token.
+            if topic.fence == current.topic().fence
+                && let Some(guard) = guard.upgrade()
+            {
                 return guard;
             }
+            earlier.push(current.clone());
         }
         let id = topic.id;
         if state.topic_producers.len() >= topic::MAX_TOPICS
@@ -515,6 +534,9 @@ impl Inner {
             }),
             None => self.unregistered(topic, None),
         };
+        for earlier in earlier {
+            guard.topic_producer.succeed(&earlier);
+        }
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
             state.closed_producers.push(old);

@@ -150,7 +150,8 @@ impl<T: Serialize + Send + 'static> Producer<T> {
             () = topic_producer.until(has_ended) => {}
             () = self.guard.streams().tasks().cancelled() => return Err(SendError::Closed),
         }
-        if topic_producer.is_fenced() {
+        let was_fenced = std::mem::take(&mut topic_producer.state().was_fenced_by_all);
+        if was_fenced || topic_producer.is_fenced() {
             return Err(SendError::Fenced);
         }
         // A job may be abandoned between the two calls, and must be in one of the counts.

@@ -232,7 +232,15 @@ async fn subscribed(
     checks: Checks,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
-    let topic_producer = match streams.find(&request.topic, request.resume, &request.filter) {
+    // `admit` refuses a schema that cannot be decoded.
+    let schema = (request.schema.as_deref()).and_then(|schema| Schema::decode(schema).ok());
+    let found = streams.find(
+        &request.topic,
+        request.resume,
+        &request.filter,
+        schema.as_ref(),
+    );
+    let topic_producer = match found {
         ProducerLookup::Serving(topic_producer) => topic_producer,
         ProducerLookup::EpochEnded { next } => {
             return answer(link, &ProducerMessage::EpochEnded { next }).await;
@@ -331,6 +339,9 @@ async fn write(
                             records
                         }
                         Piece::Control(Control::AckNow) if pace.is_none() => continue,
+                        Piece::Control(Control::Skip { count }) if pace.is_none() => {
+                            Control::Gap { missed: count }.to_record()?
+                        }
                         Piece::Control(control) => control.to_record()?,
                     });
                 }

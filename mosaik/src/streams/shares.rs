@@ -58,8 +58,12 @@ struct Attached {
 }
 
 impl Attached {
+    /// The report of an abandoned job keeps a share busy only while a member can take that report.
     fn has_work(&self) -> bool {
-        self.share.size().0 > 0
+        match self.share.member_counts().0 {
+            0 => self.share.open_before(u64::MAX).next().is_some(),
+            _ => self.share.size().0 > 0,
+        }
     }
 
     fn is_full(&self, topic: &Topic) -> bool {
@@ -128,6 +132,18 @@ impl Shares {
         (member, wake): (CursorId, Arc<Notify>),
         profile: Profile,
     ) {
+        self.begin(name, next).join(member, profile);
+        self.wakers.insert(member, wake);
+    }
+
+    /// The names of the shares that have members or jobs.
+    pub(super) fn in_use(&self) -> Vec<String> {
+        let used = self.shares.iter().filter(|(_, one)| !one.is_unused());
+        used.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the share of this name. A new share begins with the datum `next`.
+    pub(super) fn begin(&mut self, name: &str, next: u64) -> &mut Share<CursorId> {
         let one = self.shares.entry(name.into()).or_insert_with(|| Attached {
             share: Share::new(),
             first: next,
@@ -136,8 +152,7 @@ impl Shares {
             abandoned: 0,
             unlogged: None,
         });
-        one.share.join(member, profile);
-        self.wakers.insert(member, wake);
+        &mut one.share
     }
 
     /// Returns whether the channel was a member.
@@ -270,6 +285,12 @@ impl Shares {
     pub(super) fn is_settled(&self, seq: u64) -> bool {
         let mut shares = self.shares.values();
         shares.all(|one| one.has_lapsed || one.share.open_before(seq).next().is_none())
+    }
+
+    /// Whether the named share has no open job before `seq`.
+    pub(super) fn is_settled_in(&self, name: &str, seq: u64) -> bool {
+        let one = self.shares.get(name);
+        one.is_none_or(|one| one.share.open_before(seq).next().is_none())
     }
 
     /// The number of datums before `seq` that are neither acknowledged nor abandoned.

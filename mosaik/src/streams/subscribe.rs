@@ -288,6 +288,7 @@ impl Session {
             &self.receive_queue.topic().id,
             start.position,
             self.receive_queue.filter(),
+            self.receive_queue.topic().schema.as_ref(),
         ) {
             ProducerLookup::Serving(topic_producer) => topic_producer,
             ProducerLookup::EpochEnded { next } => return self.epoch_ended(next, &start),
@@ -409,6 +410,18 @@ impl Session {
         asked
     }
 
+    /// A legacy producer learns neither the fixed lengths nor the extras.
+    fn message(&self, request: Subscribe, is_legacy: bool) -> ConsumerMessage {
+        match is_legacy {
+            true => ConsumerMessage::Subscribe(request),
+            false => ConsumerMessage::SubscribeChecked {
+                request,
+                lengths: self.receive_queue.topic().lengths().map(Lengths::encode),
+                extras: self.receive_queue.extras(),
+            },
+        }
+    }
+
     async fn ask_for(
         &self,
         connection: &Connection,
@@ -431,15 +444,7 @@ impl Session {
         };
         let has_plan = negotiation.written().is_some();
         let is_legacy = !connection.is_streams_v3();
-        let request = match is_legacy {
-            true => ConsumerMessage::Subscribe(request),
-            false => ConsumerMessage::SubscribeChecked {
-                request,
-                lengths: topic.lengths().map(Lengths::encode),
-                extras: self.receive_queue.extras(),
-            },
-        };
-        let (link, answer) = exchange(connection, request).await?;
+        let (link, answer) = exchange(connection, self.message(request, is_legacy)).await?;
         let (accept, negotiation) = match answer {
             Some(ProducerMessage::Accept(accept)) if accept.first <= MAX_SEQUENCE => {
                 (accept, negotiation.clone())

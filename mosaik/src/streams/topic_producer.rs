@@ -116,6 +116,22 @@ impl TopicProducer {
         is_reopened
     }
 
+    /// Begins the shares of an earlier producer of the topic, so that no datum passes their workers by. Fences
+    /// that producer if its token is smaller.
+    pub(super) fn succeed(&self, earlier: &Self) {
+        let names = earlier.state().shares.in_use();
+        for name in names {
+            let mut state = self.state();
+            let next = state.ring.next();
+            if state.make_room_for_share(&name) {
+                state.shares.begin(&name, next);
+            }
+        }
+        if earlier.topic.fence < self.topic.fence {
+            earlier.fence();
+        }
+    }
+
     /// Closes the producer, because another producer has a greater fencing token.
     pub(super) fn fence(&self) {
         self.close(
@@ -145,7 +161,8 @@ impl TopicProducer {
         let has_news = || {
             let mut state = self.state();
             letter = state.shares.letters.read();
-            letter.is_some() || state.closing.is_some() && !state.shares.has_work()
+            let is_closed = state.closing.is_some() || self.refused.is_some();
+            letter.is_some() || is_closed && !state.shares.has_work()
         };
         self.until(has_news).await;
         letter

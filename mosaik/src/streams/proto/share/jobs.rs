@@ -25,6 +25,8 @@ const SUSPECT_FROM: u8 = 2;
 const MAX_REPORTS: u32 = 3;
 /// Maximum number of workers that are remembered to have failed one job.
 const MAX_FAILED_BY: usize = 16;
+/// How long a failed job waits for a busy worker, before a worker that has failed the job tries again.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Why a share has given up on a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,6 +111,8 @@ pub(super) struct Job<M> {
     deaths: u8,
     /// The earliest time of the next try.
     pub(super) due: Duration,
+    /// Until when the job waits for a busy worker that has not failed it.
+    pub(super) patient_until: Duration,
     /// The ids of the workers that have failed the job.
     pub(super) failed_by: Vec<u64>,
     /// The ids of the workers that cannot decode the job.
@@ -182,6 +186,7 @@ impl<M: Copy + Ord> Share<M> {
             failures: 0,
             deaths: 0,
             due: Duration::ZERO,
+            patient_until: Duration::ZERO,
             failed_by: Vec::new(),
             unreadable_by: Vec::new(),
             readable_by: Duration::MAX,
@@ -316,6 +321,7 @@ impl<M: Copy + Ord> Share<M> {
             return self.abandon(seq, reason);
         }
         job.due = now.saturating_add(delay.unwrap_or(worker.delay(*failures)));
+        job.patient_until = job.due.saturating_add(PATIENCE);
         if delay.is_none() && !job.failed_by.contains(&worker.id) {
             job.failed_by.truncate(MAX_FAILED_BY - 1);
             job.failed_by.insert(0, worker.id);

@@ -126,16 +126,16 @@ impl Member {
         let is_rested = self.held.is_empty() && self.rests_until <= now;
         Standing {
             is_present: matches!(self.pause, None | Some(Pause::Busy)),
-            is_open: self.pause.is_none() && (!self.is_sick || !has_sound_member || is_rested),
+            is_open: self.pause.is_none()
+                && (!self.is_sick || !has_sound_member || is_rested)
+                && (!self.holds_suspect || self.held.is_empty()),
             is_sick: self.is_sick,
             has_asked: self.has_asked,
         }
     }
 
     pub(super) fn can_take(&self, is_suspect: bool) -> bool {
-        let has_room = self.held.len() < self.profile.terms.prefetch as usize
-            && !self.holds_suspect
-            && !is_suspect;
+        let has_room = self.held.len() < self.profile.terms.prefetch as usize && !is_suspect;
         self.standing.is_open && (self.held.is_empty() || has_room)
     }
 

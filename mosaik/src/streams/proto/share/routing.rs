@@ -62,10 +62,10 @@ impl<M: Copy + Ord> Share<M> {
             Place::Parked(Some(job.due))
         } else if job.key.is_none() && !job.is_choosy() {
             Place::Pool
-        } else if let Some(id) = self.choose(seq, job) {
+        } else if let Some(id) = self.choose(seq, job, now) {
             Place::Queued(id)
         } else if !self.is_unreadable(job) {
-            Place::Parked(None)
+            Place::Parked(Some(job.patient_until).filter(|until| *until > now))
         } else if job.readable_by > now {
             Place::Parked(Some(job.readable_by))
         } else {
@@ -91,14 +91,15 @@ impl<M: Copy + Ord> Share<M> {
     }
 
     /// Returns the member for a job, or `None` if the job must wait.
-    fn choose(&self, seq: u64, job: &Job<M>) -> Option<M> {
+    fn choose(&self, seq: u64, job: &Job<M>, now: Duration) -> Option<M> {
         let able = self.members.iter().filter(|(_, member)| {
             member.standing.is_present
+                && (member.standing.is_open || job.patient_until > now)
                 && !job.unreadable_by.contains(&member.profile.id)
                 // A member's death counts against a suspect, so the member must be known to read.
                 && (member.standing.has_asked || !job.is_suspect())
         });
-        // A job that has failed waits for the best members, even if they are busy.
+        // A job that has failed waits a while for the best members, even if they are busy.
         let flaws = |member: &Member| {
             let is_sick = member.standing.is_sick && !job.failed_by.is_empty();
             (is_sick, job.failed_by.contains(&member.profile.id))
@@ -110,7 +111,14 @@ impl<M: Copy + Ord> Share<M> {
         let hash = job.key.map_or(seq, |key| key.short());
         let (id, _) = open.max_by_key(|(id, member)| {
             let is_detour = detour.is_some_and(|(to, _)| to == **id);
-            (is_detour, wire::mix(wire::mix(0, hash), member.profile.id))
+            // A suspect waits until its member holds nothing, so it avoids members with old jobs.
+            let oldest = member.held.front().copied().unwrap_or(u64::MAX);
+            let youth = if job.is_suspect() { oldest } else { 0 };
+            (
+                youth,
+                is_detour,
+                wire::mix(wire::mix(0, hash), member.profile.id),
+            )
         })?;
         let is_held_back = |holder| holder != *id || lane.is_some_and(|lane| lane.is_halted);
         let holder = lane.and_then(|lane| lane.holder);

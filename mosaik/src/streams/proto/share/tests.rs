@@ -1,3 +1,5 @@
+//! Tests of a share, with a clock and members that the tests drive.
+
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use bytes::Bytes;
@@ -147,7 +149,7 @@ fn silent_member_gets_nothing_until_ready_and_its_ack_counts() {
         assert_eq!(bench.share.expire(TERMS.timeout / 2), 0);
         assert_eq!(bench.share.expire(TERMS.timeout * 2), 1);
         bench.send(0, Receipt::Done(0));
-        assert_eq!(bench.jobs(0), []);
+        assert!(bench.jobs(0).is_empty());
         bench.send(0, Receipt::Ready);
         assert_eq!(bench.jobs(0), [1]);
     }
@@ -161,14 +163,14 @@ fn key_follows_its_failed_job_in_order() {
     bench.send(owner, Receipt::Failed(0));
     bench.wait();
     for seq in 1..4 {
-        assert_eq!([bench.jobs(0), bench.jobs(1)], [[], []]);
+        assert!(bench.jobs(0).is_empty() && bench.jobs(1).is_empty());
         bench.send(owner, Receipt::Unfinished(seq, Outcome::Unseen));
     }
     assert_eq!(bench.jobs(1 - owner), [0, 1, 2, 3]);
     (0..4).for_each(|seq| bench.send(1 - owner, Receipt::Done(seq)));
     assert_eq!(bench.jobs(1 - owner), [4, 5]);
     bench.share.push(6, Some(Key::EMPTY), Bytes::new());
-    assert_eq!(bench.jobs(owner), []);
+    assert!(bench.jobs(owner).is_empty());
     (4..6).for_each(|seq| bench.send(1 - owner, Receipt::Done(seq)));
     assert_eq!(bench.jobs(owner), [6]);
 }
@@ -223,7 +225,7 @@ fn unreadable_job_spends_no_try_and_waits_for_a_reader() {
         let mut bench = Bench::new(0..1, 0..1, |_| None);
         bench.jobs(0);
         bench.send(0, Receipt::Unfinished(0, Outcome::Unreadable));
-        assert_eq!((bench.jobs(0), bench.reasons()), (vec![], vec![]));
+        assert!(bench.jobs(0).is_empty() && bench.reasons().is_empty());
         bench.wait();
         assert_eq!(bench.now, profile(0).all_delays());
         if has_reader {
@@ -245,4 +247,30 @@ fn busy_member_gives_up_its_other_keys() {
     (1..4).for_each(|seq| bench.send(0, Receipt::Unfinished(seq, Outcome::Unseen)));
     bench.share.push(4, own_key(0), Bytes::new());
     assert_eq!(bench.jobs(1), [1, 2, 3]);
+}
+
+#[test]
+fn failed_job_does_not_wait_long_for_a_busy_member() {
+    let mut bench = Bench::new(0..1, 0..1, |_| None);
+    bench.jobs(0);
+    bench.join(1);
+    bench.send(1, Receipt::Paused(Pause::Busy));
+    bench.send(0, Receipt::Failed(0));
+    bench.wait();
+    assert!(bench.jobs(0).is_empty());
+    bench.wait();
+    assert_eq!((bench.jobs(0), bench.now.as_millis()), (vec![0], 5500));
+}
+
+#[test]
+fn holder_of_a_suspect_gives_up_its_other_keys() {
+    let mut bench = Bench::new(0..0, 0..1, own_key);
+    for member in 0..3 {
+        bench.share.leave(member.max(1) - 1, bench.now);
+        bench.join(member);
+        assert_eq!(bench.jobs(member), [0]);
+    }
+    bench.join(3);
+    (1..5).for_each(|seq| bench.share.push(seq, own_key(seq), Bytes::new()));
+    assert_eq!(bench.jobs(3), [1, 2, 3, 4]);
 }

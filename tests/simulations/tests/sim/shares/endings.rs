@@ -160,3 +160,28 @@ fn shutdown_ends_flush_and_returns_open_jobs() {
         );
     });
 }
+
+#[test]
+fn successor_of_a_dropped_producer_keeps_its_shares() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            fleet.nodes[at]
+                .streams()
+                .topic::<u64>("jobs")
+                .online_when(0)
+        };
+        let (first, mut worker) = (
+            topic(0).produce(),
+            topic(1).consumer_builder().share("pool").build(),
+        );
+        first.when().subscribed().await;
+        first.send(1).await.unwrap();
+        let in_hand = worker.recv().await.unwrap();
+        drop(first);
+        let second = topic(0).capacity(10).produce();
+        second.send(2).await.unwrap();
+        assert_eq!(second.flush().await, Err(SendError::Unacknowledged(1)));
+        assert_eq!((in_hand.ack(), worker.recv().await.unwrap().ack()), (1, 2));
+        second.flush().await.unwrap();
+    });
+}
