@@ -4,7 +4,7 @@
 //! an unusually long job, the desk pauses the subscriptions and hands the unseen jobs back.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     pin::pin,
     sync::{Arc, Mutex},
     time::Duration,
@@ -33,6 +33,8 @@ const MIN_LONG: Duration = Duration::from_millis(500);
 const LONG_FACTOR: u32 = 4;
 /// The usual time of a job is an average in which the latest job has one part of this many.
 const AVERAGE_OVER: u32 = 8;
+/// Maximum number of ended subscriptions whose acknowledgements are kept for a reconnect.
+const MAX_ENDED: usize = 64;
 
 /// The state shared by a worker, its jobs and its subscriptions.
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub(crate) struct Desk {
 #[derive(Debug, Default)]
 struct State {
     subscriptions: BTreeMap<PeerId, Subscription>,
+    /// The receipts of the last subscriptions that have ended.
+    ended: VecDeque<Arc<Receipts>>,
     /// The jobs that the application has taken, by their numbers.
     in_hand: BTreeMap<u64, InHand>,
     /// The number of jobs that the application has taken so far.
@@ -89,8 +93,16 @@ impl Desk {
         }
     }
 
+    pub(super) fn prefetch(&self) -> u32 {
+        self.terms.prefetch
+    }
+
     pub(super) fn subscribed(&self, peer: PeerId, receipts: Arc<Receipts>) {
         let mut state = lock(&self.state);
+        let earlier = state.ended.iter().position(|it| it.epoch == receipts.epoch);
+        if let Some(earlier) = earlier.and_then(|at| state.ended.remove(at)) {
+            earlier.hand_over(&receipts);
+        }
         if state.has_asked && state.pause.is_none() {
             receipts.add(Receipt::Ready);
         }
@@ -105,7 +117,11 @@ impl Desk {
     }
 
     pub(super) fn unsubscribed(&self, peer: PeerId) {
-        lock(&self.state).subscriptions.remove(&peer);
+        let mut state = lock(&self.state);
+        if let Some(subscription) = state.subscriptions.remove(&peer) {
+            state.ended.truncate(MAX_ENDED - 1);
+            state.ended.push_front(subscription.receipts);
+        }
         self.ending.notify_waiters();
     }
 

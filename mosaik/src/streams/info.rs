@@ -55,6 +55,8 @@ pub struct ShareInfo {
     pub workers: usize,
     /// The number of workers that fail most of their jobs.
     pub failing_workers: usize,
+    /// Whether no worker has taken jobs for the topic's `stall`, because the workers have left or hang.
+    pub is_unattended: bool,
     /// The number of jobs that are neither acknowledged nor abandoned.
     pub open: u64,
     /// The number of jobs that the share has abandoned since it began.

@@ -31,9 +31,11 @@ impl<'a> Intake<'a> {
         peer: PeerId,
         plan: Option<Arc<Plan>>,
         start: &Start,
+        epoch: u64,
         is_legacy: bool,
     ) -> Self {
-        let receipts = Receipts::new(start.consumed_bytes.clone(), is_legacy);
+        let prefetch = queue.desk().map_or(0, |desk| desk.prefetch());
+        let receipts = Receipts::new(start.consumed_bytes.clone(), is_legacy, epoch, prefetch);
         if let Some(desk) = queue.desk() {
             desk.subscribed(peer, receipts.clone());
         }

@@ -33,7 +33,7 @@ impl<T> Job<T> {
     /// Marks the job as done, and returns the datum.
     ///
     /// The acknowledgement is sent in the background. If the connection or the worker ends first, the
-    /// job is delivered again.
+    /// job may be delivered again.
     pub fn ack(self) -> T {
         let Claim { control, ticket } = &self.claim;
         // An acknowledgement after the time-out may still prevent the next try.

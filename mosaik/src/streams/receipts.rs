@@ -3,9 +3,12 @@
 //! A worker may hold several jobs of one key. If one job goes back, the later jobs must not run before it.
 //! So the worker remembers each such *setback* until the producer has received it, and hands back the jobs
 //! of that key that the producer has sent before.
+//!
+//! A lost connection may lose the last acknowledgements. The next subscription to the same producer repeats
+//! them, and does not show these jobs to the application again.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, Mutex},
 };
 
@@ -23,6 +26,10 @@ use crate::rt::lock;
 pub(crate) struct Receipts {
     /// Whether the producer runs version 0.1.1, which knows only `Done`, `Failed` and `Ready`.
     pub(super) is_legacy: bool,
+    /// The producer's epoch.
+    pub(super) epoch: u64,
+    /// The number of jobs that the worker may hold, so no more acknowledgements can be lost.
+    prefetch: usize,
     state: Mutex<State>,
     session: Arc<ConsumedBytes>,
 }
@@ -35,15 +42,54 @@ struct State {
     count: u64,
     /// The key of each setback, with the number of earlier receipts.
     setbacks: VecDeque<KeyOrder>,
+    /// The last acknowledged jobs.
+    done: VecDeque<u64>,
+    /// The jobs that were acknowledged in an earlier subscription.
+    done_before: BTreeSet<u64>,
+    /// The next subscription, once this one has ended.
+    successor: Option<Arc<Receipts>>,
 }
 
 impl Receipts {
-    pub(super) fn new(session: Arc<ConsumedBytes>, is_legacy: bool) -> Arc<Self> {
+    pub(super) fn new(
+        session: Arc<ConsumedBytes>,
+        is_legacy: bool,
+        epoch: u64,
+        prefetch: u32,
+    ) -> Arc<Self> {
         Arc::new(Self {
             is_legacy,
+            epoch,
+            prefetch: prefetch.max(1) as usize,
             state: Mutex::default(),
             session,
         })
+    }
+
+    /// Sends the last acknowledgements again through the next subscription, and all later ones too.
+    pub(super) fn hand_over(&self, successor: &Arc<Self>) {
+        let done = {
+            let mut state = lock(&self.state);
+            state.successor = Some(successor.clone());
+            std::mem::take(&mut state.done)
+        };
+        done.into_iter()
+            .for_each(|seq| successor.acknowledge(seq, true));
+    }
+
+    fn acknowledge(&self, seq: u64, is_inherited: bool) {
+        let mut state = lock(&self.state);
+        if let Some(successor) = state.successor.clone() {
+            drop(state);
+            return successor.acknowledge(seq, true);
+        }
+        if state.done.len() >= self.prefetch {
+            state.done.pop_front();
+        }
+        state.done.push_back(seq);
+        state.done_before.extend(is_inherited.then_some(seq));
+        drop(state);
+        self.add(Receipt::Done(seq));
     }
 
     pub(super) fn add(&self, receipt: Receipt) {
@@ -82,7 +128,13 @@ pub(crate) struct Ticket {
 
 impl Ticket {
     pub(super) fn acknowledge(&self) {
-        self.receipts.add(Receipt::Done(self.header.seq));
+        self.receipts.acknowledge(self.header.seq, false);
+    }
+
+    /// Whether the application has acknowledged the job in an earlier subscription.
+    pub(super) fn is_repeat(&self) -> bool {
+        let mut state = lock(&self.receipts.state);
+        state.done_before.remove(&self.header.seq) && !self.header.is_abandoned
     }
 
     pub(super) fn give_back(&self, outcome: Outcome) {

@@ -312,6 +312,7 @@ impl Shares {
                 name: name.clone(),
                 workers,
                 failing_workers,
+                is_unattended: one.has_lapsed,
                 open: one.share.open_before(u64::MAX).count() as u64,
                 abandoned: one.abandoned,
             }

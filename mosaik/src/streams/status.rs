@@ -172,7 +172,9 @@ impl ProducerStatus {
         for share in &self.shares {
             let (name, open, abandoned) = (&share.name, share.open, share.abandoned);
             write!(f, "  share `{name}`: {} worker(s)", share.workers)?;
-            if share.failing_workers > 0 {
+            if share.is_unattended && share.workers > 0 {
+                write!(f, ", which hang")?;
+            } else if share.failing_workers > 0 {
                 write!(f, ", of which {} fail most jobs", share.failing_workers)?;
             }
             writeln!(f, ", {open} open job(s), {abandoned} abandoned")?;

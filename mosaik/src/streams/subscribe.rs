@@ -322,6 +322,7 @@ impl Session {
             self.peer,
             negotiation.plan(),
             &start,
+            topic_producer.epoch(),
             false,
         );
         let ended = self.read_local(&slot, &mut intake, &start).await;
@@ -476,6 +477,7 @@ impl Session {
                 self.peer,
                 negotiation.plan(),
                 &start,
+                accept.epoch,
                 is_legacy,
             ),
             start,

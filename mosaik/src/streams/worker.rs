@@ -99,6 +99,10 @@ impl<T: DeserializeOwned> Worker<T> {
 
     /// Returns `None` if the application must not see the event.
     fn convert(&self, event: Event<T>, ticket: Option<Ticket>) -> Option<Event<Job<T>>> {
+        if let Some(ticket) = ticket.as_ref().filter(|it| it.is_repeat()) {
+            ticket.acknowledge();
+            return None;
+        }
         if let Some(ticket) = ticket.as_ref().filter(|it| it.is_out_of_order()) {
             ticket.give_back(Outcome::Unseen);
             return None;

@@ -40,6 +40,23 @@ async fn sub_selects_history_and_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn passive_sub_prints_but_does_not_count() {
+    let world = World::new("passive");
+    let network = node(&world.network, &[]).await;
+    let topic = network
+        .streams()
+        .topic::<u8>("numbers")
+        .history(1)
+        .online_when(0);
+    let (producer, ticket) = (topic.produce(), network.local().ticket().to_string());
+    producer.send(7).await.unwrap();
+    let mut sub = world.start(&["sub", "numbers", "--passive", "--bootstrap", &ticket]);
+    assert_eq!(sub.out.line().as_deref(), Some("7"));
+    assert_eq!(producer.consumers().len(), 1);
+    assert!(!producer.when().subscribed().holds());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sub_on_full_disk_fails_and_keeps_last_position() {
     let world = World::new("full");
     let network = node(&world.network, &[]).await;

@@ -36,7 +36,7 @@ pub enum AbandonReason {
     Failed,
     /// The last try took longer than the worker's `ack_timeout`.
     TimedOut,
-    /// The worker died in the last try.
+    /// The worker died in the last try, or lost its connection.
     WorkerDied,
     /// A worker has called `never_retry` with this text.
     Rejected(String),
@@ -44,7 +44,7 @@ pub enum AbandonReason {
     Unreadable,
     /// A producer with a greater fencing token has replaced the producer.
     Fenced,
-    /// The share had no worker, and its buffer was full.
+    /// No worker took jobs, and the share was full.
     NoWorker,
     /// The share was removed.
     Removed,
@@ -57,11 +57,11 @@ impl fmt::Display for AbandonReason {
         f.write_str(match self {
             Self::Failed => "the last try has failed",
             Self::TimedOut => "the last try has timed out",
-            Self::WorkerDied => "the worker died in the last try",
+            Self::WorkerDied => "the worker died or lost its connection in the last try",
             Self::Rejected(why) => return write!(f, "a worker has rejected the job: {why}"),
             Self::Unreadable => "no worker can decode the job",
             Self::Fenced => "the producer is fenced",
-            Self::NoWorker => "the share has no worker, and its buffer is full",
+            Self::NoWorker => "no worker takes jobs, and the share is full",
             Self::Removed => "the share was removed",
             Self::ShutDown => "the network has shut down",
         })

@@ -185,3 +185,23 @@ fn successor_of_a_dropped_producer_keeps_its_shares() {
         second.flush().await.unwrap();
     });
 }
+
+#[test]
+fn acknowledgements_outlast_a_lost_connection() {
+    simulate(2, 2, async |fleet| {
+        let (producer, mut worker) = (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 1));
+        producer
+            .send_all(stream::iter(0..3).map(task))
+            .await
+            .unwrap();
+        let (first, second) = (worker.recv().await.unwrap(), worker.recv().await.unwrap());
+        fleet.world.cut(&fleet.hosts[0], &fleet.hosts[1]);
+        first.ack();
+        futures::join!(worker.when().offline(), producer.when().offline());
+        fleet.world.heal_all();
+        worker.when().online().await;
+        second.ack();
+        assert_eq!(worker.recv().await.unwrap().ack().id, 2);
+        producer.flush().await.unwrap();
+    });
+}
