@@ -406,9 +406,8 @@ impl Channels {
             Filter::Share { .. } => (None, 0, None),
         };
         let next = resume.map(|resume| resume.next);
-        let attached = self
-            .ring
-            .attach(next.filter(|next| self.may_catch_up(consumer, *next)));
+        let from = next.or_else(|| self.reserved_for(consumer));
+        let attached = (self.ring).attach(from.filter(|from| self.may_catch_up(consumer, *from)));
         let history_end = extras.marks_history_end.then(|| self.ring.next());
         let mut reader = Reader::new(keys, self.topic.fence, history_end);
         let first = match next {
@@ -457,6 +456,15 @@ impl Channels {
         self.join_share(consumer, &made, wishes);
         self.recount();
         made
+    }
+
+    /// The start of a consumer's earlier channel. A consumer without a position has missed that channel's `Accept`.
+    fn reserved_for(&self, consumer: Identity) -> Option<u64> {
+        let (cursor, _) = self
+            .channels
+            .iter()
+            .find(|(_, it)| it.consumer == consumer)?;
+        self.ring.acked(*cursor)
     }
 
     /// Makes a new channel a member of its share, if the consumer is a worker.

@@ -35,8 +35,9 @@ use crate::{
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp},
 };
 
-/// How long a producer may take to answer a request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a producer may take to answer a request. A dead producer's connection ends sooner. A busy producer
+/// may have accepted the request, and loses datums if the consumer gives up.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for delivering the final acknowledgement.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of receipts in one message. They fit even if each has a reason.

@@ -540,6 +540,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn consumer_that_missed_its_acceptance_misses_no_datum() {
+        let topic_producer = topic_producer(1, 1);
+        let unanswered = topic_producer.attach(of(1, 7), None, None).unwrap();
+        push(&topic_producer, 1).unwrap();
+        drop(unanswered);
+        let again = topic_producer.attach(of(1, 7), None, None).unwrap();
+        assert_eq!((again.first, read(&again).0), (0, 1));
+        again.ack(1, 0);
+        assert_eq!(topic_producer.undelivered_before(1), 0);
+    }
+
+    #[tokio::test]
     async fn reserved_slots_are_evicted_at_limit() {
         let topic_producer = topic_producer(4, 0);
         for consumer in 0..100 {

@@ -139,7 +139,7 @@ async fn check(fleet: Fleet<'_>) {
     let mut unaccounted = 0..PRODUCERS as u64 * DATUMS;
     let unaccounted = unaccounted.find(|id| !handled.contains(id) && !lost.contains(id));
     assert_eq!(unaccounted, None);
-    assert!(lost.len() < handled.len(), "{lost:?}");
+    assert!(handled.len() > 30, "{handled:?}");
     // A lost acknowledgement repeats a job, so only first runs are in order.
     let (mut seen, mut latest) = (BTreeSet::new(), BTreeMap::new());
     for id in handled
