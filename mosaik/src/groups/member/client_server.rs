@@ -50,7 +50,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a query waits for a leader or for a restore to finish. The client then retries,
 /// possibly on another member.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a query waits for that time while this member is online. With slow disks, a query that began
+/// How often a query waits for that time while this member has a leader. With slow disks, a query that began
 /// again after each wait would never be answered.
 const MAX_WAITS: u32 = 10;
 /// Polling interval while the state is being restored.
@@ -192,7 +192,7 @@ impl Gateway {
         for waits in 1.. {
             match rt::timeout(QUERY_TIMEOUT, &mut read).await {
                 Ok(Ok(())) => break,
-                Err(_) if waits < MAX_WAITS && shared.status().borrow().online => {}
+                Err(_) if waits < MAX_WAITS && shared.status().borrow().leader.is_some() => {}
                 Ok(Err(_)) | Err(_) => return Err(later()),
             }
         }

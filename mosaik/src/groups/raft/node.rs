@@ -276,9 +276,15 @@ impl Node {
     /// Waits while slow disks delay the next confirmation. The lease then holds only between two syncs, and
     /// callers that retry could miss that moment each time.
     async fn wait_for_lease(&self) {
-        let mut status = self.status();
-        while self.lacks_lease() && self.is_answered() {
-            let changed = rt::timeout(self.inner.timing.heartbeat, status.changed()).await;
+        // The status may be 10 ms old, which would delay the first command after each quiescence.
+        let mut positions = self.core().positions();
+        loop {
+            let confirmed = positions.borrow_and_update().last_quorum_acked;
+            let age = confirmed.map(|at| openraft::Instant::elapsed(&*at));
+            if age.is_none_or(|age| age < self.inner.timing.election_max) || !self.is_answered() {
+                return;
+            }
+            let changed = rt::timeout(self.inner.timing.heartbeat, positions.changed()).await;
             if matches!(changed, Ok(Err(_))) {
                 return;
             }

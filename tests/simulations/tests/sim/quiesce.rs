@@ -44,6 +44,28 @@ fn idle_group_quiesces_and_wakes_on_request() {
 }
 
 #[test]
+fn waking_costs_a_command_one_round_trip() {
+    let trio = Trio::<Counter>::new(1);
+    trio.world.run(async {
+        trio.start();
+        until_quiesced(&trio).await;
+        let group = trio.group(&trio.hosts[trio.leader()]).unwrap();
+        let time = async || {
+            let began = trio.world.elapsed();
+            group.execute(1).await.unwrap();
+            trio.world.elapsed() - began
+        };
+        time().await;
+        until_quiesced(&trio).await;
+        let (woken, awake) = (time().await, time().await);
+        assert!(
+            woken < awake + Duration::from_millis(8),
+            "{woken:?}, {awake:?}"
+        );
+    });
+}
+
+#[test]
 fn quiesced_leader_crash_is_detected() {
     let trio = Trio::<Counter>::new(2);
     trio.world.run(async {

@@ -253,7 +253,7 @@ impl Site {
 #[test]
 fn slow_disks_serve_all_calls_and_make_nothing_flap() {
     for (millis, is_online) in [(300, true), (1000, false)] {
-        simulate(1, 3, async |site| {
+        simulate(2, 3, async |site| {
             let watched = async {
                 site.world.sleep(Duration::from_secs(8)).await;
                 let is_steady = || site.online().iter().all(|it| *it == is_online);
