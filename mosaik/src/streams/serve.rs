@@ -232,15 +232,7 @@ async fn subscribed(
     checks: Checks,
 ) -> Result<(), LinkError> {
     let peer = connection.peer();
-    // `admit` refuses a schema that cannot be decoded.
-    let schema = (request.schema.as_deref()).and_then(|schema| Schema::decode(schema).ok());
-    let found = streams.find(
-        &request.topic,
-        request.resume,
-        &request.filter,
-        schema.as_ref(),
-    );
-    let topic_producer = match found {
+    let topic_producer = match find(streams, &request) {
         ProducerLookup::Serving(topic_producer) => topic_producer,
         ProducerLookup::EpochEnded { next } => {
             return answer(link, &ProducerMessage::EpochEnded { next }).await;
@@ -295,6 +287,18 @@ async fn subscribed(
         }
     };
     release(slot, left)
+}
+
+/// Finds the producer for a request. `admit` later refuses a schema that cannot be decoded.
+fn find(streams: &Inner, request: &Subscribe) -> ProducerLookup {
+    let schema = request.schema.as_deref();
+    let schema = schema.and_then(|schema| Schema::decode(schema).ok());
+    streams.find(
+        &request.topic,
+        request.resume,
+        &request.filter,
+        schema.as_ref(),
+    )
 }
 
 /// Releases the slot if the consumer has left. Otherwise, the slot stays reserved.
