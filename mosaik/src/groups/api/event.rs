@@ -71,7 +71,7 @@ pub enum Event {
     CommandsLost(String),
 }
 
-/// A stream of a group's events, which ends when the network shuts down.
+/// A stream of a group's events, which ends after [`Event::Ended`], for example when the network shuts down.
 ///
 /// A slow listener sees the net change since its last poll, and misses changes that were undone in
 /// between.
@@ -88,6 +88,9 @@ impl Events {
                 if let Some(event) = events.pop_front() {
                     return Some((event, (status, seen, events)));
                 }
+                if matches!(seen.phase, Phase::Ended(_)) {
+                    return None;
+                }
                 status.changed().await.ok()?;
                 let now = status.borrow_and_update().clone();
                 events = changes(&seen, &now).into();
@@ -95,7 +98,7 @@ impl Events {
             }
         });
         Self {
-            inner: inner.boxed(),
+            inner: inner.fuse().boxed(),
         }
     }
 }

@@ -204,3 +204,22 @@ fn command_named_follow_keeps_its_name() {
         assert_eq!(Fans::join(&fleet.nodes[0]).follow().await.unwrap(), 1);
     });
 }
+
+#[test]
+fn events_of_members_and_clients_end_with_their_network() {
+    simulate(1, 1, async |fleet| {
+        let (member, client) = (
+            Fans::join(&fleet.nodes[0]),
+            Sequencer::connect(&fleet.nodes[0]),
+        );
+        let streams = [member.events(), client.events()];
+        fleet.nodes[0].shutdown().await;
+        for events in streams {
+            let events: Vec<_> = futures::StreamExt::collect(events).await;
+            assert!(
+                matches!(events.last(), Some(groups::Event::Ended(_))),
+                "{events:?}"
+            );
+        }
+    });
+}
