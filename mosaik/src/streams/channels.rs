@@ -14,6 +14,7 @@ use super::{
     error::RemoveShareError,
     info::{ChannelInfo, ChannelState, Counters},
     proto::{
+        fence_probe::FenceProbe,
         history::{History, Past},
         key::{Key, RingKeys},
         losses::Losses,
@@ -129,6 +130,7 @@ pub(super) struct Channel {
     is_passive: bool,
     /// Whether the consumer knows a greater fencing token.
     is_fencing: bool,
+    probe: FenceProbe,
     /// Whether to request an acknowledgement once all datums are sent.
     wants_ack: bool,
     /// The datums that `drop_oldest` has dropped since the last warning.
@@ -276,14 +278,22 @@ impl Channels {
                 break;
             }
         }
-        let (jobs, has_work) = self.shares.take(cursor).unwrap_or_default();
+        let (mut jobs, has_work) = self.shares.take(cursor).unwrap_or_default();
+        channel.probe.add_to(&mut jobs);
         pieces.extend(jobs);
         has_work
     }
 
     /// Handles the receipts of a share's member.
     pub(super) fn receive(&mut self, cursor: CursorId, receipts: Vec<Receipt>) {
+        let Some(Channel { probe, .. }) = self.channels.get_mut(&cursor) else {
+            return;
+        };
+        let receipts = receipts.into_iter().filter_map(|it| probe.interpret(it));
         self.shares.receive(cursor, receipts);
+        if *probe == FenceProbe::Fenced {
+            self.set_fencing(cursor);
+        }
         self.advance_shares();
     }
 
@@ -441,6 +451,11 @@ impl Channels {
             reader,
             is_passive: extras.is_passive,
             is_fencing: false,
+            // The probe costs the worker a warning, so a producer without a token sends none.
+            probe: match (wishes.extras, self.topic.fence) {
+                (None, Some(_)) => FenceProbe::Due,
+                _ => FenceProbe::Passed,
+            },
             wants_ack: false,
             dropped: 0,
             counters: Arc::default(),

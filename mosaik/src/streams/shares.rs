@@ -201,7 +201,7 @@ impl Shares {
         }
     }
 
-    pub(super) fn receive(&mut self, member: CursorId, receipts: Vec<Receipt>) {
+    pub(super) fn receive(&mut self, member: CursorId, receipts: impl Iterator<Item = Receipt>) {
         let now = self.began.elapsed();
         if let Some(one) = self.of(member) {
             for receipt in receipts {

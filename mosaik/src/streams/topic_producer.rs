@@ -470,9 +470,14 @@ mod tests {
         streams::{
             closed_producers::{ClosedProducers, ProducerLookup},
             info::ChannelState,
+            proto::{
+                receipt::{Receipt, Terms},
+                record::{self, Piece},
+            },
             subscriber_slot::Next,
         },
         transport::SHORT_BREAK,
+        wire,
     };
 
     impl TopicProducer {
@@ -551,6 +556,63 @@ mod tests {
         assert_eq!(topic_producer.undelivered_before(1), 0);
     }
 
+    /// Answers as a worker of version 0.1.1 does. Returns the number of jobs that it cannot decode.
+    fn work_as_legacy(slot: &SubscriberSlot, is_fenced: bool) -> usize {
+        let (mut pieces, mut undecodable) = (vec![], 0);
+        slot.read(u64::MAX, &mut pieces);
+        for pair in pieces.windows(2) {
+            if let [
+                Piece::Control(Control::Job(job)),
+                Piece::Datums { records, .. },
+            ] = pair
+            {
+                let payload = record::payload_at(records, 0).unwrap();
+                let decodes = wire::decode::<u64>(&records[payload]).is_ok();
+                undecodable += usize::from(!decodes);
+                slot.receive(vec![match is_fenced || decodes {
+                    true => Receipt::Done(job.seq),
+                    false => Receipt::Failed(job.seq),
+                }]);
+            }
+        }
+        undecodable
+    }
+
+    #[tokio::test]
+    async fn jobs_that_a_legacy_worker_drops_as_fenced_are_counted() {
+        for (fence, is_fenced, probes) in
+            [(Some(1), true, 1), (Some(1), false, 1), (None, false, 0)]
+        {
+            let topic = Topic {
+                fence,
+                ..Topic::raw("test")
+            };
+            let producer = Arc::new(TopicProducer::new(Arc::new(topic), None));
+            let terms = Terms {
+                prefetch: 2,
+                timeout: STALL,
+                tries: 1,
+            };
+            let filter = &Filter::Share {
+                name: "pool".into(),
+                terms,
+            };
+            let wishes = Wishes {
+                filter,
+                extras: None,
+            };
+            let slot = producer.subscribe(of(1, 1), None, None, wishes).unwrap();
+            (0..4).for_each(|datum| push(&producer, datum).unwrap());
+            let undecodable = work_as_legacy(&slot, is_fenced) + work_as_legacy(&slot, is_fenced);
+            assert_eq!((undecodable, producer.is_flushed(4)), (probes, true));
+            assert_eq!(
+                producer.undelivered_before(4),
+                if is_fenced { 4 } else { 0 }
+            );
+            assert_eq!(producer.is_fenced(), is_fenced);
+        }
+    }
+
     #[tokio::test]
     async fn reserved_slots_are_evicted_at_limit() {
         let topic_producer = topic_producer(4, 0);
@@ -606,7 +668,6 @@ mod tests {
     }
 
     fn read(slot: &SubscriberSlot) -> (u64, Next) {
-        use crate::streams::proto::record::Piece;
         let mut batches = vec![];
         let mut next = slot.read(u64::MAX, &mut batches);
         if matches!(next, Next::Go) {
