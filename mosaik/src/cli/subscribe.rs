@@ -223,7 +223,11 @@ impl Printer {
                 "{} has restarted; datums may be missing",
                 peer.short()
             )),
-            Event::Datum(_) | Event::Abandoned { .. } | Event::HistoryEnd(_) => {}
+            // The library warns about an incomplete history.
+            Event::Datum(_)
+            | Event::Abandoned { .. }
+            | Event::HistoryEnd(_)
+            | Event::HistoryIncomplete(_) => {}
         }
     }
 }

@@ -256,7 +256,7 @@ impl Channels {
         let (mut bytes, mut has_paged) = (0, false);
         while bytes < limit {
             if has_last_values && let Some(unread) = self.ring.unread(cursor) {
-                channel.reader.fill_gap(unread);
+                channel.reader.fill_gap(&self.history, unread);
             }
             if let Some(piece) = channel.reader.pop() {
                 if let Piece::Datums { records, .. } = &piece {
@@ -419,7 +419,8 @@ impl Channels {
         let from = next.or_else(|| self.reserved_for(consumer));
         let attached = (self.ring).attach(from.filter(|from| self.may_catch_up(consumer, *from)));
         let history_end = extras.marks_history_end.then(|| self.ring.next());
-        let mut reader = Reader::new(keys, self.topic.fence, history_end);
+        let reports_lost_keys = self.topic.options.key.is_some() && wishes.extras.is_some();
+        let mut reader = Reader::new(keys, self.topic.fence, history_end, reports_lost_keys);
         let first = match next {
             Some(next) => reader.resume(&self.history, next, attached.first),
             None => reader.start(&self.history, depth, attached.first, self.dropped_keys()),

@@ -138,6 +138,9 @@ pub enum Event<T> {
     /// The consumer has read the datums that the producer had when this subscription began. Only a consumer
     /// with [`mark_history_end`](super::ConsumerBuilder::mark_history_end) gets this event.
     HistoryEnd(PeerId),
+    /// The next gap may hide the last datum of a key, or the deletion of a key, because the producer's history
+    /// was full. Values that were read earlier may be out of date for good. A new consumer gets the current keys.
+    HistoryIncomplete(PeerId),
 }
 
 impl<T: DeserializeOwned> Consumer<T> {
@@ -329,6 +332,7 @@ impl<T: DeserializeOwned> Consumer<T> {
             Item::Left => Some(Event::Left(peer)),
             Item::Restarted => Some(Event::Restarted(peer)),
             Item::HistoryEnd => Some(Event::HistoryEnd(peer)),
+            Item::HistoryIncomplete => Some(Event::HistoryIncomplete(peer)),
             Item::Revoked(receipts) => {
                 receipts.add(Receipt::Ready);
                 None

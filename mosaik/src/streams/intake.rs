@@ -102,6 +102,7 @@ impl<'a> Intake<'a> {
                 self.job = Some((header, Some(order)))
             }
             Piece::Control(Control::HistoryEnd) => queue.deliver(peer, 0, Item::HistoryEnd),
+            Piece::Control(Control::HistoryIncomplete) => queue.report_incomplete_history(peer),
             Piece::Control(Control::Revoked) => {
                 queue.drop_jobs(peer);
                 queue.deliver(peer, 0, Item::Revoked(self.receipts.clone()));

@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
 };
@@ -66,6 +66,8 @@ pub(crate) struct ReceiveQueue {
     fenced: AtomicU64,
     /// The greatest fencing token that is known.
     fence: AtomicU64,
+    /// Whether a warning has said that a history lacked keys for this consumer.
+    has_logged_history: AtomicBool,
     state: Mutex<State>,
     waker: AtomicWaker,
     status: watch::Sender<Status>,
@@ -167,6 +169,8 @@ pub(crate) enum Item {
     Restarted,
     /// The producer's history ends here.
     HistoryEnd,
+    /// The next gap may hide the last change of a key.
+    HistoryIncomplete,
     /// The producer waits until this worker asks for a job again.
     Revoked(Arc<Receipts>),
 }
@@ -203,6 +207,7 @@ impl ReceiveQueue {
             desk: None,
             fenced: AtomicU64::new(0),
             fence: AtomicU64::new(0),
+            has_logged_history: AtomicBool::new(false),
             state: Mutex::default(),
             waker: AtomicWaker::new(),
             status: watch::Sender::default(),
@@ -277,6 +282,15 @@ impl ReceiveQueue {
 
     pub(super) fn fenced(&self) -> u64 {
         self.fenced.load(Ordering::Relaxed)
+    }
+
+    /// Queues the report that a producer's history lacks keys, and warns about the first one.
+    pub(super) fn report_incomplete_history(&self, peer: PeerId) {
+        if !self.has_logged_history.swap(true, Ordering::Relaxed) {
+            let (topic, peer) = (&self.topic.name, peer.short());
+            warn!(topic, %peer, "a consumer may have missed the last value or the deletion of a key; raise `history_bytes`");
+        }
+        self.deliver(peer, 0, Item::HistoryIncomplete);
     }
 
     /// Whether a producer of the saved position has been neither reached nor reported as gone.

@@ -133,6 +133,7 @@ impl<T: DeserializeOwned> Worker<T> {
             (Event::Left(peer), _) => Event::Left(peer),
             (Event::Restarted(peer), _) => Event::Restarted(peer),
             (Event::HistoryEnd(peer), _) => Event::HistoryEnd(peer),
+            (Event::HistoryIncomplete(peer), _) => Event::HistoryIncomplete(peer),
         })
     }
 }

@@ -30,6 +30,8 @@ pub(crate) struct History {
     tombstones: BTreeSet<u64>,
     /// The number of times that a key has lost its last datum for lack of room.
     dropped_keys: u64,
+    /// From this sequence number on, the history has the last datum or the tombstone of each key.
+    complete_from: u64,
 }
 
 /// A datum of the history.
@@ -75,6 +77,7 @@ impl History {
             by_key: BTreeMap::new(),
             tombstones: BTreeSet::new(),
             dropped_keys: 0,
+            complete_from: 0,
         }
     }
 
@@ -85,6 +88,11 @@ impl History {
 
     pub(crate) fn dropped_keys(&self) -> u64 {
         self.dropped_keys
+    }
+
+    /// Whether the history has the last datum or the tombstone of each key that has changed from `seq` on.
+    pub(crate) fn is_complete_from(&self, seq: u64) -> bool {
+        seq >= self.complete_from
     }
 
     pub(crate) fn has(&self, key: &Key) -> bool {
@@ -104,13 +112,16 @@ impl History {
             self.drop_oldest_of(key, &mut evicted);
         }
         while self.bytes > self.max_bytes
-            && let Some(seq) = (self.tombstones.first()).or(self.records.keys().next())
+            && let Some(&seq) = (self.tombstones.first()).or(self.records.keys().next())
         {
             let Past {
                 key, is_tombstone, ..
-            } = self.records[seq];
+            } = self.records[&seq];
             self.drop_oldest_of(key, &mut evicted);
-            self.dropped_keys += u64::from(!is_tombstone && !self.has(&key));
+            if !self.has(&key) {
+                self.dropped_keys += u64::from(!is_tombstone);
+                self.complete_from = self.complete_from.max(seq + 1);
+            }
         }
     }
 
@@ -219,8 +230,10 @@ mod tests {
         }
         assert_eq!(seqs(&history, 2, true), [0, 3]);
         assert_eq!(seqs(&history, 2, false), [0]);
+        assert!(history.is_complete_from(0));
         (4..6).for_each(|seq| push(&mut history, seq, "new", false));
         assert_eq!(seqs(&history, 2, true), [0, 4, 5]);
+        assert!(!history.is_complete_from(3) && history.is_complete_from(4));
         assert_eq!(history.dropped_keys(), 0);
     }
 }

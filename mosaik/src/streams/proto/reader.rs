@@ -28,6 +28,8 @@ pub(crate) struct Reader {
     replay: Option<Replay>,
     /// The sequence number at which the consumer wants `Control::HistoryEnd`.
     history_end: Option<u64>,
+    /// Whether the topic has keys, and the consumer can read `Control::HistoryIncomplete`.
+    reports_lost_keys: bool,
 }
 
 /// The part of the history that is not selected yet.
@@ -45,12 +47,14 @@ impl Reader {
         keys: Option<BTreeSet<Key>>,
         fence: Option<u64>,
         history_end: Option<u64>,
+        reports_lost_keys: bool,
     ) -> Self {
         let fence = fence.map(|token| Piece::Control(Control::Fence { token }));
         Self {
             keys,
             selected: fence.into_iter().collect(),
             history_end,
+            reports_lost_keys,
             ..Self::default()
         }
     }
@@ -82,16 +86,33 @@ impl Reader {
 
     /// Like `start`, for a consumer that has the datums before `from`.
     pub(crate) fn resume(&mut self, history: &History, from: u64, live: u64) -> u64 {
-        self.next = history.first_in(from.min(live)..live);
+        self.next = from.min(live);
+        // The report must come before the gap, or a position could pass the gap without the report.
+        if !self.report_lost_keys(history, live) {
+            self.next = history.first_in(self.next..live);
+        }
         self.replay(live, usize::MAX, true);
         self.next
     }
 
     /// Replaces the datums that the ring has dropped before `live` with the last datum of each key.
-    pub(crate) fn fill_gap(&mut self, live: u64) {
+    pub(crate) fn fill_gap(&mut self, history: &History, live: u64) {
         if self.replay.is_none() {
+            self.report_lost_keys(history, live);
             self.replay(live, 1, true);
         }
+    }
+
+    /// Notifies the consumer if the history may lack a key's last change in the gap before `live`. Returns
+    /// whether it does.
+    fn report_lost_keys(&mut self, history: &History, live: u64) -> bool {
+        let is_due =
+            self.next < live && self.reports_lost_keys && !history.is_complete_from(self.next);
+        if is_due {
+            self.selected
+                .push_back(Piece::Control(Control::HistoryIncomplete));
+        }
+        is_due
     }
 
     fn replay(&mut self, end: u64, depth: usize, is_continued: bool) {

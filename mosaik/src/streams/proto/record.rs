@@ -42,10 +42,12 @@ pub(crate) enum Control {
     PaceAcks { millis: u16, bytes: u64 },
     /// The producer waits for an acknowledgement.
     AckNow,
-    /// Like `Job`, for a datum with a key. Version 0.1.1 knows neither this message nor the next.
+    /// Like `Job`, for a datum with a key. Version 0.1.1 knows neither this message nor the following ones.
     KeyedJob(JobHeader, KeyOrder),
     /// The consumer has received the datums that the producer had when the subscription began.
     HistoryEnd,
+    /// The next gap may hide the last datum of a key, or the deletion of a key.
+    HistoryIncomplete,
 }
 
 /// Relates a job of a key to the receipts of its worker.

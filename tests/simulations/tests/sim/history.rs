@@ -250,6 +250,38 @@ fn slow_consumer_ends_with_last_value_of_each_key() {
 }
 
 #[test]
+fn missed_deletion_is_delivered_or_reported() {
+    for (churn, resumes) in [(30, false), (30, true), (300, false), (300, true)] {
+        simulate(1, 2, async |fleet| {
+            let topic = |at: usize| {
+                let topic = last_values(&fleet.nodes[at]).history_bytes(16 * 1024);
+                topic.lag(Lag::DropOldest).capacity(8)
+            };
+            let (producer, mut consumer) = (topic(0).produce(), topic(1).consume());
+            producer.send((0, 1)).await.unwrap();
+            assert_eq!(consumer.next().await, Some((0, 1)));
+            let position = consumer.position();
+            // Only the producer's task runs meanwhile, so the consumer falls behind.
+            for key in 0..churn {
+                let deletion = tokio::task::unconstrained(producer.delete_key((key, 0)));
+                deletion.await.unwrap();
+            }
+            if resumes {
+                consumer = topic(1).consumer_builder().resume(position).build();
+            }
+            let mut event = consumer.next_event().await.unwrap();
+            if resumes {
+                event = consumer.next_event().await.unwrap();
+            }
+            match churn {
+                30 => assert_eq!(event, Event::Datum((0, 0))),
+                _ => assert_eq!(event, Event::HistoryIncomplete(fleet.hosts[0].peer())),
+            }
+        });
+    }
+}
+
+#[test]
 fn producer_with_new_key_is_reported_and_position_stays_small() {
     simulate(1, 8, async |fleet| {
         let (mut position, mut sizes) = (Position::default(), Vec::new());
