@@ -126,7 +126,8 @@ pub enum Event<T> {
         /// The number of dropped datums.
         dropped: u64,
     },
-    /// The producer has restarted or gone since the position to resume from. The size of the gap is unknown.
+    /// The producer has restarted or gone since the position to resume from, or it was lost and many others have
+    /// come since. The size of the gap is unknown.
     Restarted(PeerId),
     /// A share has given up on a datum after all tries. Only one [`Worker`](super::Worker) is notified.
     Abandoned {

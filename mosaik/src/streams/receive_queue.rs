@@ -698,20 +698,29 @@ impl State {
     /// Queues `Restarted` if the peer is a saved producer that was never reached.
     fn report_gone(&mut self, peer: PeerId) {
         if self.restored.remove(&peer) {
-            self.source(peer).is_retired = true;
-            self.enqueue(peer, 0, Item::Restarted);
+            self.retire(peer);
         }
     }
 
+    /// Queues `Restarted`. The producer leaves the position once the application has read that event.
+    fn retire(&mut self, peer: PeerId) {
+        self.source(peer).is_retired = true;
+        self.enqueue(peer, 0, Item::Restarted);
+    }
+
     /// Takes a departed producer out of the position, because a new producer has come. So a producer that
-    /// restarts with a new key does not make the position grow.
+    /// restarts with a new key does not make the position grow. A producer that may have had more datums is
+    /// reported first, because no later `resume` can report it.
     fn retire_predecessor(&mut self) {
         let is_kept =
             |gone: &&mut DepartedProducer| !gone.is_retired && !self.restored.contains(&gone.peer);
         let mut kept: Vec<_> = self.gone.iter_mut().filter(is_kept).collect();
-        let finished = kept.iter().position(|gone| !gone.may_have_missed);
-        if let Some(at) = finished.or((kept.len() > KEPT_LOST).then_some(0)) {
-            kept[at].is_retired = true;
+        if let Some(finished) = kept.iter_mut().find(|gone| !gone.may_have_missed) {
+            finished.is_retired = true;
+        } else if kept.len() > KEPT_LOST {
+            let oldest = kept[0].peer;
+            self.revive(oldest).ended = true;
+            self.retire(oldest);
         }
     }
 
@@ -938,6 +947,28 @@ mod tests {
         receive_queue.end(peer);
         assert!(receive_queue.channels().is_empty());
         assert_eq!(receive_queue.begin(peer).position, Some(at(7)));
+    }
+
+    #[test]
+    fn lost_producer_leaves_position_only_with_a_report() {
+        let (receive_queue, _) = receive_queue();
+        let mut reported = 0;
+        for count in 1..20 {
+            let peer = PeerId::from_bytes([count; 32]);
+            receive_queue.begin(peer);
+            receive_queue.joined(peer, at(0), 0);
+            assert_eq!(
+                receive_queue.positions().len() + reported,
+                usize::from(count)
+            );
+            receive_queue.left(peer, ChannelState::Reconnecting);
+            receive_queue.end(peer);
+            reported += all(&receive_queue)
+                .iter()
+                .filter(|item| *item == "Restarted")
+                .count();
+            assert!(receive_queue.positions().len() <= KEPT_LOST + 1);
+        }
     }
 
     #[test]

@@ -282,7 +282,7 @@ fn missed_deletion_is_delivered_or_reported() {
 }
 
 #[test]
-fn producer_with_new_key_is_reported_and_position_stays_small() {
+fn replaced_producer_leaves_position_with_a_report() {
     simulate(1, 8, async |fleet| {
         let (mut position, mut sizes) = (Position::default(), Vec::new());
         let mut watcher = numbers(&fleet.nodes[0]).consume();
