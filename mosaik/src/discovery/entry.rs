@@ -18,6 +18,8 @@ use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
 const FENCE: &str = "mosaik/fence/";
 /// Likewise for the open jobs of a producer whose last handle was dropped.
 const JOBS: &str = "mosaik/jobs/";
+/// Likewise for a worker. A digest of the topic and the share follows.
+const WORKER: &str = "mosaik/worker/";
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -73,10 +75,11 @@ impl Entry {
     pub fn topics(&self) -> impl Iterator<Item = (Role, &TopicInfo)> {
         let body = self.record.body();
         let produces = body.produces.iter().map(|topic| (Role::Producer, topic));
-        let consumes = body
-            .consumes
-            .iter()
-            .filter(|topic| !topic.name.starts_with(FENCE) && !topic.name.starts_with(JOBS));
+        let consumes = body.consumes.iter().filter(|topic| {
+            ![FENCE, JOBS, WORKER]
+                .iter()
+                .any(|it| topic.name.starts_with(it))
+        });
         produces.chain(consumes.map(|topic| (Role::Consumer, topic)))
     }
 
@@ -113,6 +116,21 @@ impl Entry {
     /// Describes the named topic if the peer has open jobs of a closed producer.
     pub(crate) fn open_jobs(&self, topic: &str) -> Option<&TopicInfo> {
         self.consumes(TopicId::from_name(&format!("{JOBS}{topic}")))
+    }
+
+    /// Whether the peer has a worker in a share of the named topic.
+    pub(crate) fn has_worker(&self, topic: &str, share: &str) -> bool {
+        let carrier = Self::worker_carrier(topic, share);
+        self.consumes(TopicId::from_name(&carrier.name)).is_some()
+    }
+
+    /// The consumed topic that announces a worker.
+    pub(crate) fn worker_carrier(topic: &str, share: &str) -> TopicInfo {
+        let digest = TopicId::from_name(&format!("{}/{topic}/{share}", topic.len()));
+        TopicInfo {
+            name: format!("{WORKER}{}", digest.short()),
+            fingerprint: None,
+        }
     }
 
     /// The consumed topic that announces open jobs.

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 use super::{
     consumed::ConsumedBytes,
     error::RemoveShareError,
+    expected_workers::ExpectedWorkers,
     info::{ChannelInfo, ChannelState, Counters},
     proto::{
         fence_probe::FenceProbe,
@@ -78,6 +79,7 @@ pub(super) struct Channels {
     keys: RingKeys,
     history: History,
     pub(super) shares: Shares,
+    pub(super) expected_workers: ExpectedWorkers,
     channels: BTreeMap<CursorId, Channel>,
     /// The number of connected channels.
     pub(super) connected: usize,
@@ -175,6 +177,7 @@ impl Channels {
             keys: RingKeys::default(),
             history: History::new(options.history, options.history_bytes),
             shares: Shares::new(topic.clone()),
+            expected_workers: ExpectedWorkers::default(),
             topic,
             channels: BTreeMap::new(),
             connected: 0,
@@ -301,15 +304,32 @@ impl Channels {
     pub(super) fn remove_share(&mut self, name: &str) -> Result<u64, RemoveShareError> {
         let (open, first) = self.shares.remove(name)?;
         self.losses.on_gone(first..self.ring.next(), 0..0);
+        self.expected_workers.remove_share(name);
         Ok(open)
     }
 
     /// Whether a share of this name exists or can begin. At the limit, an unused share gives way.
     pub(super) fn make_room_for_share(&mut self, name: &str) -> bool {
-        match self.shares.rival_of(name) {
-            Some(unused) => unused.is_some_and(|unused| self.remove_share(&unused).is_ok()),
-            None => true,
+        self.shares.has_room_for(name)
+            || (self.shares.longest_unused()).is_some_and(|it| self.remove_share(&it).is_ok())
+    }
+
+    /// Begins a share before its first worker has connected, if there is room.
+    pub(super) fn begin_share(&mut self, name: &str, is_provisional: bool) {
+        if self.make_room_for_share(name) {
+            self.shares.begin(name, self.ring.next(), is_provisional);
         }
+    }
+
+    /// The workers that are connected or expected.
+    pub(super) fn workers(&self) -> ExpectedWorkers {
+        let mut workers = self.expected_workers.clone();
+        for (cursor, channel) in &self.channels {
+            if let Some(share) = self.shares.name_of(*cursor) {
+                workers.insert(share, channel.consumer.peer);
+            }
+        }
+        workers
     }
 
     /// Records that a consumer drops the datums for their fencing token.
@@ -498,6 +518,7 @@ impl Channels {
         };
         let member = (channel.cursor, channel.wake.clone());
         self.shares.join(name, self.ring.next(), member, profile);
+        self.expected_workers.remove(name, consumer.peer);
         self.advance_shares();
     }
 
@@ -598,7 +619,8 @@ impl Channels {
     /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
     /// connected.
     pub(super) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
-        if self.shares.held_by(cursor).is_some() {
+        if let Some(share) = self.shares.name_of(cursor) {
+            (self.expected_workers).insert(share, self.channels.get(&cursor)?.consumer.peer);
             // The member's jobs go to other members at once.
             self.remove(cursor);
             return None;

@@ -64,7 +64,7 @@ async fn announce(streams: Inner) {
     };
     loop {
         changes.mark_unchanged();
-        let (produced, consumed) = streams.topics();
+        let (produced, consumed) = (streams.produced(), streams.consumed());
         // Consumed topics are announced for diagnostics only. An unannounced consumer still finds
         // its producers.
         let fences = produced
@@ -72,7 +72,14 @@ async fn announce(streams: Inner) {
             .filter_map(|topic| Some(Entry::fence_carrier(&topic.name, topic.fence?)));
         let with_jobs = streams.topics_with_jobs();
         let carriers = fences.chain(with_jobs.iter().map(info).map(Entry::jobs_carrier));
-        let consumed = carriers.chain(consumed.iter().map(info)).take(MAX_TOPICS);
+        let workers = streams.shares_with_workers();
+        let workers = workers
+            .iter()
+            .map(|(topic, share)| Entry::worker_carrier(topic, share));
+        let consumed = carriers
+            .chain(consumed.iter().map(info))
+            .chain(workers)
+            .take(MAX_TOPICS);
         let announced = streams
             .discovery()
             .set_topics(produced.iter().map(info).collect(), consumed.collect());
@@ -118,7 +125,7 @@ async fn fence_producers(streams: Inner) {
     loop {
         changes.mark_unchanged();
         let current = catalog.borrow_and_update().clone();
-        for topic in streams.topics().0 {
+        for topic in streams.produced() {
             let is_rival = |entry: &Entry| {
                 entry.peer() != streams.peer()
                     && entry.produces(topic.id).is_some()
@@ -170,7 +177,13 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
     let mut catalog = streams.discovery().snapshots();
     let mut changes = streams.changes();
     let mut reporting = pin!(streams.warn_without_producer(&receive_queue));
-    let mut watching = pin!(watch(&streams, &receive_queue));
+    let mut watching = pin!(async {
+        match receive_queue.desk() {
+            Some(desk) => desk.watch(&receive_queue).await,
+            None => report_gone_producers(&streams, &receive_queue).await,
+        }
+        pending::<()>().await;
+    });
     loop {
         changes.mark_unchanged();
         let mut producers: Vec<PeerId> = {
@@ -221,26 +234,14 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
     }
 }
 
-/// Watches the jobs of a worker, or the saved producers of a resumed consumer. Never returns.
-async fn watch(streams: &Inner, receive_queue: &ReceiveQueue) {
-    if let Some(desk) = receive_queue.desk() {
-        desk.watch(receive_queue).await;
+/// Reports the producers of a saved position that the catalog does not show.
+async fn report_gone_producers(streams: &Inner, receive_queue: &ReceiveQueue) {
+    if receive_queue.awaits_saved_producers()
+        && rt::timeout(ALONE_FOR, streams.peer_met()).await.is_ok()
+    {
+        rt::sleep(GONE_AFTER).await;
     }
     let mut catalog = streams.discovery().snapshots();
-    if receive_queue.awaits_saved_producers() {
-        let met = async {
-            while !streams.has_met_peer()
-                && catalog
-                    .borrow_and_update()
-                    .iter()
-                    .all(|it| it.peer() == streams.peer())
-                && catalog.changed().await.is_ok()
-            {}
-        };
-        if rt::timeout(ALONE_FOR, met).await.is_ok() {
-            rt::sleep(GONE_AFTER).await;
-        }
-    }
     while receive_queue.awaits_saved_producers() {
         catalog.mark_unchanged();
         receive_queue.report_gone(|peer| !streams.offers(peer, receive_queue));
@@ -248,7 +249,6 @@ async fn watch(streams: &Inner, receive_queue: &ReceiveQueue) {
             break;
         }
     }
-    pending().await
 }
 
 /// Takes a producer's fencing token from the catalog.

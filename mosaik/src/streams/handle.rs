@@ -1,7 +1,7 @@
 //! The public handle for creating producers and consumers.
 
 use std::{
-    collections::{BTreeMap, btree_map},
+    collections::{BTreeMap, BTreeSet, btree_map},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -15,6 +15,7 @@ use super::{
     DescribeError, Description,
     closed_producers::{ClosedProducers, ProducerLookup},
     describe, driver,
+    expected_workers::ExpectedWorkers,
     proto::{
         share::AbandonReason,
         subscription::{Filter, Position},
@@ -61,6 +62,7 @@ impl Streams {
             tasks,
             state: Mutex::default(),
             changes: watch::Sender::new(0),
+            has_met_peer: watch::Sender::new(false),
         };
         let inner = Inner(Arc::new(shared));
         driver::start(&inner, connections);
@@ -92,18 +94,17 @@ impl Streams {
     /// Drains the workers for at most `limit`. A worker first gets three quarters of that time for
     /// the open jobs of its own node, which end with the node.
     pub(crate) async fn drain_workers(&self, limit: Duration) {
-        let (producers, mut workers) = {
+        let (producers, workers) = {
             let state = self.inner.state();
             (state.all_producers(), state.consumers())
         };
-        workers.retain(|(queue, _)| queue.desk().is_some());
-        let drains = workers.iter().map(async |(queue, tasks)| {
+        let workers = workers
+            .iter()
+            .filter_map(|(queue, tasks)| Some((queue, tasks, queue.share()?)));
+        let drains = workers.map(async |(queue, tasks, name)| {
             let own = producers
                 .iter()
                 .filter(|it| it.topic().id == queue.topic().id);
-            let Filter::Share { name, .. } = queue.filter() else {
-                return;
-            };
             let done = join_all(own.map(async |producer| {
                 let next = producer.next();
                 let is_done = || producer.state().shares.is_settled_in(name, next);
@@ -117,7 +118,7 @@ impl Streams {
             }
             queue.drain(tasks).await;
         });
-        if !workers.is_empty() && rt::timeout(limit, join_all(drains)).await.is_err() {
+        if rt::timeout(limit, join_all(drains)).await.is_err() {
             warn!("the node stops while workers have jobs, which are delivered again");
         }
     }
@@ -190,6 +191,8 @@ struct StreamsShared {
     state: Mutex<State>,
     /// Incremented when a local producer or consumer is added or removed.
     changes: watch::Sender<u64>,
+    /// Whether the catalog has ever listed another peer.
+    has_met_peer: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -197,10 +200,10 @@ struct State {
     topic_producers: BTreeMap<TopicId, (Arc<TopicProducer>, Weak<ProducerGuard>)>,
     closed_producers: ClosedProducers,
     receive_queues: BTreeMap<u64, (Weak<ReceiveQueue>, Arc<Topic>, Tasks)>,
+    /// The workers of each topic whose producer has closed, by the topic's name.
+    former_workers: BTreeMap<String, ExpectedWorkers>,
     /// The number of closed producers with open jobs at the last sweep.
     with_jobs: usize,
-    /// Whether the catalog has ever listed another peer.
-    has_met_peer: bool,
     refusals: Vec<Refused>,
     /// Why the latest topics are not announced.
     unannounced: Option<String>,
@@ -217,6 +220,15 @@ impl State {
             .chain(self.closed_producers.topic_producers())
             .cloned()
             .collect()
+    }
+
+    /// Remembers the workers of a producer. Call it before the producer closes, which sends them away.
+    fn remember_workers(&mut self, topic_producer: &TopicProducer) {
+        let workers = topic_producer.state().workers();
+        if !workers.is_empty() {
+            self.former_workers
+                .insert(topic_producer.topic().name.clone(), workers);
+        }
     }
 
     fn live_queues(&self) -> Vec<Arc<ReceiveQueue>> {
@@ -280,6 +292,7 @@ impl Inner {
         {
             let (topic_producer, _) = live.remove();
             warn!(topic = topic.name, by = %by.short(), "a producer with a greater fencing token has taken over");
+            state.remember_workers(&topic_producer);
             topic_producer.fence();
             state.closed_producers.push(topic_producer);
         }
@@ -287,12 +300,15 @@ impl Inner {
         self.changed();
     }
 
+    /// Records that the catalog lists another peer.
     pub(super) fn note_peer(&self) {
-        self.state().has_met_peer = true;
+        (self.0.has_met_peer).send_if_modified(|has_met| !std::mem::replace(has_met, true));
     }
 
-    pub(super) fn has_met_peer(&self) -> bool {
-        self.state().has_met_peer
+    /// Completes once the catalog has listed another peer.
+    pub(super) async fn peer_met(&self) {
+        let mut has_met_peer = self.0.has_met_peer.subscribe();
+        while !*has_met_peer.borrow_and_update() && has_met_peer.changed().await.is_ok() {}
     }
 
     /// Finds the producer for a subscription. A closed producer takes precedence over the live producer if it
@@ -336,18 +352,27 @@ impl Inner {
         self.0.changes.subscribe()
     }
 
-    /// The locally produced and consumed topics, in that order.
-    pub(super) fn topics(&self) -> (Vec<Arc<Topic>>, Vec<Arc<Topic>>) {
+    /// The locally produced topics.
+    pub(super) fn produced(&self) -> Vec<Arc<Topic>> {
         let state = self.state();
-        let produced = state
-            .topic_producers
-            .values()
-            .map(|(topic_producer, _)| topic_producer.topic().clone());
+        let topic_producers = state.topic_producers.values();
+        topic_producers.map(|(it, _)| it.topic().clone()).collect()
+    }
+
+    /// The locally consumed topics.
+    pub(super) fn consumed(&self) -> Vec<Arc<Topic>> {
         let mut consumed: BTreeMap<_, _> = BTreeMap::new();
-        for (_, topic, _) in state.receive_queues.values() {
+        for (_, topic, _) in self.state().receive_queues.values() {
             consumed.entry(topic.id).or_insert_with(|| topic.clone());
         }
-        (produced.collect(), consumed.into_values().collect())
+        consumed.into_values().collect()
+    }
+
+    /// The topic's name and the share of each local worker.
+    pub(super) fn shares_with_workers(&self) -> BTreeSet<(String, String)> {
+        let queues = self.state().live_queues();
+        let of = |it: &Arc<ReceiveQueue>| Some((it.topic().name.clone(), it.share()?.into()));
+        queues.iter().filter_map(of).collect()
     }
 
     /// The topics of the closed producers that have open jobs.
@@ -363,6 +388,10 @@ impl Inner {
         let topic_producers = {
             let mut state = self.state();
             state.closed_producers.sweep();
+            state.former_workers.retain(|topic, workers| {
+                workers.sweep(topic, &self.0.discovery);
+                !workers.is_empty()
+            });
             let with_jobs = state.closed_producers.with_jobs().count();
             if std::mem::replace(&mut state.with_jobs, with_jobs) != with_jobs {
                 self.changed();
@@ -370,6 +399,7 @@ impl Inner {
             state.all_producers()
         };
         for topic_producer in topic_producers {
+            topic_producer.sweep_workers(&self.0.discovery);
             topic_producer.sweep();
         }
         self.0.pool.sweep();
@@ -513,7 +543,9 @@ impl Inner {
             {
                 return guard;
             }
-            earlier.push(current.clone());
+            let current = current.clone();
+            state.remember_workers(&current);
+            earlier.push(current);
         }
         let id = topic.id;
         if state.topic_producers.len() >= topic::MAX_TOPICS
@@ -536,6 +568,12 @@ impl Inner {
         };
         for earlier in earlier {
             guard.topic_producer.succeed(&earlier);
+        }
+        if let Some(workers) = state
+            .former_workers
+            .remove(&guard.topic_producer.topic().name)
+        {
+            guard.topic_producer.expect_workers(workers);
         }
         let slot = (guard.topic_producer.clone(), Arc::downgrade(&guard));
         if let Some((old, _)) = state.topic_producers.insert(id, slot) {
@@ -625,13 +663,16 @@ impl ProducerGuard {
 
 impl Drop for ProducerGuard {
     fn drop(&mut self) {
-        self.topic_producer
-            .close(CloseCode::Done, "the producer was dropped");
         let mut state = self.streams.state();
         let id = self.topic_producer.topic().id;
-        let mine = state.topic_producers.get(&id);
-        if mine.is_some_and(|(topic_producer, _)| Arc::ptr_eq(topic_producer, &self.topic_producer))
-        {
+        let live = state.topic_producers.get(&id);
+        let is_live = live.is_some_and(|(live, _)| Arc::ptr_eq(live, &self.topic_producer));
+        if is_live {
+            state.remember_workers(&self.topic_producer);
+        }
+        self.topic_producer
+            .close(CloseCode::Done, "the producer was dropped");
+        if is_live {
             state.topic_producers.remove(&id);
             state.closed_producers.push(self.topic_producer.clone());
         }

@@ -42,7 +42,7 @@
 //! - `receive_queue` is the state shared by a consumer's sessions. `consumed` counts the bytes that
 //!   the application has read.
 //! - `shares` runs a producer's shares, and `dead_letters` returns their abandoned jobs. `desk` times the jobs
-//!   of a worker, and `receipts` carries its answers.
+//!   of a worker, and `receipts` carries its answers. `expected_workers` hands shares on to the next producer.
 //! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
 //!   `ack_timer` delays acknowledgements.
 
@@ -59,6 +59,7 @@ mod describe;
 mod desk;
 mod driver;
 mod error;
+mod expected_workers;
 mod handle;
 mod info;
 mod intake;

@@ -249,6 +249,14 @@ impl ReceiveQueue {
         self.extras
     }
 
+    /// The name of a worker's share.
+    pub(super) fn share(&self) -> Option<&str> {
+        match &self.filter {
+            Filter::Share { name, .. } => Some(name),
+            _ => None,
+        }
+    }
+
     pub(super) fn desk(&self) -> Option<&Arc<Desk>> {
         self.desk.as_ref()
     }

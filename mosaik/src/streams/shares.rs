@@ -12,6 +12,7 @@ use tracing::warn;
 use super::{
     dead_letters::Letters,
     error::RemoveShareError,
+    expected_workers::ExpectedWorkers,
     info::ShareInfo,
     proto::{
         key::Key,
@@ -52,6 +53,8 @@ struct Attached {
     last_active: Instant,
     /// Whether the share has lacked active members for so long that writers no longer wait for it.
     has_lapsed: bool,
+    /// Whether the share exists only for expected workers, of which none has connected.
+    is_provisional: bool,
     abandoned: u64,
     /// The number of abandoned jobs since the last warning, and the last reason.
     unlogged: Option<(u64, AbandonReason)>,
@@ -114,14 +117,16 @@ impl Shares {
         self.shares.get(name).is_some_and(Attached::has_work)
     }
 
-    /// Returns `None` if a share of this name exists or fits. Otherwise, returns the unused share that gives
-    /// way, if there is one.
-    pub(super) fn rival_of(&self, name: &str) -> Option<Option<String>> {
+    /// Whether a share of this name exists or fits.
+    pub(super) fn has_room_for(&self, name: &str) -> bool {
+        self.shares.len() < MAX_SHARES || self.shares.contains_key(name)
+    }
+
+    /// The share that has been without workers and jobs for the longest time.
+    pub(super) fn longest_unused(&self) -> Option<String> {
         let unused = self.shares.iter().filter(|(_, one)| one.is_unused());
-        (self.shares.len() >= MAX_SHARES && !self.shares.contains_key(name)).then(|| {
-            let oldest = unused.min_by_key(|(_, one)| one.last_active);
-            oldest.map(|(name, _)| name.clone())
-        })
+        let oldest = unused.min_by_key(|(_, one)| one.last_active);
+        oldest.map(|(name, _)| name.clone())
     }
 
     /// Adds a member. A new share begins with the datum `next`.
@@ -132,27 +137,45 @@ impl Shares {
         (member, wake): (CursorId, Arc<Notify>),
         profile: Profile,
     ) {
-        self.begin(name, next).join(member, profile);
+        self.attached(name, next, false).share.join(member, profile);
         self.wakers.insert(member, wake);
     }
 
-    /// The names of the shares that have members or jobs.
+    /// The names of the shares that have members or jobs, and are not provisional.
     pub(super) fn in_use(&self) -> Vec<String> {
-        let used = self.shares.iter().filter(|(_, one)| !one.is_unused());
+        let used = self
+            .shares
+            .iter()
+            .filter(|(_, one)| !one.is_unused() && !one.is_provisional);
         used.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Returns the share of this name. A new share begins with the datum `next`.
-    pub(super) fn begin(&mut self, name: &str, next: u64) -> &mut Share<CursorId> {
+    /// Begins a share with the datum `next`, unless the share exists.
+    pub(super) fn begin(&mut self, name: &str, next: u64, is_provisional: bool) {
+        self.attached(name, next, is_provisional);
+    }
+
+    /// Ends the provisional shares that no worker is expected for, as if they had never begun. Returns whether
+    /// any share has ended.
+    pub(super) fn end_provisional(&mut self, expected: &ExpectedWorkers) -> bool {
+        let before = self.shares.len();
+        (self.shares)
+            .retain(|name, one| !one.is_provisional || expected.shares().any(|it| it == name));
+        self.shares.len() < before
+    }
+
+    fn attached(&mut self, name: &str, next: u64, is_provisional: bool) -> &mut Attached {
         let one = self.shares.entry(name.into()).or_insert_with(|| Attached {
             share: Share::new(),
             first: next,
             last_active: rt::now(),
             has_lapsed: false,
+            is_provisional,
             abandoned: 0,
             unlogged: None,
         });
-        &mut one.share
+        one.is_provisional &= is_provisional;
+        one
     }
 
     /// Returns whether the channel was a member.
@@ -216,6 +239,12 @@ impl Shares {
         Some((one.share.take(member), one.has_work()))
     }
 
+    /// The name of the share of which a channel is a member.
+    pub(super) fn name_of(&self, member: CursorId) -> Option<&str> {
+        let mut shares = self.shares.iter();
+        shares.find_map(|(name, one)| one.share.held_by(member).map(|_| name.as_str()))
+    }
+
     /// The number of jobs that a channel holds, or `None` if it is no member.
     pub(super) fn held_by(&self, member: CursorId) -> Option<u64> {
         self.shares
@@ -231,6 +260,9 @@ impl Shares {
 
     /// Dispatches jobs, and collects the abandoned jobs.
     pub(super) fn advance(&mut self) {
+        if self.is_empty() {
+            return;
+        }
         let now = self.began.elapsed();
         for (name, one) in &mut self.shares {
             one.has_lapsed = one.has_lapsed && !one.share.has_active_members();

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::{
     channels::{Channels, Identity, Wishes},
     consumed::ConsumedBytes,
+    expected_workers::ExpectedWorkers,
     info::ChannelInfo,
     proto::{
         record::Control,
@@ -29,6 +30,7 @@ use super::{
 };
 use crate::{
     declare::Lag,
+    discovery::Discovery,
     rt::{self, Instant, watch},
     transport::CloseCode,
     wire::EncodeError,
@@ -121,14 +123,28 @@ impl TopicProducer {
     pub(super) fn succeed(&self, earlier: &Self) {
         let names = earlier.state().shares.in_use();
         for name in names {
-            let mut state = self.state();
-            let next = state.ring.next();
-            if state.make_room_for_share(&name) {
-                state.shares.begin(&name, next);
-            }
+            self.state().begin_share(&name, false);
         }
         if earlier.topic.fence < self.topic.fence {
             earlier.fence();
+        }
+    }
+
+    /// Begins the shares of the workers that the last producer of the topic had.
+    pub(super) fn expect_workers(&self, workers: ExpectedWorkers) {
+        let mut state = self.state();
+        workers
+            .shares()
+            .for_each(|share| state.begin_share(share, true));
+        state.expected_workers = workers;
+    }
+
+    /// Stops expecting the workers that have ended.
+    pub(super) fn sweep_workers(&self, discovery: &Discovery) {
+        let state = &mut *self.state();
+        state.expected_workers.sweep(&self.topic.name, discovery);
+        if state.shares.end_provisional(&state.expected_workers) {
+            self.wake_waiting();
         }
     }
 

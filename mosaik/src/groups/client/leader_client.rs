@@ -10,8 +10,6 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-/// Ends the stream of a client if the state of its member will be replaced.
-pub(crate) const DISOWNED: CloseCode = CloseCode::Superseded;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
@@ -35,6 +33,8 @@ use crate::{
     wire,
 };
 
+/// Ends the stream of a client if the state of its member will be replaced.
+pub(crate) const DISOWNED: CloseCode = CloseCode::Superseded;
 /// Capacity of the send queue. Further requests wait for room.
 const BACKLOG: usize = 1024;
 /// Capacity that the write buffer retains between writes: 16 KiB.

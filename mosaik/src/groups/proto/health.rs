@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn one_stall_ends_at_once_and_repeated_stalls_end_after_probation() {
+    fn only_repeated_stalls_cause_probation() {
         let (stalled, behind) = (Some(Stalled), Some(Behind));
         assert_eq!(
             changes(&[(0, 2000), (9000, 11_000)]),

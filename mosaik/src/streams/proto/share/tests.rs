@@ -137,7 +137,7 @@ fn default_tries_outlast_half_a_minute() {
 }
 
 #[test]
-fn silent_member_gets_nothing_until_ready_and_its_ack_counts() {
+fn silent_member_gets_no_job_until_ready() {
     for is_legacy in [false, true] {
         let mut bench = Bench::new(0..0, 0..2, |_| None);
         let profile = Profile {

@@ -62,7 +62,7 @@ fn jobs_of_dropped_producer_reach_a_later_worker() {
 }
 
 #[test]
-fn share_without_worker_counts_each_job_until_it_is_removed() {
+fn unattended_share_counts_each_job() {
     simulate(1, 2, async |fleet| {
         let topic = |at: usize| {
             fleet.nodes[at]
@@ -184,6 +184,42 @@ fn successor_of_a_dropped_producer_keeps_its_shares() {
         assert_eq!((in_hand.ack(), worker.recv().await.unwrap().ack()), (1, 2));
         second.flush().await.unwrap();
     });
+}
+
+#[test]
+fn recreated_producer_passes_no_running_worker_by() {
+    for at in [0, 1] {
+        simulate(1, 2, async |fleet| {
+            let topic = |at: usize| {
+                fleet.nodes[at]
+                    .streams()
+                    .topic::<u64>("jobs")
+                    .online_when(0)
+            };
+            let mut worker = topic(at).consumer_builder().share("pool").build();
+            let first = topic(0).produce();
+            first.when().subscribed().await;
+            drop(first);
+            worker.when().offline().await;
+            fleet.world.sleep(Duration::from_secs(60)).await;
+            // A producer that the worker never reaches hands the share on.
+            drop(topic(0).produce());
+            for job in 0..3 {
+                let producer = topic(0).produce();
+                producer.send(job).await.unwrap();
+                assert_eq!(worker.recv().await.unwrap().ack(), job);
+                producer.flush().await.unwrap();
+                drop(producer);
+                worker.when().offline().await;
+            }
+            // The share of a worker that has ended meanwhile fails no flush.
+            drop(worker);
+            let (producer, _plain) = (topic(0).produce(), topic(at).consume());
+            producer.send(3).await.unwrap();
+            producer.flush().await.unwrap();
+            assert_eq!(producer.shares().len(), 0);
+        });
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::*;
 
 #[test]
-fn worker_that_fails_everything_gets_few_jobs_and_loses_none() {
+fn failing_worker_gets_few_jobs() {
     simulate(2, 3, async |fleet| {
         let producer = Task::producer(&fleet.nodes[0]);
         let (sound, broken) = (worker(&fleet.nodes[1], 2), worker(&fleet.nodes[2], 2));
