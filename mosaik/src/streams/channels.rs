@@ -89,7 +89,7 @@ pub(super) struct Channels {
     pub(super) is_fenced_by_all: bool,
     /// Whether that has become true since the last `flush`. The dropped datums count as received.
     pub(super) was_fenced_by_all: bool,
-    /// The channels that may still read the history as it was when they joined.
+    /// The channels that may still read the history as it was when their replay began.
     replaying: Vec<CursorId>,
     /// Whether a warning has said that the history lacks keys.
     has_logged_history: bool,
@@ -260,6 +260,9 @@ impl Channels {
         while bytes < limit {
             if has_last_values && let Some(unread) = self.ring.unread(cursor) {
                 channel.reader.fill_gap(&self.history, unread);
+                if channel.reader.is_replaying() && !self.replaying.contains(&cursor) {
+                    self.replaying.push(cursor);
+                }
             }
             if let Some(piece) = channel.reader.pop() {
                 if let Piece::Datums { records, .. } = &piece {
@@ -370,6 +373,10 @@ impl Channels {
             return false;
         }
         self.shares.sweep();
+        for name in self.shares.lapsed_provisional() {
+            let removed = self.remove_share(&name);
+            debug_assert!(removed.is_ok(), "a provisional share has no workers");
+        }
         self.advance_shares();
         true
     }

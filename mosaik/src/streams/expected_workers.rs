@@ -33,6 +33,10 @@ impl ExpectedWorkers {
         self.0.insert((share.into(), peer), rt::now());
     }
 
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
     pub(super) fn remove(&mut self, share: &str, peer: PeerId) {
         self.0.remove(&(share.into(), peer));
     }

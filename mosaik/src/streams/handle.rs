@@ -222,12 +222,15 @@ impl State {
             .collect()
     }
 
-    /// Remembers the workers of a producer. Call it before the producer closes, which sends them away.
+    /// Remembers the workers of a producer. A closed producer sends them away once it has no jobs.
     fn remember_workers(&mut self, topic_producer: &TopicProducer) {
         let workers = topic_producer.state().workers();
         if !workers.is_empty() {
+            let topic = topic_producer.topic().name.clone();
             self.former_workers
-                .insert(topic_producer.topic().name.clone(), workers);
+                .entry(topic)
+                .or_default()
+                .extend(workers);
         }
     }
 
@@ -298,6 +301,13 @@ impl Inner {
         }
         drop(state);
         self.changed();
+    }
+
+    /// Remembers a worker that has come for the open jobs of a closed producer.
+    pub(super) fn note_subscription(&self, topic_producer: &TopicProducer) {
+        if topic_producer.is_closing() {
+            self.state().remember_workers(topic_producer);
+        }
     }
 
     /// Records that the catalog lists another peer.
@@ -372,7 +382,11 @@ impl Inner {
     pub(super) fn shares_with_workers(&self) -> BTreeSet<(String, String)> {
         let queues = self.state().live_queues();
         let of = |it: &Arc<ReceiveQueue>| Some((it.topic().name.clone(), it.share()?.into()));
-        queues.iter().filter_map(of).collect()
+        queues
+            .iter()
+            .filter(|it| !it.is_closed())
+            .filter_map(of)
+            .collect()
     }
 
     /// The topics of the closed producers that have open jobs.
@@ -706,6 +720,7 @@ impl Subscription {
             () = self.receive_queue.drain(&self.tasks) => {}
             () = self.streams.tasks().cancelled() => {}
         }
+        self.streams.changed();
     }
 }
 

@@ -557,6 +557,10 @@ impl ReceiveQueue {
         }
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.state().closed
+    }
+
     /// Closes the queue. Queued items stay readable, and later items are discarded.
     pub(crate) fn close(&self) {
         self.state().closed = true;

@@ -255,6 +255,7 @@ async fn subscribed(
         Ok(slot) => slot,
         Err((code, reason)) => return refuse(link, code, reason).await,
     };
+    streams.note_subscription(&topic_producer);
     let acceptance = checks.acceptance(&topic_producer, slot.first);
     link.tx.send(&acceptance).await?;
     debug!(peer = %peer.short(), topic = topic_producer.topic().name, "consumer subscribed");

@@ -164,6 +164,14 @@ impl Shares {
         self.shares.len() < before
     }
 
+    /// The provisional shares whose jobs have waited in vain for a worker, for example because it is refused.
+    pub(super) fn lapsed_provisional(&self) -> Vec<String> {
+        let shares = self.shares.iter();
+        let lapsed =
+            shares.filter(|(_, one)| one.is_provisional && one.has_lapsed && one.has_work());
+        lapsed.map(|(name, _)| name.clone()).collect()
+    }
+
     fn attached(&mut self, name: &str, next: u64, is_provisional: bool) -> &mut Attached {
         let one = self.shares.entry(name.into()).or_insert_with(|| Attached {
             share: Share::new(),
@@ -310,7 +318,8 @@ impl Shares {
 
     /// The datums before `next` that each share accounts for.
     pub(super) fn ranges(&self, next: u64) -> impl Iterator<Item = Range<u64>> {
-        self.shares.values().map(move |one| one.first..next)
+        let shares = self.shares.values().filter(|one| !one.is_provisional);
+        shares.map(move |one| one.first..next)
     }
 
     /// Whether each share that has not lapsed has settled all datums before `seq`.

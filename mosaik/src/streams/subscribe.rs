@@ -317,6 +317,7 @@ impl Session {
             Ok(slot) => slot,
             Err((code, reason)) => return AttemptEnd::Refused(code, reason.into()),
         };
+        self.streams.note_subscription(&topic_producer);
         self.joined(topic_producer.epoch(), slot.first, &start);
         let mut intake = Intake::new(
             &self.receive_queue,

@@ -282,6 +282,35 @@ fn missed_deletion_is_delivered_or_reported() {
 }
 
 #[test]
+fn deletion_that_is_evicted_during_a_replay_arrives() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            let topic = last_values(&fleet.nodes[at]).history_bytes(512 * 1024);
+            topic.lag(Lag::DropOldest).capacity(8)
+        };
+        let (producer, mut slow) = (
+            topic(0).produce(),
+            topic(1).consumer_builder().window(64).build(),
+        );
+        producer.when().subscribed().await;
+        let send = async |keys: std::ops::Range<u64>| {
+            let deletions = async {
+                for key in keys {
+                    producer.delete_key((key, 0)).await.unwrap();
+                }
+            };
+            tokio::task::unconstrained(deletions).await;
+        };
+        send(0..1500).await;
+        assert_eq!(slow.next().await, Some((0, 0)));
+        send(1500..3400).await;
+        for key in 1..3400 {
+            assert_eq!(slow.next().await, Some((key, 0)));
+        }
+    });
+}
+
+#[test]
 fn replaced_producer_leaves_position_with_a_report() {
     simulate(1, 8, async |fleet| {
         let (mut position, mut sizes) = (Position::default(), Vec::new());

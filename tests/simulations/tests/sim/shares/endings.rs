@@ -223,6 +223,43 @@ fn recreated_producer_passes_no_running_worker_by() {
 }
 
 #[test]
+fn worker_of_a_closed_producer_is_expected_by_the_next() {
+    simulate(1, 2, async |fleet| {
+        let topic = |at: usize| {
+            fleet.nodes[at]
+                .streams()
+                .topic::<u64>("jobs")
+                .online_when(0)
+        };
+        let pool = || topic(1).consumer_builder().share("pool").build();
+        let (first, mut early) = (topic(0).produce(), pool());
+        first.when().subscribed().await;
+        early.drain().await;
+        first.send(1).await.unwrap();
+        drop(first);
+        fleet.world.sleep(Duration::from_secs(60)).await;
+        let mut late = pool();
+        assert_eq!(late.recv().await.unwrap().ack(), 1);
+        fleet.world.sleep(Duration::from_secs(60)).await;
+        let second = topic(0).produce();
+        second.send(2).await.unwrap();
+        assert_eq!(late.recv().await.unwrap().ack(), 2);
+        second.flush().await.unwrap();
+        drop(second);
+        // The worker cannot read the next type, so its share ends and is counted once.
+        let third = fleet.nodes[0]
+            .streams()
+            .topic::<String>("jobs")
+            .online_when(0)
+            .produce();
+        third.send("three".into()).await.unwrap();
+        assert_eq!(third.flush().await, Err(SendError::Undelivered(1)));
+        third.send("four".into()).await.unwrap();
+        third.flush().await.unwrap();
+    });
+}
+
+#[test]
 fn acknowledgements_outlast_a_lost_connection() {
     simulate(2, 2, async |fleet| {
         let (producer, mut worker) = (Task::producer(&fleet.nodes[0]), worker(&fleet.nodes[1], 1));
