@@ -5,7 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{Denial, RequiredTickets, until};
+use super::{Denial, RequiredTickets, required::next_revision_check, until};
 use crate::{
     discovery::{Discovery, Entry},
     id::PeerId,
@@ -25,6 +25,8 @@ pub(crate) struct Authorization {
     /// The catalog entry that was checked.
     entry: Entry,
     until: Option<SystemTime>,
+    /// The revision of the keys. It is read before the check, so that no replacement is missed.
+    revision: Option<u64>,
 }
 
 /// Why a peer is not authorized.
@@ -47,11 +49,17 @@ impl Authorization {
     ) -> Result<Self, NotAdmitted> {
         let entry = discovery.catalog().get(peer);
         let entry = entry.ok_or(NotAdmitted::Unknown)?;
-        let until = required.check_now(&entry).map_err(NotAdmitted::Denied)?;
+        Self::check(entry, required).map_err(NotAdmitted::Denied)
+    }
+
+    pub(super) fn check(entry: Entry, required: &RequiredTickets) -> Result<Self, Denial> {
+        let revision = required.revision();
+        let until = required.check_now(&entry)?;
         Ok(Self {
             required: required.clone(),
             entry,
             until,
+            revision,
         })
     }
 
@@ -78,19 +86,21 @@ impl Authorization {
         known.unwrap_or(Err(NotAdmitted::Unknown))
     }
 
-    /// The expiry time, or `None` if unlimited.
+    /// The time of the next `review`: the expiry, or earlier if keys can be replaced. `None` if only
+    /// a change of the entry can end the authorization.
     pub(crate) fn until(&self) -> Option<SystemTime> {
-        self.until
+        let new_keys = self.revision.map(|_| next_revision_check());
+        self.until.into_iter().chain(new_keys).min()
     }
 
-    /// Rechecks the tickets if they expired or the holder's entry changed. If `entry` is `None`,
-    /// the previous entry is used, because a departed holder is detected by its connection.
+    /// Rechecks the tickets if they expired, or if the keys or the holder's entry changed. If
+    /// `entry` is `None`, the previous entry is used, because a departed holder is detected by its
+    /// connection.
     pub(crate) fn review(&mut self, entry: Option<&Entry>) -> Result<(), Denial> {
         let entry = entry.unwrap_or(&self.entry);
         let ended = self.until.is_some_and(|end| until(end).is_zero());
-        if ended || *entry != self.entry {
-            self.until = self.required.check_now(entry)?;
-            self.entry = entry.clone();
+        if ended || *entry != self.entry || self.required.revision() != self.revision {
+            *self = Self::check(entry.clone(), &self.required)?;
         }
         Ok(())
     }
@@ -111,7 +121,7 @@ impl Authorization {
                         return pending().await;
                     }
                 }
-                () = sleep_until_recheck(self.until) => {}
+                () = sleep_until_recheck(self.until()) => {}
             }
         }
     }

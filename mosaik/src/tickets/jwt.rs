@@ -4,7 +4,10 @@
 //! backend is process-wide, and that choice belongs to the application.
 
 mod algorithm;
+mod error;
+mod jwk;
 mod key;
+mod key_set;
 mod pem;
 mod token;
 
@@ -18,8 +21,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::{algorithm::Algorithm, key::JwtError};
-use self::{key::Key, token::Fault};
+pub use self::{algorithm::Algorithm, error::JwtError, key_set::JwtKeySet};
+use self::{
+    key::{SigningKey, VerifyingKey},
+    token::{Fault, Unverified},
+};
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
 use crate::{discovery::Entry, id::PeerId, rt};
 
@@ -40,7 +46,8 @@ const LEEWAY: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Jwt {
     class: String,
-    keys: Vec<Key>,
+    keys: Vec<VerifyingKey>,
+    key_sets: Vec<JwtKeySet>,
     issuer: Option<String>,
     audience: Option<String>,
     claims: BTreeMap<String, Value>,
@@ -70,26 +77,39 @@ struct Parties {
 }
 
 impl Jwt {
-    /// Checks tokens that are signed with a secret.
+    /// Checks tokens that are signed with a secret. Logs a warning if the secret is shorter than
+    /// the hash: 32, 48 or 64 bytes.
     ///
     /// # Errors
     /// Fails if the secret is empty or the algorithm is not an HMAC.
     pub fn secret(algorithm: Algorithm, secret: impl AsRef<[u8]>) -> Result<Self, JwtError> {
-        Ok(Self::new(Key::secret(algorithm, secret.as_ref())?))
+        let key = VerifyingKey::secret(algorithm, secret.as_ref())?;
+        Ok(Self::new(vec![key], Vec::new()))
     }
 
-    /// Verifies tokens with a PEM-encoded public key.
+    /// Verifies tokens with the first public key in a PEM file: SPKI, PKCS#1 or a certificate. The
+    /// signature and the dates of a certificate are not checked. Logs a warning if an RSA key has
+    /// fewer than 2,048 bits.
     ///
     /// # Errors
-    /// Fails if the key is invalid or does not match the algorithm.
+    /// Fails if the key is damaged or private, or if its type, curve or size does not fit the
+    /// algorithm.
     pub fn public_key(algorithm: Algorithm, pem: impl AsRef<[u8]>) -> Result<Self, JwtError> {
-        Ok(Self::new(Key::public(algorithm, pem.as_ref())?))
+        let key = VerifyingKey::from_pem(algorithm, pem.as_ref())?;
+        Ok(Self::new(vec![key], Vec::new()))
     }
 
-    fn new(key: Key) -> Self {
+    /// Verifies tokens with the keys of a set. Keep a clone of the set to
+    /// [`replace`](JwtKeySet::replace) the keys later.
+    pub fn key_set(keys: JwtKeySet) -> Self {
+        Self::new(Vec::new(), vec![keys])
+    }
+
+    fn new(keys: Vec<VerifyingKey>, key_sets: Vec<JwtKeySet>) -> Self {
         Self {
             class: CLASS.into(),
-            keys: vec![key],
+            keys,
+            key_sets,
             issuer: None,
             audience: None,
             claims: BTreeMap::new(),
@@ -105,9 +125,10 @@ impl Jwt {
     }
 
     /// Also accepts tokens signed with the keys of `other`, for key rotation. All other settings of
-    /// `other` are ignored.
+    /// `other` are ignored. A key set of `other` stays replaceable.
     pub fn or_key_of(mut self, other: Self) -> Self {
         self.keys.extend(other.keys);
+        self.key_sets.extend(other.key_sets);
         self
     }
 
@@ -144,24 +165,26 @@ impl Jwt {
     }
 
     /// Returns the claims if the token is valid for any of the keys.
-    fn read(&self, token: &[u8], holder: PeerId) -> Result<Claims, Rejection> {
-        let mut why = "it has no key".to_owned();
-        for key in &self.keys {
-            match self.read_with(key, token, holder) {
-                Ok(claims) => return Ok(claims),
-                Err(fault) => why = fault.to_string(),
-            }
-        }
-        Err(Rejection::Invalid(why))
-    }
-
-    /// Checks the signature with this key, and returns the claims.
-    fn read_with(&self, key: &Key, token: &[u8], holder: PeerId) -> Result<Claims, Fault> {
-        let text = token::open(token, key)?;
+    fn read(&self, token: &[u8], holder: PeerId) -> Result<Claims, Fault> {
+        let text = self.open(&Unverified::parse(token)?)?;
         let claims = serde_json::from_slice(&text)?;
         let parties: Parties = serde_json::from_slice(&text)?;
         parties.check(holder, self.issuer.as_deref(), self.audience.as_deref())?;
         Ok(claims)
+    }
+
+    /// Checks the signature. The token's `kid` selects among the keys of sets. Other keys have no
+    /// id, and are always tried.
+    fn open(&self, token: &Unverified<'_>) -> Result<Vec<u8>, Fault> {
+        let sets: Vec<_> = self.key_sets.iter().map(JwtKeySet::keys).collect();
+        let mut keys: Vec<_> = (sets.iter().flat_map(|set| set.iter()))
+            .filter(|jwk| token.key_id().is_none() || token.key_id() == jwk.id.as_deref())
+            .flat_map(|jwk| &jwk.keys)
+            .collect();
+        let is_unknown = keys.is_empty() && !sets.is_empty();
+        keys.extend(&self.keys);
+        let opened = token.open(&keys);
+        opened.map_err(|fault| if is_unknown { Fault::UnknownKey } else { fault })
     }
 }
 
@@ -223,7 +246,8 @@ impl TicketValidator for Jwt {
         holder: &Entry,
         now: SystemTime,
     ) -> Result<Validity, Rejection> {
-        let claims = self.read(&ticket.data, holder.peer())?;
+        let claims = self.read(&ticket.data, holder.peer());
+        let claims = claims.map_err(|fault| Rejection::Invalid(fault.to_string()))?;
         for (name, value) in &self.claims {
             if claims.more.get(name) != Some(value) {
                 let why = format!("its claim `{name}` is not {value}");
@@ -248,6 +272,11 @@ impl TicketValidator for Jwt {
             },
         }
     }
+
+    fn keys_revision(&self) -> Option<u64> {
+        let revisions = self.key_sets.iter().map(JwtKeySet::revision);
+        revisions.reduce(u64::wrapping_add)
+    }
 }
 
 impl fmt::Debug for Jwt {
@@ -267,31 +296,36 @@ impl fmt::Debug for Jwt {
 #[derive(Clone)]
 pub struct JwtIssuer {
     class: String,
-    key: Key,
+    key: SigningKey,
+    key_id: Option<String>,
     claims: BTreeMap<String, Value>,
 }
 
 impl JwtIssuer {
-    /// Signs with a secret.
+    /// Signs with a secret. Logs a warning if the secret is shorter than the hash: 32, 48 or 64
+    /// bytes.
     ///
     /// # Errors
     /// Fails if the secret is empty or the algorithm is not an HMAC.
     pub fn secret(algorithm: Algorithm, secret: impl AsRef<[u8]>) -> Result<Self, JwtError> {
-        Ok(Self::new(Key::secret(algorithm, secret.as_ref())?))
+        Ok(Self::new(SigningKey::secret(algorithm, secret.as_ref())?))
     }
 
-    /// Signs with a PEM-encoded private key.
+    /// Signs with the first private key in a PEM file: PKCS#8, PKCS#1 or SEC1. Logs a warning if an
+    /// RSA key has fewer than 2,048 bits.
     ///
     /// # Errors
-    /// Fails if the key is invalid or does not match the algorithm.
+    /// Fails if the key is damaged, encrypted or public, or if its type, curve or size does not fit
+    /// the algorithm.
     pub fn private_key(algorithm: Algorithm, pem: impl AsRef<[u8]>) -> Result<Self, JwtError> {
-        Ok(Self::new(Key::private(algorithm, pem.as_ref())?))
+        Ok(Self::new(SigningKey::from_pem(algorithm, pem.as_ref())?))
     }
 
-    fn new(key: Key) -> Self {
+    fn new(key: SigningKey) -> Self {
         Self {
             class: CLASS.into(),
             key,
+            key_id: None,
             claims: BTreeMap::new(),
         }
     }
@@ -299,6 +333,12 @@ impl JwtIssuer {
     /// The class of the tickets. Default `jwt`.
     pub fn class(mut self, class: impl Into<String>) -> Self {
         self.class = class.into();
+        self
+    }
+
+    /// Sets `kid` in the header, by which a [`JwtKeySet`] selects the key. Default: omitted.
+    pub fn key_id(mut self, key_id: impl Into<String>) -> Self {
+        self.key_id = Some(key_id.into());
         self
     }
 
@@ -333,7 +373,7 @@ impl JwtIssuer {
             nbf,
             more,
         };
-        let token = token::sign(&claims, &self.key)?;
+        let token = token::sign(&claims, &self.key, self.key_id.as_deref())?;
         Ok(AccessTicket {
             class: self.class.clone(),
             data: Bytes::from(token),

@@ -30,6 +30,8 @@
 //! [`CloseCode::TicketExpired`]. Once the peer adds a new ticket, it is readmitted without a
 //! restart. To renew a ticket, add the new ticket before the old ticket expires.
 //!
+//! If the keys of a [`JwtKeySet`] are replaced, admitted and refused peers are checked again.
+//!
 //! Entries and their tickets are visible to the whole network. A validator must therefore check
 //! that a ticket belongs to its holder, as [`Jwt`] does with the `sub` claim.
 //!
@@ -42,7 +44,7 @@ mod required;
 use std::time::SystemTime;
 
 pub(crate) use authorization::{Authorization, NotAdmitted, sleep_until_recheck};
-pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer};
+pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer, JwtKeySet};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};
 
@@ -72,6 +74,15 @@ pub trait TicketValidator: Send + Sync + 'static {
         holder: &Entry,
         now: SystemTime,
     ) -> Result<Validity, Rejection>;
+
+    /// A counter that grows whenever the validator's keys or rules have changed. Default: `None`,
+    /// for a validator that never changes.
+    ///
+    /// The counter is read once a second. If it has grown, admitted peers are checked again. A
+    /// validator that wraps a [`Jwt`] with a key set must forward this method.
+    fn keys_revision(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// How long a ticket is valid.

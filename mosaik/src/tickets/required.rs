@@ -10,6 +10,9 @@ use std::{
 use super::{AccessTicket, Rejection, TicketValidator, Validity};
 use crate::{discovery::Entry, rt};
 
+/// How often validators with replaceable keys are asked for a change.
+const REVISION_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The validators of a topic or group. A peer needs a valid ticket for each validator. Default: no
 /// validators, so all peers are admitted.
 ///
@@ -19,12 +22,15 @@ use crate::{discovery::Entry, rt};
 pub struct RequiredTickets(Vec<Arc<dyn TicketValidator>>);
 
 /// Why a peer may not take part.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Equality ignores `again`, so that a peer is not notified of the same denial at every check.
+#[derive(Clone, Debug)]
 pub(crate) struct Denial {
     /// The class for which the peer has no valid ticket.
     pub(crate) class: String,
     pub(crate) why: String,
-    /// The earliest time at which one of the peer's tickets becomes valid.
+    /// The earliest time at which one of the peer's tickets may become valid, by its start or by a
+    /// new key.
     pub(crate) again: Option<SystemTime>,
 }
 
@@ -67,6 +73,12 @@ impl RequiredTickets {
     pub(crate) fn check_now(&self, holder: &Entry) -> Result<Option<SystemTime>, Denial> {
         self.check(holder, now())
     }
+
+    /// A number that changes whenever the keys of a validator change. `None` if no keys can change.
+    pub(super) fn revision(&self) -> Option<u64> {
+        let revisions = self.0.iter().filter_map(|v| keys_revision(v.as_ref()));
+        revisions.reduce(u64::wrapping_add)
+    }
 }
 
 /// Checks one class. If several tickets are valid, the latest expiry applies.
@@ -87,9 +99,12 @@ fn check_one(
             Ok(Validity::Unlimited) => return Ok(None),
             Ok(Validity::Until(end)) => longest = longest.max(Some(end)),
             Err(why) => {
-                if let Rejection::NotYet(begin) = why {
-                    denial.again = denial.again.into_iter().chain([begin]).min();
-                }
+                let again = match why {
+                    Rejection::NotYet(begin) => Some(begin),
+                    _ => None,
+                };
+                let new_keys = keys_revision(validator).map(|_| now + REVISION_INTERVAL);
+                denial.again = [denial.again, again, new_keys].into_iter().flatten().min();
                 denial.why = why.to_string();
             }
         }
@@ -110,6 +125,16 @@ fn validate(
         Ok(validity) => validity,
         Err(_) => Err(Rejection::Invalid("its validator panicked".into())),
     }
+}
+
+/// A panic counts as no revision, so that it does not end the task that checks all peers.
+fn keys_revision(validator: &dyn TicketValidator) -> Option<u64> {
+    panic::catch_unwind(AssertUnwindSafe(|| validator.keys_revision())).unwrap_or(None)
+}
+
+/// The time at which to read the revision again.
+pub(super) fn next_revision_check() -> SystemTime {
+    now() + REVISION_INTERVAL
 }
 
 /// The wall clock.
@@ -133,6 +158,14 @@ impl fmt::Display for Denial {
         write!(f, "no valid ticket of class `{}`: {}", self.class, self.why)
     }
 }
+
+impl PartialEq for Denial {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.class, &self.why) == (&other.class, &other.why)
+    }
+}
+
+impl Eq for Denial {}
 
 impl PartialEq for RequiredTickets {
     fn eq(&self, other: &Self) -> bool {

@@ -1,5 +1,7 @@
 //! The algorithms that sign tokens, and their names in a token.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 /// How a token is signed.
@@ -16,7 +18,7 @@ pub enum Algorithm {
     Es256,
     /// ECDSA on P-384 with SHA-384.
     Es384,
-    /// Ed25519.
+    /// Ed25519. A token may name it `EdDSA` or `Ed25519`, and issued tokens name it `EdDSA`.
     EdDsa,
     /// RSA, PKCS#1 v1.5, with SHA-256.
     Rs256,
@@ -30,40 +32,94 @@ pub enum Algorithm {
     Ps384,
     /// RSA, PSS, with SHA-512.
     Ps512,
+    /// ECDSA on secp256k1 with SHA-256 ([RFC 8812](https://www.rfc-editor.org/rfc/rfc8812)).
+    Es256K,
 }
 
 impl Algorithm {
+    /// Among the algorithms of one key type, the first needs the smallest key.
+    pub(super) const ALL: [Self; 13] = [
+        Self::Hs256,
+        Self::Hs384,
+        Self::Hs512,
+        Self::Es256,
+        Self::Es384,
+        Self::Es256K,
+        Self::EdDsa,
+        Self::Rs256,
+        Self::Rs384,
+        Self::Rs512,
+        Self::Ps256,
+        Self::Ps384,
+        Self::Ps512,
+    ];
+
     /// The kind of key, for error messages.
     pub(super) fn takes(self) -> &'static str {
-        match self.family() {
-            Family::Secret => "a secret",
-            Family::Ec | Family::Ed | Family::Rsa => "a key in PEM",
+        match self.key_type() {
+            KeyType::Secret => "a secret",
+            _ => "a key in PEM",
         }
     }
 
-    pub(super) fn family(self) -> Family {
+    pub(super) fn key_type(self) -> KeyType {
         match self {
-            Self::Hs256 | Self::Hs384 | Self::Hs512 => Family::Secret,
-            Self::Es256 | Self::Es384 => Family::Ec,
-            Self::EdDsa => Family::Ed,
+            Self::Hs256 | Self::Hs384 | Self::Hs512 => KeyType::Secret,
+            Self::Es256 => KeyType::P256,
+            Self::Es384 => KeyType::P384,
+            Self::Es256K => KeyType::Secp256k1,
+            Self::EdDsa => KeyType::Ed25519,
             Self::Rs256 | Self::Rs384 | Self::Rs512 | Self::Ps256 | Self::Ps384 | Self::Ps512 => {
-                Family::Rsa
+                KeyType::Rsa
             }
+        }
+    }
+
+    pub(super) fn fits(self, key_type: KeyType) -> bool {
+        match key_type {
+            KeyType::RsaPss => matches!(self, Self::Ps256 | Self::Ps384 | Self::Ps512),
+            _ => key_type == self.key_type(),
+        }
+    }
+
+    pub(super) fn hash_bytes(self) -> usize {
+        match self {
+            Self::Hs256 | Self::Es256 | Self::Es256K | Self::Rs256 | Self::Ps256 => 32,
+            Self::Hs384 | Self::Es384 | Self::Rs384 | Self::Ps384 => 48,
+            Self::Hs512 | Self::EdDsa | Self::Rs512 | Self::Ps512 => 64,
         }
     }
 }
 
-/// Algorithms that take the same kind of key.
+/// The type of a key, including its curve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Family {
-    /// HMAC.
+pub(super) enum KeyType {
     Secret,
-    /// ECDSA, on any curve.
-    Ec,
-    /// Ed25519.
-    Ed,
-    /// RSA, with any padding.
+    P256,
+    P384,
+    Secp256k1,
+    Ed25519,
     Rsa,
+    /// An RSA key whose file allows only PSS padding.
+    RsaPss,
+    OtherCurve,
+    Other,
+}
+
+impl fmt::Display for KeyType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Secret => "a secret",
+            Self::P256 => "a P-256 key",
+            Self::P384 => "a P-384 key",
+            Self::Secp256k1 => "a secp256k1 key",
+            Self::Ed25519 => "an Ed25519 key",
+            Self::Rsa => "an RSA key",
+            Self::RsaPss => "an RSA-PSS key",
+            Self::OtherCurve => "a key on an unsupported curve",
+            Self::Other => "a key of an unsupported type",
+        })
+    }
 }
 
 /// The names of [`Algorithm`]s in the header of a token
@@ -76,12 +132,14 @@ pub(super) enum Name {
     Hs512,
     Es256,
     Es384,
+    Es256K,
     Rs256,
     Rs384,
     Rs512,
     Ps256,
     Ps384,
     Ps512,
-    #[serde(rename = "EdDSA")]
+    /// RFC 9864 adds the second name.
+    #[serde(rename = "EdDSA", alias = "Ed25519")]
     EdDsa,
 }

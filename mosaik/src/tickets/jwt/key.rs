@@ -1,172 +1,333 @@
 //! Signing and verification, with each key bound to one algorithm.
 //!
-//! The token never selects the algorithm. Otherwise a forger could use a public key as an HMAC
-//! secret.
+//! The token never selects the algorithm of a key. Otherwise a forger could use a public key as an
+//! HMAC secret. Keys are parsed when they are loaded, and private keys and secrets are zeroed on
+//! drop.
 
 use ed25519_dalek::{Signer as _, Verifier as _};
 use hmac::{Hmac, KeyInit, Mac};
-use p256::pkcs8::DecodePrivateKey as _;
-use rsa::pkcs1::{DecodeRsaPrivateKey as _, DecodeRsaPublicKey as _};
+use p256::pkcs8::{DecodePrivateKey as _, der::Decode as _};
+use rsa::{
+    BoxedUint,
+    pkcs1::{DecodeRsaPrivateKey as _, RsaPublicKeyRef},
+    traits::PublicKeyParts as _,
+};
 use sha2::{Sha256, Sha384, Sha512};
+use tracing::warn;
 use zeroize::Zeroizing;
 
 use super::{
-    algorithm::{Algorithm, Family},
-    pem::{self, BadKey, Half},
+    algorithm::{Algorithm, KeyType},
+    error::{BadKey, JwtError, damaged},
+    pem::{self, Half, RawKey},
 };
 
-/// An error from loading a key or signing a token.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum JwtError {
-    /// The algorithm needs a different kind of key: a secret for HMAC, and a PEM key otherwise.
-    #[error("{:?} takes {}", .0, .0.takes())]
-    Kind(Algorithm),
-    /// The key cannot be read; the text says why.
-    #[error("the key cannot be used: {0}")]
-    Key(String),
-    /// The token cannot be signed; the text says why.
-    #[error("the token cannot be signed: {0}")]
-    Signing(String),
-}
+/// The smallest RSA key that RFC 7518 allows, in bits. A smaller key causes a warning.
+const SAFE_RSA_BITS: usize = 2048;
 
-/// A secret, private key or public key, with its algorithm. The memory is zeroed on drop.
+/// A secret or a private key, with its algorithm.
 #[derive(Clone)]
-pub(super) struct Key {
+pub(super) struct SigningKey {
     algorithm: Algorithm,
-    bytes: Zeroizing<Vec<u8>>,
+    key: Private,
 }
 
-impl Key {
-    /// A secret, which both signs and checks.
+#[derive(Clone)]
+enum Private {
+    Secret(Zeroizing<Vec<u8>>),
+    P256(p256::ecdsa::SigningKey),
+    P384(p384::ecdsa::SigningKey),
+    Secp256k1(k256::ecdsa::SigningKey),
+    Ed25519(ed25519_dalek::SigningKey),
+    Rsa(rsa::PrivateKey),
+}
+
+/// A secret or a public key, with its algorithm.
+#[derive(Clone)]
+pub(super) struct VerifyingKey {
+    algorithm: Algorithm,
+    key: Public,
+}
+
+#[derive(Clone)]
+enum Public {
+    Secret(Zeroizing<Vec<u8>>),
+    P256(p256::ecdsa::VerifyingKey),
+    P384(p384::ecdsa::VerifyingKey),
+    Secp256k1(k256::ecdsa::VerifyingKey),
+    Ed25519(ed25519_dalek::VerifyingKey),
+    Rsa(rsa::PublicKey),
+}
+
+impl SigningKey {
     pub(super) fn secret(algorithm: Algorithm, secret: &[u8]) -> Result<Self, JwtError> {
-        if algorithm.family() != Family::Secret {
-            return Err(JwtError::Kind(algorithm));
-        }
-        if secret.is_empty() {
-            return Err(JwtError::Key("the secret is empty".into()));
-        }
-        let bytes = Zeroizing::new(secret.to_vec());
-        Ok(Self { algorithm, bytes })
+        check_secret(algorithm, secret)?;
+        warn_of_short_secret(algorithm, secret);
+        let key = Private::Secret(Zeroizing::new(secret.to_vec()));
+        Ok(Self { algorithm, key })
     }
 
-    pub(super) fn private(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
-        Self::half(algorithm, pem, Half::Private)
+    pub(super) fn from_pem(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
+        let raw = find(algorithm, pem, Half::Private)?;
+        let der = raw.bytes.as_slice();
+        let key = match algorithm.key_type() {
+            KeyType::P256 => {
+                Private::P256(p256::SecretKey::from_sec1_der(der).map_err(damaged)?.into())
+            }
+            KeyType::P384 => {
+                Private::P384(p384::SecretKey::from_sec1_der(der).map_err(damaged)?.into())
+            }
+            KeyType::Secp256k1 => {
+                Private::Secp256k1(k256::SecretKey::from_sec1_der(der).map_err(damaged)?.into())
+            }
+            KeyType::Ed25519 => {
+                Private::Ed25519(ed25519_dalek::SigningKey::from_pkcs8_der(der).map_err(damaged)?)
+            }
+            _ => Private::Rsa(private_rsa(algorithm, der)?),
+        };
+        Ok(Self { algorithm, key })
     }
 
-    pub(super) fn public(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
-        Self::half(algorithm, pem, Half::Public)
-    }
-
-    fn half(algorithm: Algorithm, pem: &[u8], half: Half) -> Result<Self, JwtError> {
-        let family = algorithm.family();
-        if family == Family::Secret {
-            return Err(JwtError::Kind(algorithm));
-        }
-        let bytes = pem::find(pem, family, half).map_err(|bad| JwtError::Key(bad.to_string()))?;
-        Ok(Self { algorithm, bytes })
-    }
-
-    /// The algorithm of all signatures that the key makes or accepts.
     pub(super) fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 
-    /// Signs with a secret or a private key.
-    pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, BadKey> {
-        let key = self.bytes.as_slice();
-        let rsa = || rsa::PrivateKey::from_pkcs1_der(key).map_err(failed);
-        match self.algorithm {
-            Algorithm::Hs256 => code::<Hmac<Sha256>>(key, message),
-            Algorithm::Hs384 => code::<Hmac<Sha384>>(key, message),
-            Algorithm::Hs512 => code::<Hmac<Sha512>>(key, message),
-            Algorithm::Es256 => {
-                let key = p256::ecdsa::SigningKey::from_pkcs8_der(key);
-                let key = key.map_err(|_| BadKey::Ecdsa)?;
-                let signature: p256::ecdsa::Signature = key.try_sign(message).map_err(failed)?;
-                Ok(signature.to_bytes().to_vec())
+    /// Returns `None` if signing fails. The cause could leak information about the private key.
+    pub(super) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
+        match &self.key {
+            Private::Secret(secret) => match self.algorithm {
+                Algorithm::Hs256 => code::<Hmac<Sha256>>(secret, message),
+                Algorithm::Hs384 => code::<Hmac<Sha384>>(secret, message),
+                Algorithm::Hs512 => code::<Hmac<Sha512>>(secret, message),
+                _ => None,
+            },
+            Private::P256(key) => {
+                let signature: p256::ecdsa::Signature = key.try_sign(message).ok()?;
+                Some(signature.to_bytes().to_vec())
             }
-            Algorithm::Es384 => {
-                let key = p384::ecdsa::SigningKey::from_pkcs8_der(key);
-                let key = key.map_err(|_| BadKey::Ecdsa)?;
-                let signature: p384::ecdsa::Signature = key.try_sign(message).map_err(failed)?;
-                Ok(signature.to_bytes().to_vec())
+            Private::P384(key) => {
+                let signature: p384::ecdsa::Signature = key.try_sign(message).ok()?;
+                Some(signature.to_bytes().to_vec())
             }
-            Algorithm::EdDsa => {
-                let key = ed25519_dalek::SigningKey::from_pkcs8_der(key);
-                let key = key.map_err(|_| BadKey::Eddsa)?;
-                let signature: ed25519_dalek::Signature = key.try_sign(message).map_err(failed)?;
-                Ok(signature.to_bytes().to_vec())
+            Private::Secp256k1(key) => {
+                let signature: k256::ecdsa::Signature = key.try_sign(message).ok()?;
+                Some(signature.to_bytes().to_vec())
             }
-            Algorithm::Rs256 => rsa()?.pkcs1v15_sign::<Sha256>(message).map_err(failed),
-            Algorithm::Rs384 => rsa()?.pkcs1v15_sign::<Sha384>(message).map_err(failed),
-            Algorithm::Rs512 => rsa()?.pkcs1v15_sign::<Sha512>(message).map_err(failed),
-            Algorithm::Ps256 => rsa()?.pss_sign::<Sha256>(message).map_err(failed),
-            Algorithm::Ps384 => rsa()?.pss_sign::<Sha384>(message).map_err(failed),
-            Algorithm::Ps512 => rsa()?.pss_sign::<Sha512>(message).map_err(failed),
+            Private::Ed25519(key) => Some(key.try_sign(message).ok()?.to_bytes().to_vec()),
+            Private::Rsa(key) => match self.algorithm {
+                Algorithm::Rs256 => key.pkcs1v15_sign::<Sha256>(message).ok(),
+                Algorithm::Rs384 => key.pkcs1v15_sign::<Sha384>(message).ok(),
+                Algorithm::Rs512 => key.pkcs1v15_sign::<Sha512>(message).ok(),
+                Algorithm::Ps256 => key.pss_sign::<Sha256>(message).ok(),
+                Algorithm::Ps384 => key.pss_sign::<Sha384>(message).ok(),
+                Algorithm::Ps512 => key.pss_sign::<Sha512>(message).ok(),
+                _ => None,
+            },
+        }
+    }
+}
+
+impl VerifyingKey {
+    pub(super) fn secret(algorithm: Algorithm, secret: &[u8]) -> Result<Self, JwtError> {
+        check_secret(algorithm, secret)?;
+        let key = Self::from_bytes(algorithm, secret)?;
+        key.warn_if_weak();
+        Ok(key)
+    }
+
+    pub(super) fn from_pem(algorithm: Algorithm, pem: &[u8]) -> Result<Self, JwtError> {
+        let raw = find(algorithm, pem, Half::Public)?;
+        let key = Self::from_bytes(algorithm, &raw.bytes)?;
+        key.warn_if_weak();
+        Ok(key)
+    }
+
+    /// Reads a secret, a point or a PKCS#1 key. The caller has checked that the type of the key
+    /// fits the algorithm.
+    pub(super) fn from_bytes(algorithm: Algorithm, bytes: &[u8]) -> Result<Self, BadKey> {
+        let key = match algorithm.key_type() {
+            KeyType::Secret if bytes.is_empty() => return Err(BadKey::EmptySecret),
+            KeyType::Secret => Public::Secret(Zeroizing::new(bytes.to_vec())),
+            KeyType::P256 => {
+                Public::P256(p256::ecdsa::VerifyingKey::from_sec1_bytes(bytes).map_err(damaged)?)
+            }
+            KeyType::P384 => {
+                Public::P384(p384::ecdsa::VerifyingKey::from_sec1_bytes(bytes).map_err(damaged)?)
+            }
+            KeyType::Secp256k1 => {
+                let key = k256::ecdsa::VerifyingKey::from_sec1_bytes(bytes);
+                Public::Secp256k1(key.map_err(damaged)?)
+            }
+            KeyType::Ed25519 => {
+                let key = ed25519_dalek::VerifyingKey::try_from(bytes).ok();
+                // Anyone can sign for a point of small order.
+                Public::Ed25519(key.filter(|key| !key.is_weak()).ok_or(BadKey::Damaged)?)
+            }
+            _ => {
+                let key = RsaPublicKeyRef::from_der(bytes).map_err(damaged)?;
+                let (modulus, exponent) = (key.modulus.as_bytes(), key.public_exponent.as_bytes());
+                return Self::rsa(algorithm, modulus, exponent);
+            }
+        };
+        Ok(Self { algorithm, key })
+    }
+
+    /// Makes an RSA key of two big-endian numbers.
+    pub(super) fn rsa(
+        algorithm: Algorithm,
+        modulus: &[u8],
+        exponent: &[u8],
+    ) -> Result<Self, BadKey> {
+        let (modulus, exponent) = (number(modulus)?, number(exponent)?);
+        let sizes = (rsa::PublicKey::MIN_SIZE, rsa::PublicKey::MAX_SIZE);
+        check_rsa_size(algorithm, bits(&modulus), sizes)?;
+        let key = Public::Rsa(rsa::PublicKey::new(modulus, exponent).map_err(damaged)?);
+        Ok(Self { algorithm, key })
+    }
+
+    /// The algorithm of all signatures that the key accepts.
+    pub(super) fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+
+    pub(super) fn warn_if_weak(&self) {
+        match &self.key {
+            Public::Secret(secret) => warn_of_short_secret(self.algorithm, secret),
+            Public::Rsa(key) => warn_of_small_rsa(bits(key.n())),
+            _ => {}
         }
     }
 
-    /// Verifies a signature with a secret or a public key.
-    pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> Result<bool, BadKey> {
-        let key = self.bytes.as_slice();
-        // An unparsable RSA key fails every verification.
-        let rsa = |check: fn(&rsa::PublicKey, &[u8], &[u8]) -> rsa::Result<()>| {
-            let key = rsa::PublicKey::from_pkcs1_der(key);
-            key.is_ok_and(|key| check(&key, message, signature).is_ok())
-        };
-        let is_signed = match self.algorithm {
-            Algorithm::Hs256 => is_code::<Hmac<Sha256>>(key, message, signature)?,
-            Algorithm::Hs384 => is_code::<Hmac<Sha384>>(key, message, signature)?,
-            Algorithm::Hs512 => is_code::<Hmac<Sha512>>(key, message, signature)?,
-            Algorithm::Es256 => {
-                let key = p256::ecdsa::VerifyingKey::from_sec1_bytes(key);
-                let key = key.map_err(|_| BadKey::Ecdsa)?;
-                let signature = p256::ecdsa::Signature::from_slice(signature);
-                signature.is_ok_and(|signature| key.verify(message, &signature).is_ok())
-            }
-            Algorithm::Es384 => {
-                let key = p384::ecdsa::VerifyingKey::from_sec1_bytes(key);
-                let key = key.map_err(|_| BadKey::Ecdsa)?;
-                let signature = p384::ecdsa::Signature::from_slice(signature);
-                signature.is_ok_and(|signature| key.verify(message, &signature).is_ok())
-            }
-            Algorithm::EdDsa => {
-                let key = key.first_chunk().ok_or(BadKey::Eddsa)?;
-                let key = ed25519_dalek::VerifyingKey::from_bytes(key);
-                let key = key.map_err(|_| BadKey::Eddsa)?;
-                let signature = ed25519_dalek::Signature::from_slice(signature);
-                signature.is_ok_and(|signature| key.verify(message, &signature).is_ok())
-            }
-            Algorithm::Rs256 => rsa(rsa::PublicKey::pkcs1v15_verify::<Sha256>),
-            Algorithm::Rs384 => rsa(rsa::PublicKey::pkcs1v15_verify::<Sha384>),
-            Algorithm::Rs512 => rsa(rsa::PublicKey::pkcs1v15_verify::<Sha512>),
-            Algorithm::Ps256 => rsa(rsa::PublicKey::pss_verify::<Sha256>),
-            Algorithm::Ps384 => rsa(rsa::PublicKey::pss_verify::<Sha384>),
-            Algorithm::Ps512 => rsa(rsa::PublicKey::pss_verify::<Sha512>),
-        };
-        Ok(is_signed)
+    pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
+        match &self.key {
+            Public::Secret(secret) => match self.algorithm {
+                Algorithm::Hs256 => is_code::<Hmac<Sha256>>(secret, message, signature),
+                Algorithm::Hs384 => is_code::<Hmac<Sha384>>(secret, message, signature),
+                Algorithm::Hs512 => is_code::<Hmac<Sha512>>(secret, message, signature),
+                _ => false,
+            },
+            Public::P256(key) => p256::ecdsa::Signature::from_slice(signature)
+                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
+            Public::P384(key) => p384::ecdsa::Signature::from_slice(signature)
+                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
+            // `k256` accepts only the lower of the two values of `s`. OpenSSL writes either value.
+            Public::Secp256k1(key) => k256::ecdsa::Signature::from_slice(signature)
+                .is_ok_and(|signature| key.verify(message, &signature.normalize_s()).is_ok()),
+            Public::Ed25519(key) => ed25519_dalek::Signature::from_slice(signature)
+                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
+            Public::Rsa(key) => match self.algorithm {
+                Algorithm::Rs256 => key.pkcs1v15_verify::<Sha256>(message, signature).is_ok(),
+                Algorithm::Rs384 => key.pkcs1v15_verify::<Sha384>(message, signature).is_ok(),
+                Algorithm::Rs512 => key.pkcs1v15_verify::<Sha512>(message, signature).is_ok(),
+                Algorithm::Ps256 => key.pss_verify::<Sha256>(message, signature).is_ok(),
+                Algorithm::Ps384 => key.pss_verify::<Sha384>(message, signature).is_ok(),
+                Algorithm::Ps512 => key.pss_verify::<Sha512>(message, signature).is_ok(),
+                _ => false,
+            },
+        }
     }
 }
 
+/// Extracts a key from a PEM file, and checks that its type fits the algorithm.
+fn find(algorithm: Algorithm, pem: &[u8], half: Half) -> Result<RawKey, JwtError> {
+    if algorithm.key_type() == KeyType::Secret {
+        return Err(JwtError::Kind(algorithm));
+    }
+    let raw = pem::find(pem, half)?;
+    let found = raw.key_type;
+    if !algorithm.fits(found) {
+        return Err(BadKey::Mismatch { found, algorithm }.into());
+    }
+    Ok(raw)
+}
+
+fn check_secret(algorithm: Algorithm, secret: &[u8]) -> Result<(), JwtError> {
+    if algorithm.key_type() != KeyType::Secret {
+        return Err(JwtError::Kind(algorithm));
+    }
+    if secret.is_empty() {
+        return Err(BadKey::EmptySecret.into());
+    }
+    Ok(())
+}
+
+/// RFC 7518, section 3.2, requires a secret that is as long as the hash.
+fn warn_of_short_secret(algorithm: Algorithm, secret: &[u8]) {
+    let bytes = algorithm.hash_bytes();
+    if secret.len() < bytes {
+        warn!(
+            ?algorithm,
+            "the secret of tickets is short enough to be guessed; use {bytes} random bytes or more"
+        );
+    }
+}
+
+fn private_rsa(algorithm: Algorithm, der: &[u8]) -> Result<rsa::PrivateKey, BadKey> {
+    let key = rsa::PrivateKey::from_pkcs1_der(der).map_err(damaged)?;
+    let bits = bits(key.n());
+    // The limits of verification do not apply, because another program may check the tokens.
+    check_rsa_size(algorithm, bits, (0, bits.max(rsa::PublicKey::MAX_SIZE)))?;
+    warn_of_small_rsa(bits);
+    Ok(key)
+}
+
+/// Checks that the size is within the limits, and that the padded hash fits into the key.
+fn check_rsa_size(
+    algorithm: Algorithm,
+    bits: usize,
+    (min, max): (usize, usize),
+) -> Result<(), BadKey> {
+    // RFC 8017, sections 9.1.1 and 9.2.
+    let min = min.max(if algorithm.fits(KeyType::RsaPss) {
+        16 * algorithm.hash_bytes() + 10
+    } else {
+        8 * (algorithm.hash_bytes() + 29) + 1
+    });
+    if (min..=max).contains(&bits) {
+        return Ok(());
+    }
+    Err(BadKey::RsaSize {
+        bits,
+        algorithm,
+        min,
+        max,
+    })
+}
+
+fn warn_of_small_rsa(bits: usize) {
+    if bits < SAFE_RSA_BITS {
+        warn!(
+            bits,
+            "the RSA key of tickets is weak; use {SAFE_RSA_BITS} bits or more"
+        );
+    }
+}
+
+/// Reads a positive big-endian number. Leading zeros do not count towards its size.
+fn number(bytes: &[u8]) -> Result<BoxedUint, BadKey> {
+    let start = bytes.iter().position(|byte| *byte != 0);
+    let bytes = &bytes[start.ok_or(BadKey::Damaged)?..];
+    let bits = u32::try_from(bytes.len().saturating_mul(8)).map_err(damaged)?;
+    BoxedUint::from_be_slice(bytes, bits).map_err(damaged)
+}
+
+fn bits(number: &BoxedUint) -> usize {
+    number.bit_width_vartime() as usize
+}
+
 /// Computes the HMAC tag of the message.
-fn code<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Result<Vec<u8>, BadKey> {
-    Ok(mac::<M>(secret, message)?.finalize().into_bytes().to_vec())
+fn code<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Option<Vec<u8>> {
+    Some(mac::<M>(secret, message)?.finalize().into_bytes().to_vec())
 }
 
 /// Verifies an HMAC tag in constant time.
-fn is_code<M: Mac + KeyInit>(secret: &[u8], message: &[u8], code: &[u8]) -> Result<bool, BadKey> {
-    Ok(mac::<M>(secret, message)?.verify_slice(code).is_ok())
+fn is_code<M: Mac + KeyInit>(secret: &[u8], message: &[u8], code: &[u8]) -> bool {
+    mac::<M>(secret, message).is_some_and(|mac| mac.verify_slice(code).is_ok())
 }
 
 /// The HMAC state after processing the message. Secrets of any length are accepted.
-fn mac<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Result<M, BadKey> {
-    let mut mac = M::new_from_slice(secret).map_err(|_| BadKey::Format)?;
+fn mac<M: Mac + KeyInit>(secret: &[u8], message: &[u8]) -> Option<M> {
+    let mut mac = M::new_from_slice(secret).ok()?;
     mac.update(message);
-    Ok(mac)
-}
-
-/// Discards the cause of a signing error, which could leak information about the private key.
-fn failed<E>(_: E) -> BadKey {
-    BadKey::Signing
+    Some(mac)
 }

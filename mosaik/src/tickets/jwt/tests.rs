@@ -1,5 +1,7 @@
 //! Tests of token validation and rejection messages.
 
+mod key_files;
+mod key_sets;
 mod vectors;
 
 use data_encoding::BASE64URL_NOPAD;
@@ -11,6 +13,10 @@ const EC: [&str; 2] = [include_str!("keys/ec.pem"), include_str!("keys/ec.pub.pe
 const P384: [&str; 2] = [
     include_str!("keys/rfc6979-p384.pem"),
     include_str!("keys/rfc6979-p384.pub.pem"),
+];
+const K256: [&str; 2] = [
+    include_str!("keys/k256.pem"),
+    include_str!("keys/k256.pub.pem"),
 ];
 const ED: [&str; 2] = [include_str!("keys/ed.pem"), include_str!("keys/ed.pub.pem")];
 const RSA: [&str; 2] = [
@@ -53,7 +59,7 @@ fn invalid(jwt: &Jwt, ticket: &AccessTicket) -> String {
 
 /// A token of exactly these claims.
 fn token(claims: &Value) -> AccessTicket {
-    ticket(token::sign(claims, &issuer().key).unwrap())
+    ticket(token::sign(claims, &issuer().key, None).unwrap())
 }
 
 fn ticket(token: impl Into<Bytes>) -> AccessTicket {
@@ -68,6 +74,7 @@ fn every_algorithm_signs_and_checks() {
     let pairs = [
         (Algorithm::Es256, EC),
         (Algorithm::Es384, P384),
+        (Algorithm::Es256K, K256),
         (Algorithm::EdDsa, ED),
         (Algorithm::Rs256, RSA),
         (Algorithm::Rs384, RSA),
@@ -270,31 +277,28 @@ fn certificate_in_pem_checks_tokens_of_its_key() {
 }
 
 #[test]
-fn mismatched_key_fails_on_use() {
-    let issue = |algorithm, pem: &str| {
-        let issuer = JwtIssuer::private_key(algorithm, pem).unwrap();
-        issuer.issue(key().peer(), MINUTE)
-    };
-    let on_p256 = issue(Algorithm::Es256, EC[0]).unwrap();
-    let jwt = Jwt::public_key(Algorithm::Es256, P384[1]).unwrap();
-    assert_eq!(
-        invalid(&jwt, &on_p256),
-        "it is no token that can be read: InvalidEcdsaKey"
-    );
-    // An Ed25519 file whose key is only three bytes long.
-    let short = "-----BEGIN PUBLIC KEY-----\nMA0wBQYDK2VwAwQAAQID\n-----END PUBLIC KEY-----\n";
-    let jwt = Jwt::public_key(Algorithm::EdDsa, short).unwrap();
-    assert_eq!(
-        invalid(&jwt, &issue(Algorithm::EdDsa, ED[0]).unwrap()),
-        "it is no token that can be read: InvalidEddsaKey"
-    );
-    for (algorithm, pem, why) in [
-        (Algorithm::Es256, P384[0], "InvalidEcdsaKey"),
-        // A public key cannot sign.
-        (Algorithm::Rs256, RSA[1], "Signing failed: signature error"),
+fn token_with_final_line_end_is_accepted() {
+    let good = issuer().issue(key().peer(), MINUTE).unwrap();
+    let with = |end: &str| ticket([&good.data, end.as_bytes()].concat());
+    for end in ["\n", "\r\n"] {
+        assert!(check(&checker(), &with(end)).is_ok(), "{end:?}");
+    }
+    invalid(&checker(), &with("\nA"));
+}
+
+#[test]
+fn issued_header_has_key_id_only_if_set() {
+    let signer = JwtIssuer::private_key(Algorithm::EdDsa, ED[0]).unwrap();
+    for (signer, header) in [
+        (signer.clone(), r#"{"typ":"JWT","alg":"EdDSA"}"#),
+        (
+            signer.key_id("1"),
+            r#"{"typ":"JWT","alg":"EdDSA","kid":"1"}"#,
+        ),
     ] {
-        let refused = issue(algorithm, pem).unwrap_err();
-        assert_eq!(refused, JwtError::Signing(why.into()));
+        let token = signer.issue(key().peer(), MINUTE).unwrap().data;
+        let start = format!("{}.", BASE64URL_NOPAD.encode(header.as_bytes()));
+        assert!(token.starts_with(start.as_bytes()), "{header}");
     }
 }
 

@@ -9,18 +9,20 @@ use serde_json::{Map, Value};
 
 use super::{
     algorithm::{Algorithm, Name},
-    key::{JwtError, Key},
-    pem::BadKey,
+    error::JwtError,
+    key::{SigningKey, VerifyingKey},
 };
 
 /// Why a token is rejected. The message is shown to the token's holder.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
-    /// The header's algorithm differs from the key's algorithm.
+    /// The header's algorithm differs from the algorithms of the keys.
     #[error("it is signed by another algorithm")]
     Algorithm,
     #[error("it is not signed with the key")]
     Signature,
+    #[error("its key id (`kid`) is not in the key set")]
+    UnknownKey,
     /// The claim is absent, or is neither a string nor an array of strings.
     #[error("it has no claim `{0}`")]
     Missing(&'static str),
@@ -41,17 +43,16 @@ pub(super) enum Fault {
     /// The header or the claims failed to deserialize.
     #[error("it is no token that can be read: JSON error: {0}")]
     Json(#[from] serde_json::Error),
-    /// The validator's own key is invalid.
-    #[error("it is no token that can be read: {0}")]
-    Key(#[from] BadKey),
 }
 
 /// The header of a locally issued token.
 #[derive(Serialize)]
-struct NewHeader {
+struct NewHeader<'a> {
     typ: &'static str,
     #[serde(with = "Name")]
     alg: Algorithm,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kid: Option<&'a str>,
 }
 
 /// The header of a token that was received. All fields must have the types of the standard.
@@ -80,35 +81,68 @@ struct Header {
 }
 
 /// Makes a token of `claims`.
-pub(super) fn sign(claims: &impl Serialize, key: &Key) -> Result<String, JwtError> {
+pub(super) fn sign(
+    claims: &impl Serialize,
+    key: &SigningKey,
+    kid: Option<&str>,
+) -> Result<String, JwtError> {
     let failed = |error: serde_json::Error| JwtError::Signing(error.to_string());
     let header = NewHeader {
         typ: "JWT",
         alg: key.algorithm(),
+        kid,
     };
     let header = BASE64.encode(serde_json::to_vec(&header).map_err(failed)?);
     let claims = BASE64.encode(serde_json::to_vec(claims).map_err(failed)?);
     let message = format!("{header}.{claims}");
     let signature = key.sign(message.as_bytes());
-    let signature = signature.map_err(|bad| JwtError::Signing(bad.to_string()))?;
+    let signature =
+        signature.ok_or_else(|| JwtError::Signing("the key made no signature".into()))?;
     Ok(format!("{message}.{}", BASE64.encode(signature)))
 }
 
-/// The claims of a token, in JSON, if it is signed with the key.
-pub(super) fn open(token: &[u8], key: &Key) -> Result<Vec<u8>, Fault> {
-    let (message, signature) = split(token)?;
-    let (header, claims) = split(message)?;
-    let header: Header = serde_json::from_slice(&BASE64.decode(header)?)?;
-    if !header.is_understood() {
-        return Err(Fault::Form);
+/// A received token whose signature is not checked yet.
+pub(super) struct Unverified<'a> {
+    header: Header,
+    message: &'a [u8],
+    claims: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Unverified<'a> {
+    /// Reads the header. White space after the token, such as the line end of a file, is ignored.
+    pub(super) fn parse(token: &'a [u8]) -> Result<Self, Fault> {
+        let (message, signature) = split(token.trim_ascii_end())?;
+        let (header, claims) = split(message)?;
+        let header: Header = serde_json::from_slice(&BASE64.decode(header)?)?;
+        if !header.is_understood() {
+            return Err(Fault::Form);
+        }
+        Ok(Self {
+            header,
+            message,
+            claims,
+            signature,
+        })
     }
-    if header.alg != key.algorithm() {
-        return Err(Fault::Algorithm);
+
+    pub(super) fn key_id(&self) -> Option<&str> {
+        self.header.kid.as_deref()
     }
-    if !key.verify(message, &BASE64.decode(signature)?)? {
-        return Err(Fault::Signature);
+
+    /// The claims, in JSON, if the token is signed with one of the keys.
+    pub(super) fn open(&self, keys: &[&VerifyingKey]) -> Result<Vec<u8>, Fault> {
+        let fitting = keys.iter().filter(|key| key.algorithm() == self.header.alg);
+        let mut fitting = fitting.peekable();
+        if fitting.peek().is_none() {
+            return Err(Fault::Algorithm);
+        }
+        let signature = BASE64.decode(self.signature)?;
+        if !fitting.any(|key| key.verify(self.message, &signature)) {
+            return Err(Fault::Signature);
+        }
+        Ok(BASE64.decode(self.claims)?)
     }
-    Ok(BASE64.decode(claims)?)
 }
 
 impl Header {

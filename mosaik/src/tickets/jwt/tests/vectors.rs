@@ -14,26 +14,29 @@ const TEXT: &str =
 
 /// Checks that the key accepts this signature of the message, and no other.
 #[track_caller]
-fn check_signature(key: &Key, message: &[u8], signature: &[u8]) {
-    assert_eq!(key.verify(message, signature), Ok(true));
-    assert_eq!(key.verify(&message[1..], signature), Ok(false));
-    assert_eq!(key.verify(message, &signature[1..]), Ok(false));
-    assert_eq!(key.verify(message, b""), Ok(false));
+fn check_signature(key: &VerifyingKey, message: &[u8], signature: &[u8]) {
+    assert!(key.verify(message, signature));
+    assert!(!key.verify(&message[1..], signature));
+    assert!(!key.verify(message, &signature[1..]));
+    assert!(!key.verify(message, b""));
     let mut other = signature.to_vec();
     other[0] ^= 1;
-    assert_eq!(key.verify(message, &other), Ok(false));
+    assert!(!key.verify(message, &other));
 }
 
 /// Verifies an RFC token. If `signer` is given, it must produce the same signature.
 #[track_caller]
-fn check_token(signer: Option<&Key>, key: &Key, token: &str, claims: &str) {
-    let opened = token::open(token.as_bytes(), key).unwrap();
+fn check_token(signer: Option<&SigningKey>, key: &VerifyingKey, token: &str, claims: &str) {
+    let opened = Unverified::parse(token.as_bytes())
+        .unwrap()
+        .open(&[key])
+        .unwrap();
     assert_eq!(String::from_utf8(opened).unwrap(), claims);
     let (message, signature) = token.rsplit_once('.').unwrap();
     let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).unwrap();
     check_signature(key, message.as_bytes(), &signature);
     if let Some(signer) = signer {
-        assert_eq!(signer.sign(message.as_bytes()), Ok(signature));
+        assert_eq!(signer.sign(message.as_bytes()), Some(signature));
     }
 }
 
@@ -45,11 +48,12 @@ fn hs256_matches_rfc_vector() {
         "-1qS0gZH75aKtMN3Yj0iPS4hcgUuTwjAzZr1Z9CAow",
     );
     let secret = BASE64URL_NOPAD.decode(secret.as_bytes()).unwrap();
-    let key = Key::secret(Algorithm::Hs256, &secret).unwrap();
+    let signer = SigningKey::secret(Algorithm::Hs256, &secret).unwrap();
+    let key = VerifyingKey::secret(Algorithm::Hs256, &secret).unwrap();
     let header = "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9";
     let signature = "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
     let token = format!("{header}.{CLAIMS}.{signature}");
-    check_token(Some(&key), &key, &token, TEXT);
+    check_token(Some(&signer), &key, &token, TEXT);
 }
 
 /// RFC 7515, appendix A.2.
@@ -57,8 +61,8 @@ fn hs256_matches_rfc_vector() {
 fn rs256_matches_rfc_vector() {
     let private = include_bytes!("../keys/rfc7515-a2.pem");
     let public = include_bytes!("../keys/rfc7515-a2.pub.pem");
-    let signer = Key::private(Algorithm::Rs256, private).unwrap();
-    let key = Key::public(Algorithm::Rs256, public).unwrap();
+    let signer = SigningKey::from_pem(Algorithm::Rs256, private).unwrap();
+    let key = VerifyingKey::from_pem(Algorithm::Rs256, public).unwrap();
     let signature = concat!(
         "cC4hiUPoj9Eetdgtv3hF80EGrhuB__dzERat0XF9g2VtQgr9PJbu3XOiZj5RZmh7",
         "AAuHIm4Bh-0Qc_lF5YKt_O8W2Fp5jujGbds9uJdbF9CUAr7t1dnZcAcQjbKBYNX4",
@@ -75,7 +79,7 @@ fn rs256_matches_rfc_vector() {
 #[test]
 fn es256_verifies_rfc_vector() {
     let public = include_bytes!("../keys/rfc7515-a3.pub.pem");
-    let key = Key::public(Algorithm::Es256, public).unwrap();
+    let key = VerifyingKey::from_pem(Algorithm::Es256, public).unwrap();
     let signature = concat!(
         "DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSA",
         "pmWQxfKTUJqPP3-Kg6NU1Q",
@@ -89,8 +93,8 @@ fn es256_verifies_rfc_vector() {
 fn eddsa_matches_rfc_vector() {
     let private = include_bytes!("../keys/rfc8037-a1.pem");
     let public = include_bytes!("../keys/rfc8037-a1.pub.pem");
-    let signer = Key::private(Algorithm::EdDsa, private).unwrap();
-    let key = Key::public(Algorithm::EdDsa, public).unwrap();
+    let signer = SigningKey::from_pem(Algorithm::EdDsa, private).unwrap();
+    let key = VerifyingKey::from_pem(Algorithm::EdDsa, public).unwrap();
     let token = concat!(
         "eyJhbGciOiJFZERTQSJ9.RXhhbXBsZSBvZiBFZDI1NTE5IHNpZ25pbmc.",
         "hgyY0il_MGCjP0JzlnLWG1PPOt7-09PGcvMg3AIbQR6dWbhijcNR4ki4iylGjg5B",
@@ -109,8 +113,8 @@ fn es384_matches_rfc_vector() {
         "A329C145786E679E7B82C71A38628AC8",
     );
     let signature = HEXUPPER.decode(signature.as_bytes()).unwrap();
-    let signer = Key::private(Algorithm::Es384, P384[0].as_bytes()).unwrap();
-    let key = Key::public(Algorithm::Es384, P384[1].as_bytes()).unwrap();
-    assert_eq!(signer.sign(b"sample"), Ok(signature.clone()));
+    let signer = SigningKey::from_pem(Algorithm::Es384, P384[0].as_bytes()).unwrap();
+    let key = VerifyingKey::from_pem(Algorithm::Es384, P384[1].as_bytes()).unwrap();
+    assert_eq!(signer.sign(b"sample"), Some(signature.clone()));
     check_signature(&key, b"sample", &signature);
 }

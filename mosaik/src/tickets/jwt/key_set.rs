@@ -1,0 +1,91 @@
+//! A set of keys that validators share, and that the program can replace.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+};
+
+use super::{
+    error::JwtError,
+    jwk::{self, Jwk},
+};
+use crate::rt::lock;
+
+/// A JSON Web Key Set ([RFC 7517](https://www.rfc-editor.org/rfc/rfc7517#section-5)), as an
+/// identity provider publishes it. Clones share the keys, so [`replace`](Self::replace) affects
+/// every validator that [`Jwt::key_set`](super::Jwt::key_set) has made of a clone.
+///
+/// A token with a `kid` is checked against the keys with that `kid`. A token without a `kid` is
+/// checked against all keys that fit its algorithm.
+///
+/// ```
+/// use mosaik::tickets::{Jwt, JwtKeySet};
+///
+/// let keys = JwtKeySet::from_json(r#"{"keys": [{
+///     "kid": "2026", "kty": "OKP", "crv": "Ed25519",
+///     "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
+/// }]}"#)?;
+/// let validator = Jwt::key_set(keys.clone()).audience("desk");
+///
+/// // After a failed download, the validator keeps its keys.
+/// assert!(keys.replace("502 Bad Gateway").is_err());
+/// # Ok::<(), mosaik::tickets::JwtError>(())
+/// ```
+#[derive(Clone)]
+pub struct JwtKeySet(Arc<Mutex<Current>>);
+
+struct Current {
+    keys: Arc<[Jwk]>,
+    /// The number of replacements.
+    revision: u64,
+}
+
+impl JwtKeySet {
+    /// Reads a document of the form `{"keys": […]}`, with keys of the types `RSA`, `EC`, `OKP` and
+    /// `oct`. A key with `alg` verifies only that algorithm.
+    ///
+    /// A key is skipped if `use` or `key_ops` rules out verification, or if its type, curve or
+    /// algorithm is not supported. A damaged or private key is skipped with a warning.
+    ///
+    /// # Errors
+    /// Fails if the document is not a key set, has more than 256 keys, or has no usable key.
+    pub fn from_json(json: impl AsRef<[u8]>) -> Result<Self, JwtError> {
+        let keys = jwk::read_set(json.as_ref())?.into();
+        Ok(Self(Arc::new(Mutex::new(Current { keys, revision: 0 }))))
+    }
+
+    /// Replaces all keys with the keys of this document.
+    ///
+    /// Every later check uses the new keys. Admitted peers are checked again within a second, and
+    /// are disconnected if no key verifies their tickets. Refused peers are admitted without a
+    /// restart if a new key verifies their tickets.
+    ///
+    /// # Errors
+    /// Fails like [`from_json`](Self::from_json). The set then keeps its keys.
+    pub fn replace(&self, json: impl AsRef<[u8]>) -> Result<(), JwtError> {
+        let keys = jwk::read_set(json.as_ref())?.into();
+        let mut current = lock(&self.0);
+        current.keys = keys;
+        current.revision += 1;
+        Ok(())
+    }
+
+    pub(super) fn keys(&self) -> Arc<[Jwk]> {
+        lock(&self.0).keys.clone()
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        lock(&self.0).revision
+    }
+}
+
+impl fmt::Debug for JwtKeySet {
+    /// Shows only the ids of the keys.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys = self.keys();
+        let ids: Vec<_> = keys.iter().map(|key| &key.id).collect();
+        f.debug_struct("JwtKeySet")
+            .field("ids", &ids)
+            .finish_non_exhaustive()
+    }
+}
