@@ -23,6 +23,8 @@ pub struct Explanation {
     /// Whether guessing the network name is enough to find this node and join.
     pub(crate) is_public: bool,
     pub(crate) local: PeerAddr,
+    /// A sentence about each relay that cannot be used.
+    pub(crate) relay_faults: Vec<String>,
     pub(crate) stopped: bool,
     pub(crate) discovery: DiscoveryStatus,
     pub(crate) streams: StreamsStatus,
@@ -44,6 +46,9 @@ impl fmt::Display for Explanation {
         }
         if self.local.is_empty() {
             writeln!(f, "no address known yet: nobody can dial this peer")?;
+        }
+        for fault in &self.relay_faults {
+            writeln!(f, "{fault}")?;
         }
         self.discovery(f)?;
         write!(f, "{}", self.streams)?;

@@ -16,6 +16,8 @@ use crate::{id::Ticket, network::Network, rt};
 
 /// How often to check whether the node has an address yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the tickets wait for a relay.
+const RELAY_WAIT: Duration = Duration::from_secs(5);
 /// Instructions for using the output of [`invitation`].
 const JOIN: &str = "paste these lines into a terminal on another machine, and `mosaik` commands there, such as `mosaik \
                     peers`, join this network; a program gives the id to `Network::builder`";
@@ -45,6 +47,9 @@ async fn serve(args: &Beacon, networks: &mut Vec<Network>) -> anyhow::Result<()>
         }
         let network = builder.build().await;
         networks.push(network.with_context(|| format!("cannot serve network `{name}`"))?);
+    }
+    if !args.node.offline || !args.node.reach.relays.is_empty() {
+        wait_for_relays(networks).await;
     }
     let mut lines = Vec::new();
     for (name, network) in names.iter().zip(&*networks) {
@@ -80,6 +85,21 @@ fn invitation(id: &str, ticket: &Ticket) -> String {
 fn folder(name: &str) -> String {
     let digest = blake3::derive_key("mosaik/beacon/folder/1", name.as_bytes());
     data_encoding::HEXLOWER.encode(&digest[..16])
+}
+
+/// Waits at most `RELAY_WAIT` until each node has a relay.
+async fn wait_for_relays(networks: &[Network]) {
+    let known = async {
+        while networks
+            .iter()
+            .any(|it| it.local().addr().relays.is_empty())
+        {
+            rt::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if rt::timeout(RELAY_WAIT, known).await.is_err() {
+        note("no relay has answered yet, so the ticket names none");
+    }
 }
 
 /// Waits until the node knows at least one of its own addresses.

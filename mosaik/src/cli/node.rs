@@ -36,6 +36,13 @@ pub(super) fn builder(network: &str, node: &Node, index: u16) -> anyhow::Result<
     if !node.reach.relays.is_empty() {
         builder = builder.relays(&node.reach.relays);
     }
+    for file in &node.reach.authorities {
+        let pem = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+        builder = builder.relay_authority(pem);
+    }
+    if let Some(url) = &node.reach.relay_proxy {
+        builder = builder.relay_proxy(url);
+    }
     if let Some(secret) = &node.shared_secret {
         builder = builder.shared_secret(secret);
     }

@@ -1,6 +1,6 @@
 //! Options by which a node is reached from outside its local network.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Args;
 
@@ -12,6 +12,12 @@ pub(super) struct Reach {
     /// repeated, or separated by commas
     #[arg(long = "relay", value_name = "URL", value_delimiter = ',', value_parser = parse_url)]
     pub(super) relays: Vec<String>,
+    /// File with the certificate, in PEM, of a private authority that signs the certificates of relays; may be repeated
+    #[arg(long = "relay-authority", value_name = "FILE")]
+    pub(super) authorities: Vec<PathBuf>,
+    /// URL of an HTTP proxy through which relays are reached
+    #[arg(long, value_name = "URL")]
+    pub(super) relay_proxy: Option<String>,
     /// Address at which others reach this node and that no interface of this machine has, such as that of a published port;
     /// may be repeated. With several networks, each takes the port after that of the one before
     #[arg(long = "external-addr", value_name = "ADDR")]

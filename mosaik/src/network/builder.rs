@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use tracing::{info_span, warn};
+use tracing::{info, info_span, warn};
 
 use super::{Bootstrap, Network, bootstrap::Start, datadir::DataDir, handle::NodeParts, sockets};
 #[cfg(any(test, feature = "sim"))]
@@ -23,8 +23,8 @@ use crate::{
     streams::Streams,
     tickets::AccessTicket,
     transport::{
-        Alpn, BindError, CarrierConfig, Config, Endpoint, Identity, Pool, Reach, parse_relay,
-        tcp::TcpCarrier,
+        Alpn, BindError, CarrierConfig, Config, Endpoint, Identity, Pool, Reach, parse_authorities,
+        parse_relay, tcp::TcpCarrier,
     },
 };
 
@@ -45,6 +45,8 @@ pub struct Builder {
     tcp: bool,
     tcp_port: u16,
     relays: Option<Vec<String>>,
+    relay_authorities: Vec<Vec<u8>>,
+    relay_proxy: Option<String>,
     external: BTreeSet<SocketAddr>,
     local_rendezvous: bool,
     rendezvous_dir: Option<PathBuf>,
@@ -74,6 +76,8 @@ impl Builder {
             tcp: true,
             tcp_port: 0,
             relays: None,
+            relay_authorities: Vec::new(),
+            relay_proxy: None,
             external: BTreeSet::new(),
             local_rendezvous: true,
             rendezvous_dir: None,
@@ -168,7 +172,7 @@ impl Builder {
     /// Adds a socket address to bind. Port 0 selects a free port. Default: any port on all
     /// interfaces.
     ///
-    /// `0.0.0.0` covers IPv4 only. To use IPv6 as well, also bind `[::]`.
+    /// A node takes one address for each IP version. `0.0.0.0` covers IPv4 only. To use IPv6 as well, also bind `[::]`.
     ///
     /// If a bootstrap peer is given by host name, the node also binds the same TCP port, provided
     /// that it is free. Other nodes of the network query the peer id there when they
@@ -213,6 +217,24 @@ impl Builder {
     pub fn relays<T: ToString>(mut self, urls: impl IntoIterator<Item = T>) -> Self {
         let urls = urls.into_iter().map(|url| url.to_string());
         self.relays.get_or_insert_default().extend(urls);
+        self
+    }
+
+    /// Trusts the certificates in `pem` as authorities that sign the certificates of relays. Default: only the
+    /// public authorities, and those of the operating system for the relays that were given.
+    ///
+    /// Text without a valid certificate makes [`build`](Self::build) fail.
+    pub fn relay_authority(mut self, pem: impl AsRef<[u8]>) -> Self {
+        self.relay_authorities.push(pem.as_ref().to_vec());
+        self
+    }
+
+    /// Reaches relays through an HTTP proxy, such as `http://user:password@proxy.example:3128`. Default: no proxy,
+    /// whatever the environment says.
+    ///
+    /// An invalid URL makes [`build`](Self::build) fail.
+    pub fn relay_proxy(mut self, url: impl ToString) -> Self {
+        self.relay_proxy = Some(url.to_string());
         self
     }
 
@@ -314,9 +336,15 @@ impl Builder {
     async fn bind_and_start(self) -> Result<Network, BuildError> {
         declare::check_declarations()?;
         let bootstrap = self.peers()?;
-        let mut secrets = self.shared_secret.iter().chain(&self.also_accepted);
-        if secrets.any(String::is_empty) {
-            return Err(BuildError::EmptySecret);
+        for secret in self.shared_secret.iter().chain(&self.also_accepted) {
+            if secret.is_empty() {
+                return Err(BuildError::EmptySecret);
+            }
+            if secret.ends_with(['\n', '\r']) {
+                warn!(
+                    "a shared secret ends with a line end, which is part of the secret; trim it if it comes from a file"
+                );
+            }
         }
         let reach = self.reach()?;
         let data_dir = match &self.data_dir {
@@ -328,7 +356,7 @@ impl Builder {
             .also_accepting(&self.also_accepted);
         let peer = identity.peer();
         if let Some(other) = unbound(&self.bind) {
-            warn!("{other}");
+            info!("{other}");
         }
         let span = info_span!("mosaik", network = %self.network.short(), peer = %peer.short());
         let entered = span.clone();
@@ -503,7 +531,15 @@ impl Builder {
         if let Some(addr) = self.external.iter().find(|addr| !is_dialable(addr)) {
             return Err(BuildError::ExternalAddr(*addr));
         }
+        let authorities = self
+            .relay_authorities
+            .iter()
+            .map(|pem| parse_authorities(pem));
+        let authorities: Result<Vec<_>, _> = authorities.collect();
+        let proxy = |url: &String| parse_relay(url).ok_or(BuildError::RelayProxy);
         Ok(Reach {
+            authorities: authorities.map_err(BuildError::RelayAuthority)?.concat(),
+            proxy: self.relay_proxy.as_ref().map(proxy).transpose()?,
             outside: !self.offline,
             relays: relays.transpose()?,
             external: self.external.clone(),
@@ -570,7 +606,7 @@ fn is_dialable(addr: &SocketAddr) -> bool {
     addr.port() != 0 && !is_many
 }
 
-/// Returns a warning if the wildcard address of one IP version is bound and the other version is
+/// Returns a note if the wildcard address of one IP version is bound and the other version is
 /// not bound at all.
 fn unbound(bind: &[SocketAddr]) -> Option<String> {
     let any = bind.iter().find(|addr| addr.ip().is_unspecified())?;
@@ -600,6 +636,12 @@ pub enum BuildError {
     /// A relay URL is invalid. Use `https://`, or `http://` for a relay without a certificate.
     #[error("`{0}` is not the URL of a relay: give one such as `https://relay.example`")]
     Relay(String),
+    /// The authority of relays cannot be read. Holds the reason.
+    #[error("the authority of relays cannot be read: {0}; give the text of a certificate in PEM")]
+    RelayAuthority(String),
+    /// The URL of the proxy is invalid. The message leaves the URL out, because it may hold a password.
+    #[error("the URL of the proxy is invalid: give one such as `http://proxy.example:3128`")]
+    RelayProxy,
     /// The external address cannot be dialed. Use the IP address and port at which peers reach the
     /// node.
     #[error(
@@ -737,6 +779,10 @@ mod tests {
             )
             .await;
         }
+        check(builder().relay_proxy("proxy.example:3128"), "proxy").await;
+        check(builder().relay_authority("ca.pem"), "no certificate").await;
+        let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        check(builder().relay_authority(damaged), "authority").await;
         for addr in [
             "0.0.0.0:4000",
             "203.0.113.7:0",
@@ -748,8 +794,20 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn second_address_of_one_ip_version_is_refused() {
+        let [first, second] = [1, 2].map(|host| SocketAddr::from(([127, 0, 0, host], 0)));
+        let built = Builder::new("n".into())
+            .offline()
+            .bind(first)
+            .bind(second)
+            .build();
+        let error = built.await.unwrap_err().to_string();
+        assert!(error.contains("one address for each IP version"), "{error}");
+    }
+
     #[test]
-    fn single_stack_wildcard_warns() {
+    fn single_stack_wildcard_is_noted() {
         let check = |bind: &[&str], expected: Option<&str>| {
             let bind: Vec<_> = bind.iter().map(|addr| addr.parse().unwrap()).collect();
             let text = unbound(&bind);

@@ -143,6 +143,7 @@ impl Network {
             network: parts.id,
             is_public: parts.is_public,
             local: self.local().addr(),
+            relay_faults: parts.endpoint.relay_faults(),
             stopped: self.inner.stopped.load(Ordering::Acquire),
             discovery: parts.discovery.status(),
             streams: parts.streams.status(),

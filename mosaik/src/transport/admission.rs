@@ -247,7 +247,8 @@ pub(super) async fn prove_as_acceptor(
     Ok(proved(connection, hello.boot))
 }
 
-const WRONG_SECRET: &str = "the shared secrets differ; give both peers the same";
+const WRONG_SECRET: &str =
+    "the shared secrets differ; give both peers the same, and check for a line end after one";
 
 impl Connection {
     /// Keying material that only the two ends of this session know.

@@ -180,6 +180,15 @@ impl Endpoint {
         }
     }
 
+    /// Names each relay that cannot be used, with the cause.
+    pub(crate) fn relay_faults(&self) -> Vec<String> {
+        match &self.kind {
+            Kind::Iroh(endpoint) => endpoint.relay_faults(),
+            #[cfg(any(test, feature = "sim"))]
+            Kind::Memory(_) => Vec::new(),
+        }
+    }
+
     /// Dials and runs the admission handshake. Dials that share `turn` run their handshakes one at
     /// a time.
     pub(super) async fn connect(
@@ -323,6 +332,11 @@ pub enum BindError {
         /// The operating system's error message.
         reason: String,
     },
+    /// Two addresses of one IP version were given. Bind one of them, or the wildcard address.
+    #[error(
+        "cannot bind both {0} and {1}: a node takes one address for each IP version; `0.0.0.0` and `[::]` cover all interfaces"
+    )]
+    SameIpVersion(SocketAddr, SocketAddr),
 }
 
 /// Why a peer could not be connected to.

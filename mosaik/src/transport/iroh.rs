@@ -9,18 +9,23 @@ use std::{
 };
 
 use ::iroh::{
-    EndpointAddr, PublicKey, TransportAddr, Watcher as _,
+    EndpointAddr, TransportAddr, Watcher as _,
     endpoint::{
         self, ConnectOptions, ConnectionError, IdleTimeout, LocalTransportAddr,
-        QuicTransportConfig, ReadError, RecvStream, SendStream, VarInt, WriteError,
+        QuicTransportConfig, QuicTransportConfigBuilder, ReadError, RecvStream, SendStream, VarInt,
+        WriteError,
     },
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
 use tokio::{io::AsyncReadExt as _, sync::oneshot};
 
 use super::{
-    Alpn, BindError, CONNECTION_IDLE, CONNECTION_WINDOW, CloseCode, Closed, ConnectError, Identity,
-    KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW, connection::DirectPath,
+    Alpn, BindError, CONNECTION_IDLE, CONNECTION_WINDOW, CloseCode, Closed, ConnectError,
+    DIAL_TIMEOUT, Identity, KEEP_ALIVE, LinkError, MAX_STREAMS, PATH_IDLE, Reach, STREAM_WINDOW,
+    causes::{chain, shown},
+    connection::DirectPath,
+    routes::{Route, Routes},
+    tracked::Tracked,
 };
 use crate::{
     id::{PeerAddr, PeerId},
@@ -31,6 +36,8 @@ use crate::{
 const KEYING_LABEL: &[u8] = b"EXPORTER-mosaik-admission-1";
 /// How long an abandoned handshake may continue.
 const HANDSHAKE_GRACE: Duration = Duration::from_millis(500);
+/// How long a rationed dial may take. As its initial round-trip time, it also keeps QUIC from repeating packets.
+const RATIONED_DIAL: Duration = Duration::from_millis(1500);
 /// How often a probe checks for a response.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -46,10 +53,10 @@ struct EndpointShared {
     /// `None` once closed. The sockets close with the last clone of the iroh endpoint, so handles
     /// that outlive the network must not retain it.
     inner: Mutex<Option<endpoint::Endpoint>>,
-    /// Runs the task that watches the endpoint's addresses.
+    /// Runs the tasks that watch the endpoint's addresses and relays.
     tasks: Tasks,
     handshakes: Handshakes,
-    reach: Reach,
+    routes: Arc<Routes>,
 }
 
 impl Drop for EndpointShared {
@@ -107,6 +114,7 @@ impl Handshakes {
 pub(super) struct Incoming {
     inner: endpoint::Incoming,
     handshakes: Handshakes,
+    routes: Arc<Routes>,
 }
 
 impl Endpoint {
@@ -115,7 +123,15 @@ impl Endpoint {
         bind: &[SocketAddr],
         reach: Reach,
     ) -> Result<Self, BindError> {
-        let mut builder = reach.builder(bind);
+        for (at, second) in bind.iter().enumerate() {
+            if let Some(first) = bind[..at]
+                .iter()
+                .find(|it| it.is_ipv4() == second.is_ipv4())
+            {
+                return Err(BindError::SameIpVersion(*first, *second));
+            }
+        }
+        let mut builder = reach.builder(bind).await;
         if !bind.is_empty() {
             builder = builder.clear_ip_transports();
         }
@@ -134,7 +150,7 @@ impl Endpoint {
         let inner = builder
             .secret_key(::iroh::SecretKey::from_bytes(&identity.key().to_bytes()))
             .alpns(alpns.map(Vec::from).collect())
-            .transport_config(transport_config(&reach))
+            .transport_config(transport_config(&reach).build())
             .bind()
             .await
             .map_err(|error| BindError::Address {
@@ -149,13 +165,15 @@ impl Endpoint {
                 sender.send_replace(peer_addr(&changed));
             }
         });
+        let routes = Routes::new(reach, tasks.clone());
+        routes.start(&inner);
         let inner = Mutex::new(Some(inner));
         let handshakes = Handshakes(Tasks::new(tracing::Span::current()));
         let shared = Arc::new(EndpointShared {
             inner,
             tasks,
             handshakes,
-            reach,
+            routes,
         });
         Ok(Self { shared, addr })
     }
@@ -170,7 +188,11 @@ impl Endpoint {
     }
 
     pub(super) fn reach(&self) -> &Reach {
-        &self.shared.reach
+        self.shared.routes.reach()
+    }
+
+    pub(super) fn relay_faults(&self) -> Vec<String> {
+        self.shared.routes.faults()
     }
 
     /// Accepts only the protocols of the first release.
@@ -192,30 +214,39 @@ impl Endpoint {
         addr: &PeerAddr,
         alpn: Alpn,
     ) -> Result<Connection, ConnectError> {
-        let addr = endpoint_addr(addr, &self.shared.reach)?;
-        let inner = self.inner().clone().ok_or(ConnectError::Closed)?;
+        let (routes, inner) = (&self.shared.routes, self.inner().clone());
+        let inner = inner.ok_or(ConnectError::Closed)?;
+        let Route {
+            addr: target,
+            is_rationed,
+        } = tokio::select! {
+            biased;
+            () = self.shared.tasks.cancelled() => return Err(ConnectError::Closed),
+            route = routes.route(&inner, addr) => route?,
+        };
+        let newer = (alpn == Alpn::Streams).then(|| Alpn::NEWER_STREAMS.map(Vec::from).into());
+        let mut options = ConnectOptions::new().with_additional_alpns(newer.unwrap_or_default());
+        let mut limit = DIAL_TIMEOUT;
+        if is_rationed {
+            let config = transport_config(routes.reach()).initial_rtt(RATIONED_DIAL);
+            (options, limit) = (options.with_transport_config(config.build()), RATIONED_DIAL);
+        }
+        let peer = target.id;
         let handshake = async move {
-            let newer = (alpn == Alpn::Streams).then(|| Alpn::NEWER_STREAMS.map(Vec::from).into());
-            let options = ConnectOptions::new().with_additional_alpns(newer.unwrap_or_default());
-            let connecting = inner.connect_with_opts(addr, alpn.name().as_bytes(), options);
+            let connecting = inner.connect_with_opts(target, alpn.name().as_bytes(), options);
             let connected = match connecting.await {
                 Ok(connecting) => connecting.await.map_err(Into::into),
                 Err(error) => Err(error.into()),
             };
-            connected.map_err(|error| match error {
-                endpoint::ConnectError::Connection { source, .. } => closed(source).into(),
-                endpoint::ConnectError::Connecting {
-                    source: endpoint::ConnectingError::ConnectionError { source, .. },
-                    ..
-                } => closed(source).into(),
-                _ if inner.is_closed() => ConnectError::Closed,
-                error => ConnectError::Transport(shown(&error)),
-            })
+            connected.map_err(|error| dial_error(error, &inner))
         };
-        let connected = self.shared.handshakes.begin(handshake).await;
-        connected
-            .unwrap_or(Err(ConnectError::Closed))
-            .map(Connection)
+        let connection = tokio::select! {
+            biased;
+            connected = self.shared.handshakes.begin(handshake) => connected.unwrap_or(Err(ConnectError::Closed))?,
+            () = rt::sleep(limit) => return Err(ConnectError::TimedOut),
+            never = routes.free_stale_path(addr, peer) => match never {},
+        };
+        Ok(Connection(routes.add(connection)))
     }
 
     pub(super) async fn accept(&self) -> Option<Incoming> {
@@ -223,6 +254,7 @@ impl Endpoint {
         Some(Incoming {
             inner: inner.accept().await?,
             handshakes: self.shared.handshakes.clone(),
+            routes: self.shared.routes.clone(),
         })
     }
 
@@ -262,7 +294,11 @@ impl Endpoint {
 pub(super) async fn handshake(
     incoming: Incoming,
 ) -> Result<(Connection, PeerId, Alpn), ConnectError> {
-    let Incoming { inner, handshakes } = incoming;
+    let Incoming {
+        inner,
+        handshakes,
+        routes,
+    } = incoming;
     let handshake = async move {
         let accepted = inner.await;
         accepted.map_err(|error| ConnectError::Transport(shown(&error)))
@@ -279,11 +315,11 @@ pub(super) async fn handshake(
             reason: reason.into(),
         });
     };
-    Ok((Connection(connection), peer, alpn))
+    Ok((Connection(routes.add(connection)), peer, alpn))
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Connection(endpoint::Connection);
+pub(super) struct Connection(Tracked);
 
 impl Connection {
     pub(super) fn rtt(&self) -> Option<Duration> {
@@ -369,11 +405,18 @@ impl Connection {
     }
 
     pub(super) async fn closed(&self) -> Closed {
-        closed(self.0.closed().await)
+        self.cause(self.0.closed().await)
     }
 
     pub(super) fn close_reason(&self) -> Option<Closed> {
-        self.0.close_reason().map(closed)
+        self.0.close_reason().map(|error| self.cause(error))
+    }
+
+    fn cause(&self, error: ConnectionError) -> Closed {
+        match error {
+            ConnectionError::LocallyClosed if self.0.is_cut() => closed(ConnectionError::TimedOut),
+            error => closed(error),
+        }
     }
 }
 
@@ -453,7 +496,7 @@ impl RecvHalf {
     }
 }
 
-fn transport_config(reach: &Reach) -> QuicTransportConfig {
+fn transport_config(reach: &Reach) -> QuicTransportConfigBuilder {
     // noq warns if the last path times out before its connection. Only a fallback to a relay needs that order.
     let path_idle = match reach.has_relays() {
         true => PATH_IDLE,
@@ -471,7 +514,6 @@ fn transport_config(reach: &Reach) -> QuicTransportConfig {
         Ok(idle) => builder.max_idle_timeout(Some(idle)),
         Err(_) => builder,
     }
-    .build()
 }
 
 fn peer_addr(addr: &EndpointAddr) -> PeerAddr {
@@ -482,12 +524,24 @@ fn peer_addr(addr: &EndpointAddr) -> PeerAddr {
     }
 }
 
-fn endpoint_addr(addr: &PeerAddr, reach: &Reach) -> Result<EndpointAddr, ConnectError> {
-    let id = PublicKey::from_bytes(addr.peer.as_bytes())
-        .map_err(|_| ConnectError::Transport("the peer's id is no public key".into()))?;
-    let ips = addr.ips.iter().copied().map(TransportAddr::Ip);
-    let relays = reach.relays_of(addr).map(TransportAddr::Relay);
-    Ok(EndpointAddr::from_parts(id, ips.chain(relays)))
+/// Converts the error of a handshake that this node has dialed.
+fn dial_error(error: endpoint::ConnectError, endpoint: &endpoint::Endpoint) -> ConnectError {
+    match error {
+        endpoint::ConnectError::Connection { source, .. }
+        | endpoint::ConnectError::Connecting {
+            source: endpoint::ConnectingError::ConnectionError { source, .. },
+            ..
+        } => {
+            let mut closed = closed(source);
+            if closed.reason.contains("invalid peer certificate") {
+                closed.reason =
+                    "another node is at this address; its id is not the dialed one".into();
+            }
+            closed.into()
+        }
+        _ if endpoint.is_closed() => ConnectError::Closed,
+        error => ConnectError::Transport(shown(&error)),
+    }
 }
 
 fn closed(error: ConnectionError) -> Closed {
@@ -539,26 +593,6 @@ fn describe(bind: &[SocketAddr]) -> String {
     }
     let addrs: Vec<_> = bind.iter().map(ToString::to_string).collect();
     addrs.join(", ")
-}
-
-/// Like `chain`, but sanitized, because the error may contain text from a peer.
-fn shown(error: &(dyn std::error::Error + 'static)) -> String {
-    Closed::sanitized(CloseCode::Done, &chain(error)).reason
-}
-
-/// An error with all its causes, on one line.
-fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.ends_with(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

@@ -12,9 +12,10 @@
 //! - **Close codes** ([`CloseCode`]): numbered, stable, each with a readable reason.
 //! - **Explicit ends**: a stream that merely stops is [`LinkError::Truncated`], never a clean end.
 //!
-//! On a direct path of iroh, the data of a busy stream can move to [`tcp`].
+//! [`routes`] keeps iroh's dials away from dead paths and relays. On a direct path of iroh, the data of a busy stream can move to [`tcp`].
 
 mod admission;
+mod causes;
 mod close;
 mod connection;
 mod endpoint;
@@ -23,10 +24,14 @@ mod link;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod memory;
 mod pool;
+mod ration;
 mod reach;
+mod relay_monitor;
+mod routes;
 pub(crate) mod tcp;
 #[cfg(test)]
 mod tests;
+mod tracked;
 
 pub use close::CloseCode;
 pub use endpoint::{BindError, ConnectError};
@@ -36,7 +41,7 @@ pub(crate) use connection::{Closed, Connection, RecvHalf, SendHalf};
 pub(crate) use endpoint::{Alpn, CarrierConfig, Config, Endpoint, Incoming, NotAdmitted};
 pub(crate) use link::{Halves, Link, LinkError, LinkReceiver, LinkSender};
 pub(crate) use pool::Pool;
-pub(crate) use reach::{Reach, parse_relay};
+pub(crate) use reach::{Reach, parse_authorities, parse_relay};
 
 use std::time::Duration;
 

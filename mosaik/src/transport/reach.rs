@@ -6,10 +6,15 @@ use ::iroh::{
     RelayMode, RelayUrl, TransportAddr,
     address_lookup::{AddrFilter, DnsAddressLookup, PkarrPublisher, PkarrResolver},
     dns::DnsResolver,
-    endpoint::{Builder, Endpoint, PortmapperConfig, presets},
+    endpoint::{Builder, Endpoint, PortmapperConfig, default_relay_mode, presets},
+    tls::CaTlsConfig,
+};
+use tokio_rustls::rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::id::PeerAddr;
+use crate::{id::PeerAddr, rt};
 
 /// How an endpoint is reached from outside its local network. Default: not at all.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +24,10 @@ pub(crate) struct Reach {
     pub(crate) outside: bool,
     /// Relays to use instead of the public relays. An empty list disables relays.
     pub(crate) relays: Option<Vec<RelayUrl>>,
+    /// The authorities that may sign a relay's certificate, besides the usual ones.
+    pub(crate) authorities: Vec<CertificateDer<'static>>,
+    /// The HTTP proxy through which relays are reached.
+    pub(crate) proxy: Option<RelayUrl>,
     /// Addresses that belong to no local interface, such as a container's published port.
     pub(crate) external: BTreeSet<SocketAddr>,
 }
@@ -29,7 +38,7 @@ impl Reach {
     }
 
     /// Options of an endpoint that is bound to `bind`, or to all interfaces if that is empty.
-    pub(super) fn builder(&self, bind: &[SocketAddr]) -> Builder {
+    pub(super) async fn builder(&self, bind: &[SocketAddr]) -> Builder {
         let mut builder = if self.outside {
             let publisher = PkarrPublisher::n0_dns().addr_filter(published(self.external.clone()));
             // The preset's own publisher leaves external addresses out.
@@ -40,17 +49,42 @@ impl Reach {
                 .address_lookup(DnsAddressLookup::n0_dns())
         } else {
             Endpoint::builder(presets::Minimal)
-                .relay_mode(RelayMode::Disabled)
                 .clear_address_lookup()
                 .dns_resolver(local_resolver())
         };
-        if let Some(relays) = &self.relays {
-            builder = builder.relay_mode(relay_mode(relays));
+        let authorities = CaTlsConfig::embedded().with_extra_roots(self.authorities().await);
+        builder = builder
+            .relay_mode(self.relay_mode())
+            .ca_tls_config(authorities);
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy_url(proxy.clone().into());
         }
         for addr in &self.external {
             builder = builder.external_addr(*addr);
         }
         builder.portmapper_config(self.port_mapping(bind))
+    }
+
+    pub(super) fn relay_mode(&self) -> RelayMode {
+        match &self.relays {
+            _ if !self.has_relays() => RelayMode::Disabled,
+            Some(relays) => RelayMode::custom(relays.iter().cloned()),
+            None => default_relay_mode(),
+        }
+    }
+
+    /// The given authorities, and those of the operating system if a given relay or the proxy uses TLS.
+    async fn authorities(&self) -> Vec<CertificateDer<'static>> {
+        let mut given = self.relays.iter().flatten().chain(&self.proxy);
+        let mut authorities = self.authorities.clone();
+        if given.any(|url| url.scheme() == "https") {
+            let system = rt::blocking(rustls_native_certs::load_native_certs).await;
+            for error in system.errors {
+                tracing::debug!(%error, "failed to load an authority of the operating system");
+            }
+            authorities.extend(system.certs);
+        }
+        authorities
     }
 
     /// Configures router port mapping. Mapping is useless for loopback sockets, and an empty relay
@@ -98,10 +132,21 @@ fn published(external: BTreeSet<SocketAddr>) -> AddrFilter {
     })
 }
 
-fn relay_mode(relays: &[RelayUrl]) -> RelayMode {
-    match relays {
-        [] => RelayMode::Disabled,
-        relays => RelayMode::custom(relays.iter().cloned()),
+/// Parses one or more certificates in PEM.
+///
+/// # Errors
+/// Returns the reason if there is no certificate, or if one is damaged.
+pub(crate) fn parse_authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates = certificates.map_err(|error| error.to_string())?;
+    for certificate in &certificates {
+        let added = RootCertStore::empty().add(certificate.clone());
+        added.map_err(|error| error.to_string())?;
+    }
+    match certificates.is_empty() {
+        true => Err("it holds no certificate".into()),
+        false => Ok(certificates),
     }
 }
 

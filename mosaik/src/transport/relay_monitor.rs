@@ -1,0 +1,122 @@
+//! Finds out whether a relay works, and why not.
+//!
+//! iroh reports only on its home relay, and on no relay that it has never reached. So the monitor holds a connection
+//! of its own, under a random key. That connection carries only pings.
+
+use std::time::Duration;
+
+use ::iroh::{RelayUrl, SecretKey, endpoint::Endpoint};
+use futures::{SinkExt as _, StreamExt as _};
+use iroh_relay::{
+    client::{Client, ClientBuilder, ConnectError},
+    protos::{
+        handshake,
+        relay::{ClientToRelayMsg, RelayToClientMsg},
+    },
+};
+
+use super::causes::shown;
+use crate::rt::{self, Instant};
+
+/// The time between two pings.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for connecting to a relay that has just worked, and for its answer to a ping.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for connecting to any other relay. iroh waits as long.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest and the longest time from one attempt to the next.
+const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(5)];
+
+/// Watches one relay.
+pub(super) struct Monitor {
+    builder: ClientBuilder,
+    client: Option<Client>,
+    /// The earliest time of the next attempt, and the pause after that attempt.
+    next: (Instant, Duration),
+}
+
+impl Monitor {
+    /// Connects as `endpoint` does. Returns `None` if the endpoint is closed.
+    pub(super) fn new(
+        endpoint: &Endpoint,
+        relay: RelayUrl,
+        proxy: Option<RelayUrl>,
+    ) -> Option<Self> {
+        let (key, resolver) = (
+            SecretKey::from_bytes(&rt::random_bytes()),
+            endpoint.dns_resolver().ok()?,
+        );
+        let mut builder = ClientBuilder::new(relay, key, resolver.clone())
+            .tls_client_config(endpoint.tls_config().clone());
+        if let Some(proxy) = proxy {
+            builder = builder.proxy_url(proxy.into());
+        }
+        let next = (rt::now(), BACKOFF[0]);
+        Some(Self {
+            builder,
+            client: None,
+            next,
+        })
+    }
+
+    /// Waits for the next sign that the relay works, or for the cause of a failed attempt to connect.
+    pub(super) async fn next(&mut self) -> Result<(), String> {
+        let mut limit = CONNECT_TIMEOUT;
+        if let Some(client) = &mut self.client {
+            if answers(client).await {
+                return Ok(());
+            }
+            (self.client, self.next.1, limit) = (None, BACKOFF[0], ANSWER_TIMEOUT);
+        }
+        let (at, pause) = self.next;
+        rt::sleep_until(at).await;
+        self.next = (rt::now() + rt::jitter(pause), (pause * 2).min(BACKOFF[1]));
+        match rt::timeout_awake(limit, Box::pin(self.builder.connect())).await {
+            Some(Ok(client)) => self.client = Some(client),
+            // A relay that admits only certain keys is alive.
+            Some(Err(ConnectError::Handshake {
+                source: handshake::Error::ServerDeniedAuth { .. },
+                ..
+            })) => {}
+            Some(Err(error)) => return Err(cause(&shown(&error))),
+            None => return Err(format!("no answer within {limit:?}")),
+        }
+        Ok(())
+    }
+}
+
+/// Pings the relay after `PING_INTERVAL`. Returns `false` as soon as the connection breaks, or without an answer.
+async fn answers(client: &mut Client) -> bool {
+    if let Ok(has_pong) = rt::timeout(PING_INTERVAL, pong(client)).await {
+        return has_pong;
+    }
+    let ping = ClientToRelayMsg::Ping(rt::random_bytes());
+    let exchange = async { client.send(ping).await.is_ok() && pong(client).await };
+    rt::timeout_awake(ANSWER_TIMEOUT, exchange).await == Some(true)
+}
+
+/// Waits for a pong, and answers the relay's own pings. Returns `false` if the connection breaks.
+async fn pong(client: &mut Client) -> bool {
+    while let Some(Ok(message)) = client.next().await {
+        match message {
+            RelayToClientMsg::Pong(_) => return true,
+            RelayToClientMsg::Ping(data)
+                if client.send(ClientToRelayMsg::Pong(data)).await.is_err() =>
+            {
+                break;
+            }
+            _ => {}
+        }
+    }
+    false
+}
+
+/// Adds the remedy to an error that has one.
+fn cause(error: &str) -> String {
+    match error.contains("UnknownIssuer") {
+        true => format!(
+            "{error}; if a private authority has signed its certificate, give that to `relay_authority`"
+        ),
+        false => error.into(),
+    }
+}

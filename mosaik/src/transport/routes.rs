@@ -1,0 +1,392 @@
+//! Keeps the dials of an iroh endpoint away from dead paths and dead relays.
+//!
+//! iroh 1.4 keeps one record for each peer, and sends a handshake by that record:
+//!
+//! - If a path is *selected*, the handshake goes only there. The selection lasts while any connection to the peer
+//!   is open, even if that connection uses another path, or has followed the peer to a new address of its NAT.
+//! - Otherwise the handshake goes to all addresses that iroh has ever had for the peer. A dead relay among them
+//!   can stop all relays, so such dials get a [`Ration`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use ::iroh::{
+    EndpointAddr, PublicKey, RelayMap, RelayUrl, TransportAddr, Watcher as _,
+    endpoint::{Connection, Endpoint},
+};
+use tracing::{debug, info, warn};
+
+use super::{
+    ConnectError, Reach,
+    ration::{FORGOTTEN_AFTER, Ration},
+    relay_monitor::Monitor,
+    tracked::{Tracked, WeakTracked},
+};
+use crate::{
+    id::{PeerAddr, PeerId},
+    rt::{self, Instant, Tasks, lock},
+};
+
+/// How often a waiting dial looks at the peer's paths and at its ration.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// If a dial has no answer for this long while another connection lives, the peer's address may have changed.
+const MIGRATED_AFTER: Duration = Duration::from_millis(2500);
+/// Maximum number of watched relays. Further relays count as working.
+const MAX_RELAYS: usize = 32;
+
+/// The relays and the open connections of one endpoint.
+#[derive(Debug)]
+pub(super) struct Routes {
+    reach: Reach,
+    /// The relays among which iroh chooses the node's home.
+    own: RelayMap,
+    /// Runs a monitor for each watched relay.
+    tasks: Tasks,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    relays: BTreeMap<RelayUrl, Relay>,
+    connections: BTreeMap<PublicKey, Vec<WeakTracked>>,
+    /// The number of connections until the closed ones are removed again.
+    until_pruning: usize,
+    /// The start of the last dial to each peer, unless a connection has followed.
+    unanswered: BTreeMap<PublicKey, Instant>,
+}
+
+#[derive(Debug)]
+struct Relay {
+    /// Why the relay cannot be used.
+    failure: Option<String>,
+    /// Why the relay refuses this node's key.
+    denial: Option<String>,
+    last_used: Instant,
+    /// When the relay's failure has ended connections, which need another relay now.
+    cut: Option<Instant>,
+    ration: Ration,
+}
+
+/// How to dial a peer.
+pub(super) struct Route {
+    pub(super) addr: EndpointAddr,
+    /// Whether each packet of the handshake also goes to a dead relay.
+    pub(super) is_rationed: bool,
+}
+
+impl Routes {
+    pub(super) fn new(reach: Reach, tasks: Tasks) -> Arc<Self> {
+        Arc::new(Self {
+            own: reach.relay_mode().relay_map(),
+            reach,
+            tasks,
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn reach(&self) -> &Reach {
+        &self.reach
+    }
+
+    /// Starts to watch the relays that the application has given.
+    pub(super) fn start(self: &Arc<Self>, endpoint: &Endpoint) {
+        for relay in self.reach.relays.iter().flatten() {
+            self.is_usable(endpoint, relay);
+        }
+        if self.reach.has_relays() {
+            self.tasks
+                .spawn(self.clone().report_denials(endpoint.clone()));
+        }
+    }
+
+    /// Warns once when the home relay begins to refuse this node's key.
+    async fn report_denials(self: Arc<Self>, endpoint: Endpoint) {
+        let mut status = endpoint.home_relay_status();
+        while let Ok(homes) = status.updated().await {
+            for home in homes {
+                let denial =
+                    (home.auth_denied_reason()).map(|why| format!("it denies this node: {why:?}"));
+                if let Some(relay) = lock(&self.state).relays.get_mut(home.url())
+                    && (denial.is_some() || home.is_connected())
+                    && std::mem::replace(&mut relay.denial, denial.clone()).is_none()
+                    && let Some(why) = denial
+                {
+                    warn!(relay = %home.url(), why, "a relay cannot be used");
+                }
+            }
+        }
+    }
+
+    /// Names each relay that cannot be used, with the cause.
+    pub(super) fn faults(&self) -> Vec<String> {
+        let state = lock(&self.state);
+        let faults = state.relays.iter().filter_map(|(url, relay)| {
+            let why = relay.failure.as_ref().or(relay.denial.as_ref())?;
+            Some(format!("the relay {url} cannot be used: {why}"))
+        });
+        faults.collect()
+    }
+
+    /// Records a connection that either side has dialed.
+    pub(super) fn add(&self, connection: Connection) -> Tracked {
+        let (state, peer) = (&mut *lock(&self.state), connection.remote_id());
+        state.unanswered.remove(&peer);
+        if state.until_pruning == 0 {
+            state.connections.retain(|_, handles| {
+                handles.retain(|handle| handle.upgrade().is_some());
+                !handles.is_empty()
+            });
+            state.until_pruning = state.connections.len() + 1;
+        }
+        state.until_pruning -= 1;
+        let handles = state.connections.entry(peer).or_default();
+        let tracked = Tracked::new(connection);
+        handles.push(tracked.downgrade());
+        tracked
+    }
+
+    /// Chooses the addresses of a dial. Waits while the dial would exceed the ration of a dead relay.
+    pub(super) async fn route(
+        self: &Arc<Self>,
+        endpoint: &Endpoint,
+        addr: &PeerAddr,
+    ) -> Result<Route, ConnectError> {
+        let id = PublicKey::from_bytes(addr.peer.as_bytes())
+            .map_err(|_| ConnectError::Transport("the peer's id is no public key".into()))?;
+        let is_rationed = loop {
+            let dead = self.dead_relays_of(endpoint, id).await;
+            if dead.is_empty() || self.take_ration(endpoint, &dead, addr.peer) {
+                break !dead.is_empty();
+            }
+            rt::sleep(POLL_INTERVAL).await;
+        };
+        let ips = addr.ips.iter().copied().map(TransportAddr::Ip);
+        let relays = self.relays_for(endpoint, addr, id).into_iter();
+        let addr = EndpointAddr::from_parts(id, ips.chain(relays.map(TransportAddr::Relay)));
+        Ok(Route { addr, is_rationed })
+    }
+
+    /// Runs beside a dial. Closes the peer's other connections if they keep a dead path selected.
+    pub(super) async fn free_stale_path(&self, addr: &PeerAddr, peer: PublicKey) -> Infallible {
+        let earlier = lock(&self.state)
+            .open_to(&peer)
+            .iter()
+            .map(Tracked::downgrade)
+            .collect::<Vec<_>>();
+        let (mut waited, mut was_stale) = (Duration::ZERO, false);
+        loop {
+            rt::sleep(POLL_INTERVAL).await;
+            waited += POLL_INTERVAL;
+            let has_migrated = |it: Tracked| it.may_have_migrated(addr);
+            let open = lock(&self.state).open_to(&peer);
+            let is_stale = !open.iter().any(Tracked::has_selected_path)
+                || waited >= MIGRATED_AFTER
+                    && earlier
+                        .iter()
+                        .filter_map(WeakTracked::upgrade)
+                        .any(has_migrated);
+            if std::mem::replace(&mut was_stale, is_stale && !open.is_empty()) && is_stale {
+                debug!(peer = %peer.fmt_short(), "closing the connections that keep a dead path selected");
+                open.iter()
+                    .for_each(|it| it.cut("the path to the peer has changed"));
+            }
+        }
+    }
+
+    /// The peer's working relays. The peer may have moved, so this node's relays follow if it has none or was silent.
+    fn relays_for(
+        self: &Arc<Self>,
+        endpoint: &Endpoint,
+        addr: &PeerAddr,
+        id: PublicKey,
+    ) -> BTreeSet<RelayUrl> {
+        if !self.reach.has_relays() {
+            return BTreeSet::new();
+        }
+        let is_usable = |relay: &RelayUrl| self.is_usable(endpoint, relay);
+        let mut relays: BTreeSet<_> = self.reach.relays_of(addr).filter(is_usable).collect();
+        let was_silent = {
+            let unanswered = &mut lock(&self.state).unanswered;
+            unanswered.retain(|_, dialed| dialed.elapsed() < FORGOTTEN_AFTER);
+            unanswered
+                .insert(id, rt::now())
+                .is_some_and(|at| at.elapsed() > POLL_INTERVAL)
+        };
+        let own = match &self.reach.relays {
+            _ if !was_silent && !relays.is_empty() => Vec::new(),
+            Some(given) => given.clone(),
+            // A public relay must not learn of a peer that uses no relay.
+            None => Vec::from_iter(home(endpoint).filter(|_| !addr.relays.is_empty())),
+        };
+        relays.extend(own.into_iter().filter(is_usable));
+        relays
+    }
+
+    /// The dead relays to which a dial of this peer would send, while relayed connections could suffer from that.
+    async fn dead_relays_of(&self, endpoint: &Endpoint, peer: PublicKey) -> Vec<RelayUrl> {
+        let is_harmless = {
+            let state = lock(&self.state);
+            state.relays.values().all(|relay| relay.failure.is_none())
+                || state.open_to(&peer).iter().any(Tracked::has_selected_path)
+                || !self.has_several_relays(&state)
+                || !state.needs_relays()
+        };
+        if is_harmless {
+            return Vec::new();
+        }
+        let known = endpoint.remote_info(peer).await;
+        let state = lock(&self.state);
+        let known = known.into_iter().flat_map(|info| info.into_addrs());
+        let dead = known.filter_map(|known| match known.into_addr() {
+            TransportAddr::Relay(url) if state.is_dead(&url) => Some(url),
+            _ => None,
+        });
+        dead.collect()
+    }
+
+    fn take_ration(&self, endpoint: &Endpoint, dead: &[RelayUrl], peer: PeerId) -> bool {
+        let state = &mut *lock(&self.state);
+        // The ration is kept until this node has moved to another relay.
+        let has_moved = home(endpoint).is_none_or(|home| !state.is_dead(&home));
+        let mut relays = state
+            .relays
+            .iter_mut()
+            .filter(|(url, _)| dead.contains(url));
+        has_moved && relays.all(|(_, relay)| relay.ration.take(peer, rt::now()))
+    }
+
+    /// Whether the queue of one relay can stop another relay.
+    fn has_several_relays(&self, state: &State) -> bool {
+        self.own.len() > 1 || state.relays.len() > 1
+    }
+
+    /// Whether a relay has no known failure. Starts to watch the relay.
+    fn is_usable(self: &Arc<Self>, endpoint: &Endpoint, url: &RelayUrl) -> bool {
+        let relays = &mut lock(&self.state).relays;
+        if let Some(relay) = relays.get_mut(url) {
+            relay.last_used = rt::now();
+            return relay.failure.is_none();
+        }
+        if relays.len() < MAX_RELAYS {
+            let relay = Relay {
+                failure: None,
+                denial: None,
+                last_used: rt::now(),
+                cut: None,
+                ration: Ration::default(),
+            };
+            relays.insert(url.clone(), relay);
+            self.tasks
+                .spawn(self.clone().watch(endpoint.clone(), url.clone()));
+        }
+        true
+    }
+
+    async fn watch(self: Arc<Self>, endpoint: Endpoint, url: RelayUrl) {
+        let Some(mut monitor) = Monitor::new(&endpoint, url.clone(), self.reach.proxy.clone())
+        else {
+            return;
+        };
+        let mut has_worked = false;
+        let is_given = self
+            .reach
+            .relays
+            .iter()
+            .flatten()
+            .any(|given| *given == url);
+        loop {
+            let verdict = monitor.next().await;
+            has_worked |= verdict.is_ok();
+            if self.record(&url, verdict.clone().err()) {
+                match &verdict {
+                    Ok(()) => info!(relay = %url, "a relay works again"),
+                    Err(why) if is_given || has_worked => {
+                        warn!(relay = %url, why, "a relay cannot be used")
+                    }
+                    Err(why) => debug!(relay = %url, why, "a relay cannot be used"),
+                }
+                self.choose_home(&endpoint, &url).await;
+            }
+            if !is_given && lock(&self.state).remove_if_unused(&url) {
+                return;
+            }
+        }
+    }
+
+    /// Stores the state of a relay, and returns whether the relay has begun or ceased to work.
+    fn record(&self, url: &RelayUrl, failure: Option<String>) -> bool {
+        let state = &mut *lock(&self.state);
+        let has_changed = state.is_dead(url) != failure.is_some();
+        (state.relays.entry(url.clone())).and_modify(|relay| relay.failure = failure);
+        // The connections of a dead relay would fill its queue before they time out.
+        if has_changed && state.is_dead(url) && self.has_several_relays(state) {
+            let is_lost = |it: &Tracked| it.relays().iter().all(|it| it.as_ref() == Some(url));
+            for connection in state.open().into_iter().filter(is_lost) {
+                connection.cut("the relay has failed");
+                (state.relays.entry(url.clone())).and_modify(|relay| relay.cut = Some(rt::now()));
+            }
+        }
+        has_changed
+    }
+
+    /// Makes iroh choose a home now if it has no working one. By itself, iroh chooses every 20 to 26 s.
+    async fn choose_home(&self, endpoint: &Endpoint, changed: &RelayUrl) {
+        let is_homeless = home(endpoint).is_none_or(|home| lock(&self.state).is_dead(&home));
+        if let Some(config) = self.own.get(changed).filter(|_| is_homeless) {
+            endpoint.insert_relay(changed.clone(), config).await;
+        }
+    }
+}
+
+impl State {
+    fn is_dead(&self, url: &RelayUrl) -> bool {
+        (self.relays.get(url)).is_some_and(|relay| relay.failure.is_some())
+    }
+
+    fn open(&self) -> Vec<Tracked> {
+        self.connections
+            .values()
+            .flatten()
+            .filter_map(WeakTracked::upgrade)
+            .collect()
+    }
+
+    fn open_to(&self, peer: &PublicKey) -> Vec<Tracked> {
+        let handles = self.connections.get(peer).into_iter().flatten();
+        handles.filter_map(WeakTracked::upgrade).collect()
+    }
+
+    /// Whether a connection runs through a relay, or has just lost its relay.
+    fn needs_relays(&self) -> bool {
+        let is_relayed = |it: &Tracked| it.relays().iter().all(Option::is_some);
+        let mut cuts = self.relays.values().filter_map(|relay| relay.cut);
+        cuts.any(|at| at.elapsed() < FORGOTTEN_AFTER) || self.open().iter().any(is_relayed)
+    }
+
+    /// Removes a relay that neither a recent dial nor a connection has used. Returns whether the relay is gone.
+    fn remove_if_unused(&mut self, url: &RelayUrl) -> bool {
+        let is_idle = |relay: &Relay| relay.last_used.elapsed() >= FORGOTTEN_AFTER;
+        if self.relays.get(url).is_some_and(is_idle) {
+            let uses = |it: &Tracked| it.relays().contains(&Some(url.clone()));
+            match self.open().iter().any(uses) {
+                true => drop(
+                    self.relays
+                        .entry(url.clone())
+                        .and_modify(|it| it.last_used = rt::now()),
+                ),
+                false => drop(self.relays.remove(url)),
+            }
+        }
+        !self.relays.contains_key(url)
+    }
+}
+
+/// The relay at which other peers reach this node.
+fn home(endpoint: &Endpoint) -> Option<RelayUrl> {
+    let homes = endpoint.home_relay_status().get();
+    homes.first().map(|home| home.url().clone())
+}
