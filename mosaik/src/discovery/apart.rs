@@ -1,9 +1,74 @@
 //! Diagnoses two nodes that have discovered each other but cannot dial in either direction.
 
-use std::net::SocketAddr;
+use std::{collections::VecDeque, net::SocketAddr, time::Duration};
 
-use super::local_entry::{PRIVATE, PUBLIC, reach};
-use crate::{id::PeerAddr, transport::ConnectError};
+use super::{
+    local_entry::{PRIVATE, PUBLIC, reach},
+    proto::entry::Version,
+    rendezvous::Unreached,
+};
+use crate::{
+    id::{PeerAddr, PeerId},
+    rt::{self, Instant},
+    transport::ConnectError,
+};
+
+/// Maximum number of peers that are remembered.
+const MAX_PEERS: usize = 16;
+/// How long a failed dial is reported.
+const LATELY: Duration = Duration::from_secs(60);
+
+/// The peers that this node has lately failed to dial for want of a relay, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Peers(VecDeque<Peer>);
+
+#[derive(Debug)]
+struct Peer {
+    unreached: Unreached,
+    failed: Instant,
+    /// The version of the peer's entry at the first failure.
+    version: Option<Version>,
+    /// Whether the peer has signed another entry since. Otherwise it may have crashed.
+    is_alive: bool,
+}
+
+impl Peers {
+    /// Records a failed dial, at whose start the catalog had this `version` of the peer's entry.
+    pub(super) fn on_failed(&mut self, unreached: Unreached, version: Option<Version>) {
+        let earlier = self
+            .remove(&unreached.peer)
+            .filter(|it| it.failed.elapsed() < LATELY);
+        let first = earlier.as_ref().and_then(|it| it.version).or(version);
+        if self.0.len() == MAX_PEERS {
+            self.0.pop_front();
+        }
+        self.0.push_back(Peer {
+            unreached,
+            failed: rt::now(),
+            version: first,
+            is_alive: version > first || earlier.is_some_and(|it| it.is_alive),
+        });
+    }
+
+    pub(super) fn on_connected(&mut self, peer: &PeerId) {
+        self.remove(peer);
+    }
+
+    /// The living peers that were dialed within the last minute, the latest first.
+    pub(super) fn recent(&self) -> impl Iterator<Item = &Unreached> {
+        let recent = self
+            .0
+            .iter()
+            .rev()
+            .filter(|it| it.is_alive && it.failed.elapsed() < LATELY);
+        recent.map(|it| &it.unreached)
+    }
+
+    fn remove(&mut self, peer: &PeerId) -> Option<Peer> {
+        let at = self.0.iter().position(|it| it.unreached.peer == *peer)?;
+        self.0.remove(at)
+    }
+}
 
 /// Describes a failed dial from `me` to `peer`. Adds a hint if the nodes can only connect within a
 /// local network.
@@ -15,10 +80,7 @@ pub(super) fn explain(
     shares_relay: bool,
     error: &ConnectError,
 ) -> String {
-    let is_silent = matches!(error, ConnectError::TimedOut | ConnectError::Transport(_));
-    let is_open =
-        shares_relay || is_public(peer, me) || !me.relays.is_empty() || is_public(me, peer);
-    if !is_silent || peer.is_empty() || is_open {
+    if !is_apart(me, peer, shares_relay, error) {
         return error.to_string();
     }
     let peer = peer.peer.short();
@@ -27,6 +89,19 @@ pub(super) fn explain(
          connect inside one local network: give one of them a relay, or the external address of a port that is \
          forwarded to it"
     )
+}
+
+/// Whether a dial had no answer, and the two nodes can only connect within a local network.
+pub(super) fn is_apart(
+    me: &PeerAddr,
+    peer: &PeerAddr,
+    shares_relay: bool,
+    error: &ConnectError,
+) -> bool {
+    let is_silent = matches!(error, ConnectError::TimedOut | ConnectError::Transport(_));
+    let is_open =
+        shares_relay || is_public(peer, me) || !me.relays.is_empty() || is_public(me, peer);
+    is_silent && !peer.is_empty() && !is_open
 }
 
 /// Whether `peer` has a public address of an IP version that `from` uses, too.
@@ -75,6 +150,25 @@ mod tests {
         check(&[home, "[2001:db8::2]:1"], &["[2001:db8::1]:1"], false);
         // The peer has no known address.
         check(&[home], &[], false);
+    }
+
+    #[test]
+    fn peer_is_named_only_after_a_sign_of_life() {
+        let (mut peers, peer) = (Peers::default(), addr(1, &[]).peer);
+        for (update, named) in [
+            (Some(1), 0),
+            (None, 0),
+            (Some(1), 0),
+            (Some(2), 1),
+            (None, 1),
+        ] {
+            let version = update.map(|update| Version { started: 0, update });
+            let error = String::new();
+            peers.on_failed(Unreached { peer, error }, version);
+            assert_eq!(peers.recent().count(), named);
+        }
+        peers.on_connected(&peer);
+        assert_eq!(peers.recent().count(), 0);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{
 
 #[cfg(test)]
 use super::proto::entry::Body;
-use super::proto::entry::{AccessTicket, GroupInfo, Record, TopicInfo};
+use super::proto::entry::{AccessTicket, GroupInfo, Record, TopicInfo, Version};
 #[cfg(test)]
 use crate::id::SecretKey;
 use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
@@ -116,6 +116,10 @@ impl Entry {
     /// Describes the named topic if the peer has open jobs of a closed producer.
     pub(crate) fn open_jobs(&self, topic: &str) -> Option<&TopicInfo> {
         self.consumes(TopicId::from_name(&format!("{JOBS}{topic}")))
+    }
+
+    pub(super) fn version(&self) -> Version {
+        self.record.version()
     }
 
     /// Whether the peer has a worker in a share of the named topic.

@@ -297,6 +297,12 @@ impl Discovery {
         let rendezvous = &self.shared.rendezvous;
         status.sources = rendezvous.sources();
         status.unreached = rendezvous.unreached(|peer| catalog.contains(peer));
+        for apart in rt::lock(&self.shared.apart).recent() {
+            let is_listed = status.unreached.iter().any(|it| it.peer == apart.peer);
+            if !is_listed && self.shared.pool.get(&apart.peer).is_none() {
+                status.unreached.push(apart.clone());
+            }
+        }
         status
     }
 

@@ -30,7 +30,9 @@ use crate::{
     rt,
 };
 
-/// Timeout for resolving a name, and for the answer of a host.
+/// Timeout for resolving a name. The C library waits 5 s for each dead name server, in each search domain.
+const RESOLVE_LIMIT: Duration = Duration::from_secs(60);
+/// Timeout for the answer of a host.
 const LIMIT: Duration = Duration::from_secs(3);
 /// Delay after the first lookup. The delay doubles with each lookup.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
@@ -80,15 +82,18 @@ pub(super) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
 async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
     let (mut wait, mut is_first) = (FIRST_WAIT, true);
     loop {
-        let mut failed = None;
-        let found = join_all(names.iter().map(|name| find(&key, name))).await;
-        for (name, found) in names.iter().zip(found) {
-            match found {
-                Ok(peers) => peers.into_iter().for_each(|addr| finder.found(addr)),
-                Err(error) => failed = Some(format!("{name}: {error}")),
-            }
-        }
-        match failed {
+        let lookups = names.iter().map(async |name| {
+            let found = find(&key, name).await;
+            let peers = found.map_err(|error| format!("{name}: {error}"))?;
+            peers.into_iter().for_each(|addr| finder.found(addr));
+            Ok::<_, String>(())
+        });
+        match join_all(lookups)
+            .await
+            .into_iter()
+            .filter_map(Result::err)
+            .next_back()
+        {
             // Hosts that start simultaneously may not answer yet. Leaving the first lookup
             // unfinished delays the founding of groups.
             Some(_) if is_first => {}
@@ -108,7 +113,7 @@ async fn find(key: &Key, name: &str) -> io::Result<Vec<PeerAddr>> {
         host.to_socket_addrs()
             .map(|addrs| addrs.collect::<BTreeSet<_>>())
     };
-    let addrs = rt::timeout(LIMIT, rt::run_on_thread(resolve)).await;
+    let addrs = rt::timeout(RESOLVE_LIMIT, rt::run_on_thread(resolve)).await;
     let addrs = addrs.map_err(|_| silent("the DNS does not answer"))?;
     let addrs = addrs.flatten()?.into_iter().take(MAX_ADDRS);
     let asked = addrs.map(|addr| async move {
@@ -144,7 +149,8 @@ async fn ask(key: &Key, addr: SocketAddr) -> io::Result<PeerId> {
     let mut answer: Answer = [0; _];
     let read = stream.read_exact(&mut answer).await;
     let peer = read.ok().and_then(|_| key.read(&question, &answer));
-    peer.ok_or_else(|| io::Error::other("no node of this network answers there"))
+    let why = "no node of this network answers there; if a node runs there, the network names or the shared secrets differ";
+    peer.ok_or_else(|| io::Error::other(why))
 }
 
 /// Answers questions on the TCP ports that match this node's UDP ports, until dropped.

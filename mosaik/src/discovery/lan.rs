@@ -4,13 +4,19 @@
 //! members of the network can read them. The IP addresses come from multicast DNS itself, so they
 //! follow changes of the machine's interfaces.
 
+mod daemons;
 mod seal;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use mdns_sd::{ResolvedService, ScopedIp, ServiceDaemon, ServiceEvent, ServiceInfo};
+use data_encoding::BASE64URL_NOPAD;
+use mdns_sd::{ResolvedService, ScopedIp, ServiceEvent};
 
+use daemons::{Daemons, PROPERTY};
 use seal::Listed;
 pub(crate) use seal::{Key, Keys};
 
@@ -20,10 +26,6 @@ use crate::{
     rt,
 };
 
-/// The type of the service, the same for all networks.
-const SERVICE: &str = "_mosaik._udp.local.";
-/// The service property that holds the sealed announcement.
-const PROPERTY: &str = "m";
 /// Duration of the first lookup. Nodes on the LAN answer within 200 ms.
 const FIRST_LOOKUP: Duration = Duration::from_secs(1);
 /// Polling interval while unknown peers are announced.
@@ -32,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(60);
 /// Time from a failure to the next attempt.
 const RETRY: Duration = Duration::from_secs(30);
-/// How long the announcement of a crashed node stays valid, in seconds.
-const TTL: u32 = 120;
+/// The time between two looks at the machine's interfaces.
+const INTERFACE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of LAN peers that are remembered.
 const MAX_LAN_PEERS: usize = 1024;
 
@@ -48,99 +50,102 @@ pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys)
 }
 
 async fn listen(shared: &DiscoveryInner, finder: &Finder, keys: &Keys) -> mdns_sd::Result<()> {
-    // The guard is created inside the closure, so that the daemon stops even if this future is
-    // dropped.
-    let daemon = rt::blocking(|| ServiceDaemon::new().map(Daemon)).await?;
     let endpoint = &shared.endpoint;
     let listed = Listed::new(shared.me(), &endpoint.sockets(), &endpoint.external());
     let sealed = keys.own.seal(&listed, rt::random_bytes());
-    daemon.0.register(service(&sealed)?)?;
-    let mut events = daemon.0.browse(SERVICE)?;
+    let (mut daemons, mut next_cover, mut left_out) = (Daemons::start(sealed).await?, rt::now(), 0);
     let mut lan_peers = LanPeers::default();
     let mut introducers = Introducers::default();
     let mut snapshots = shared.snapshots.clone();
     let (mut first_lookup, mut silent) = (Some(rt::now() + FIRST_LOOKUP), rt::now());
     loop {
         let (catalog, now) = (snapshots.borrow_and_update().clone(), rt::now());
+        if now >= next_cover {
+            (left_out, next_cover) = (daemons.cover_interfaces().await?, now + INTERFACE_INTERVAL);
+        }
         let strangers = lan_peers.strangers(|peer| catalog.contains(peer));
         let is_busy = first_lookup.is_some() || !strangers.is_empty();
         for addr in introducers.choose(strangers, catalog.is_empty(), now) {
             finder.found(addr);
         }
         let has_looked = first_lookup.take_if(|end| now >= *end).is_some();
-        if !lan_peers.0.is_empty() {
+        if !lan_peers.members.is_empty() {
             silent = now;
             finder.looked();
         } else if has_looked {
             finder.looked();
         } else if now >= silent + SILENCE {
             silent = now;
-            finder.failed("announced, and nobody was heard in 60 s; multicast may be blocked");
-            // Otherwise the daemon would back off to one query per hour.
-            events = daemon.0.browse(SERVICE)?;
+            finder.failed(lan_peers.why_alone(left_out));
+            daemons.browse()?;
         }
-        let wait = if is_busy { POLL_INTERVAL } else { SILENCE };
+        let wait = if is_busy {
+            POLL_INTERVAL
+        } else {
+            INTERFACE_INTERVAL
+        };
         tokio::select! {
             biased;
-            event = events.recv_async() => match event {
-                Ok(event) => lan_peers.on_event(event, keys, shared.me()),
-                Err(_) => return Err(mdns_sd::Error::DaemonShutdown),
-            },
+            event = daemons.next() => lan_peers.on_event(event?, keys, shared.me()),
             Ok(()) = snapshots.changed() => {}
             () = rt::sleep(wait) => {}
         }
     }
 }
 
-/// Builds the service for a sealed announcement. Its names are random, so they reveal neither the
-/// machine nor the peer.
-fn service(sealed: &[u8]) -> mdns_sd::Result<ServiceInfo> {
-    let name = HEXLOWER.encode(&rt::random_bytes::<16>());
-    let host = format!("{name}.local.");
-    let properties = [(PROPERTY, BASE64URL_NOPAD.encode(sealed))];
-    let mut service = ServiceInfo::new(SERVICE, &name, &host, "", 0, &properties[..])?;
-    // A random name cannot conflict.
-    service.set_requires_probe(false);
-    service.set_other_ttl(TTL)?;
-    Ok(service.enable_addr_auto())
-}
-
-/// The multicast DNS thread. On drop, the thread withdraws the service and stops.
-struct Daemon(ServiceDaemon);
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        if let Err(error) = self.0.shutdown() {
-            tracing::debug!(%error, "failed to withdraw the LAN announcement");
-        }
-    }
-}
-
-/// The peers that are announced on the LAN now, by the names of their services.
+/// The nodes that are announced on the LAN now.
 #[derive(Debug, Default)]
-struct LanPeers(BTreeMap<String, PeerAddr>);
+struct LanPeers {
+    /// The peers of this network, by the names of their services.
+    members: BTreeMap<String, PeerAddr>,
+    /// The services whose announcements this node cannot open.
+    others: BTreeSet<String>,
+}
 
 impl LanPeers {
     fn on_event(&mut self, event: ServiceEvent, keys: &Keys, me: PeerId) {
+        let has_room = self.members.len() < MAX_LAN_PEERS;
         match event {
-            ServiceEvent::ServiceResolved(service) => {
-                let addr = addr(&service, keys).filter(|addr| addr.peer != me);
-                if let Some(addr) = addr
-                    && (self.0.len() < MAX_LAN_PEERS || self.0.contains_key(&service.fullname))
+            ServiceEvent::ServiceResolved(service) => match addr(&service, keys) {
+                Some(addr)
+                    if addr.peer != me
+                        && (has_room || self.members.contains_key(&service.fullname)) =>
                 {
-                    self.0.insert(service.fullname, addr);
+                    self.members.insert(service.fullname, addr);
                 }
+                None if self.others.len() < MAX_LAN_PEERS => self.others.extend([service.fullname]),
+                _ => {}
+            },
+            ServiceEvent::ServiceRemoved(_, name) => {
+                self.members.remove(&name);
+                self.others.remove(&name);
             }
-            ServiceEvent::ServiceRemoved(_, name) => drop(self.0.remove(&name)),
             _ => {}
         }
     }
 
-    /// Returns the announced peers that are not known, without duplicates.
+    /// Returns the announced peers that are not known. A peer with many interfaces has several services.
     fn strangers(&self, is_known: impl Fn(&PeerId) -> bool) -> Vec<PeerAddr> {
-        let strangers = self.0.values().filter(|addr| !is_known(&addr.peer));
-        let strangers: BTreeMap<_, _> = strangers.map(|addr| (addr.peer, addr)).collect();
-        strangers.into_values().cloned().collect()
+        let mut strangers = BTreeMap::new();
+        for addr in self.members.values().filter(|addr| !is_known(&addr.peer)) {
+            let known = strangers.entry(addr.peer).or_insert_with(|| addr.clone());
+            known.ips.extend(&addr.ips);
+        }
+        strangers.into_values().collect()
+    }
+
+    /// Why no peer was heard, if multicast DNS leaves out this number of interfaces.
+    fn why_alone(&self, left_out: usize) -> String {
+        match (left_out, self.others.len()) {
+            (1.., _) => format!(
+                "{left_out} interface(s) are left out; raise `net.ipv4.igmp_max_memberships`"
+            ),
+            (0, 0) => "announced, and nobody was heard in 60 s; multicast may be blocked".into(),
+            (0, others) => format!(
+                "{others} other node(s) were heard, and the network names or the shared secrets differ; for nodes \
+                 of other machines, multicast may be blocked"
+            ),
+        }
     }
 }
 

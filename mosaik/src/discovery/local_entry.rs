@@ -153,14 +153,22 @@ pub(super) fn widest(ips: &BTreeSet<SocketAddr>, count: usize) -> BTreeSet<Socke
 }
 
 /// Chooses `count` addresses to advertise. External addresses come first because they were
-/// configured explicitly, then the most widely reachable ones.
+/// configured explicitly, then the most widely reachable ones. Among equals, an address that ends in `.1` comes
+/// last, because it usually belongs to a bridge of containers.
 pub(super) fn offered(
     ips: &BTreeSet<SocketAddr>,
     external: &BTreeSet<SocketAddr>,
     count: usize,
 ) -> BTreeSet<SocketAddr> {
     let mut ips: Vec<_> = ips.iter().copied().collect();
-    ips.sort_by_key(|addr| (!external.contains(addr), reach(addr.ip())));
+    let is_gateway = |ip| matches!(ip, IpAddr::V4(ip) if ip.octets()[3] == 1);
+    ips.sort_by_key(|addr| {
+        (
+            !external.contains(addr),
+            reach(addr.ip()),
+            is_gateway(addr.ip()),
+        )
+    });
     ips.into_iter().take(count).collect()
 }
 
@@ -244,6 +252,12 @@ mod tests {
         );
         assert_eq!(offered(&ips, &external, 9), ips);
         assert_eq!(widest(&ips, 1), BTreeSet::from([all[2]]));
+    }
+
+    #[test]
+    fn bridges_of_containers_are_offered_last() {
+        let ips = ["172.17.0.1:1", "172.18.0.1:1", "192.168.1.2:1"].map(|ip| ip.parse().unwrap());
+        assert_eq!(widest(&ips.into(), 1), [ips[2]].into());
     }
 
     fn own() -> LocalEntry {

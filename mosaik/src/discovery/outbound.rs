@@ -141,7 +141,7 @@ pub(super) async fn probe(shared: Arc<DiscoveryInner>, addr: PeerAddr, probe: Pr
                 answer => return answer.map_err(SyncError::from),
             }
         }
-        let connection = shared.pool.connect(&addr).await?;
+        let connection = shared.connect(&addr).await?;
         ask(&connection, &Frame::Ping)
             .await
             .map_err(SyncError::from)
@@ -158,7 +158,7 @@ pub(super) async fn probe(shared: Arc<DiscoveryInner>, addr: PeerAddr, probe: Pr
 pub(super) async fn redial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let peer = addr.peer;
     let dial = async {
-        while let Err(error) = shared.pool.connect(&addr).await {
+        while let Err(error) = shared.connect(&addr).await {
             tracing::trace!(peer = %peer.short(), %error, "a lost peer does not answer yet");
             rt::sleep(rt::jitter(REDIAL_PAUSE)).await;
         }

@@ -21,12 +21,12 @@ use super::{
         sync::{Aged, Holdings},
     },
     rate_limit::RateLimits,
-    rendezvous::Rendezvous,
+    rendezvous::{Rendezvous, Unreached},
     snapshot::Rtts,
 };
 use crate::{
     id::{PeerAddr, PeerId},
-    rt::{self, Instant, Tasks, watch},
+    rt::{self, Instant, Tasks, lock, watch},
     transport::{Closed, ConnectError, Connection, Endpoint, Pool},
 };
 
@@ -104,6 +104,7 @@ pub(super) struct DiscoveryInner {
     pub(super) leaving: Tasks,
     /// The sources, and the peers that they have found.
     pub(super) rendezvous: Rendezvous,
+    pub(super) apart: Mutex<apart::Peers>,
     started: Instant,
     own: Mutex<LocalEntry>,
     status: Mutex<DiscoveryStatus>,
@@ -139,6 +140,7 @@ impl DiscoveryInner {
             events,
             rtts,
             rate_limits: RateLimits::default(),
+            apart: Mutex::default(),
             started: rt::now(),
             own: Mutex::new(own),
             status: Mutex::default(),
@@ -192,9 +194,28 @@ impl DiscoveryInner {
         Record::verify(signed, &self.network).map(Arc::new)
     }
 
+    /// Dials a peer. Remembers a peer that only a relay could connect to this node.
+    pub(super) async fn connect(&self, addr: &PeerAddr) -> Result<Connection, ConnectError> {
+        let entry = self.snapshots.borrow().get(&addr.peer);
+        let version = entry.map(|entry| entry.version());
+        let outcome = self.pool.connect(addr).await;
+        let me = self.endpoint.addr();
+        match &outcome {
+            Ok(_) => lock(&self.apart).on_connected(&addr.peer),
+            Err(error)
+                if apart::is_apart(&me.borrow(), addr, self.endpoint.shares_relay(addr), error) =>
+            {
+                let (peer, error) = (addr.peer, self.explain_failure(addr, error));
+                lock(&self.apart).on_failed(Unreached { peer, error }, version);
+            }
+            Err(_) => {}
+        }
+        outcome
+    }
+
     /// Dials a peer, recording a refusal.
     pub(super) async fn dial(&self, addr: &PeerAddr) -> Result<Connection, ConnectError> {
-        let outcome = self.pool.connect(addr).await;
+        let outcome = self.connect(addr).await;
         if let Err(error @ ConnectError::Refused { .. }) = &outcome {
             let refusal = Refusal::Dial(error.clone().into());
             self.send_input(Input::Refused(addr.peer, refusal)).await;

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How long a group with one founder waits for the first lookup of every source: 5 s.
-const FIRST_LOOKUP: Duration = Duration::from_secs(5);
+pub(super) const FIRST_LOOKUP: Duration = Duration::from_secs(5);
 /// Maximum number of unreachable candidates in the status.
 const MAX_UNREACHED: usize = 3;
 

@@ -84,14 +84,6 @@ pub(crate) struct ReadContext<'a> {
     pub(crate) random: u64,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LookupResult {
-    /// The peers that are listed.
-    pub(crate) found: Vec<PeerAddr>,
-    /// The write to perform before the next lookup.
-    pub(crate) write: Option<Write>,
-}
-
 /// A new version of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Write {
@@ -176,14 +168,14 @@ impl Listing {
         self.retry = (self.retry * 2).min(MAX_RETRY);
     }
 
-    /// Handles the slots that a lookup has read, and schedules the next lookup.
+    /// Handles the slots that a lookup has read, and schedules the next lookup. Returns the write to perform before it.
     pub(crate) fn on_read(
         &mut self,
         context: ReadContext<'_>,
         pages: &BTreeMap<Slot, Page>,
         is_live: impl Fn(&PeerId) -> bool,
         is_alone: bool,
-    ) -> LookupResult {
+    ) -> Option<Write> {
         (self.begun, self.retry) = (true, FIRST_RETRY);
         self.due = context.now.after(self.pause(context, is_alone));
         let is_listed = |peer: &PeerId| pages.values().any(|page| page.records.contains_key(peer));
@@ -191,7 +183,7 @@ impl Listing {
         let minute = context.minute;
         let records = pages.values().flat_map(|page| &page.records);
         let others: BTreeMap<PeerId, &Record> = records
-            .filter(|(peer, record)| **peer != self.me && record.is_fresh(minute))
+            .filter(|(_, record)| record.is_of_other(&self.me, minute))
             .map(|(peer, record)| (*peer, record))
             .collect();
         self.live = others.keys().copied().filter(is_live).collect();
@@ -206,10 +198,7 @@ impl Listing {
         if write.is_none() {
             self.attempts = 0;
         }
-        LookupResult {
-            found: others.values().map(|record| record.addr.clone()).collect(),
-            write,
-        }
+        write
     }
 
     /// Schedules an early lookup to confirm the write that has just finished.
@@ -275,7 +264,7 @@ impl Listing {
 }
 
 /// A random fraction of `whole`.
-fn part(whole: Duration, random: u64) -> Duration {
+pub(super) fn part(whole: Duration, random: u64) -> Duration {
     let millis = u64::try_from(whole.as_millis()).unwrap_or(u64::MAX);
     Duration::from_millis(random % millis.max(1))
 }

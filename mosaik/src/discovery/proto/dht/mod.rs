@@ -9,12 +9,11 @@
 //! merges its own record with the records that it has read. Shortly afterwards it reads the slot
 //! again to confirm the write. [`Listing`] makes these decisions.
 
+pub(crate) mod budget;
 mod listing;
 mod record;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use listing::{Listing, ReadContext, Write};
-#[cfg(test)]
-pub(crate) use record::Record;
-pub(crate) use record::{MAX_IPS, Page, Slot, decode, encode, relay, slots};
+pub(crate) use record::{MAX_IPS, Page, Record, Slot, decode, encode, relay, slots, urgent_slots};

@@ -52,8 +52,16 @@ impl Slot {
 /// The slots to read at `minute`, in minutes since 1970. Near a full hour, skewed clocks may show
 /// the adjacent hour.
 pub(crate) fn slots(minute: u64) -> Vec<Slot> {
-    let hours = [minute.saturating_sub(MAX_SKEW), minute, minute + MAX_SKEW];
-    let mut hours = hours.map(|minute| minute / HOUR).to_vec();
+    slots_at([minute.saturating_sub(MAX_SKEW), minute, minute + MAX_SKEW])
+}
+
+/// Like `slots`, for clocks that agree within two minutes. A listed peer moves to a new hour within ten minutes.
+pub(crate) fn urgent_slots(minute: u64) -> Vec<Slot> {
+    slots_at([minute.saturating_sub(12), minute, minute + 2])
+}
+
+fn slots_at(minutes: [u64; 3]) -> Vec<Slot> {
+    let mut hours = minutes.map(|minute| minute / HOUR).to_vec();
     hours.dedup();
     let numbers = |hour| (0..SLOTS).map(move |number| Slot { hour, number });
     hours.into_iter().flat_map(numbers).collect()
@@ -69,6 +77,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Whether the record is fresh, and belongs to another peer than `me`.
+    pub(crate) fn is_of_other(&self, me: &PeerId, minute: u64) -> bool {
+        self.addr.peer != *me && self.is_fresh(minute)
+    }
+
     pub(crate) fn is_fresh(&self, minute: u64) -> bool {
         self.renewed.abs_diff(minute) <= EXPIRE
     }

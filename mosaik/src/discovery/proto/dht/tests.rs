@@ -9,7 +9,7 @@ use std::{
 use proptest::prelude::*;
 
 use super::{
-    listing::{EAGER, ENOUGH, FIRST_LOOKUP, FIRST_LOOKUP_WITH_PEERS, LookupResult, WITH_PEERS},
+    listing::{EAGER, ENOUGH, FIRST_LOOKUP, FIRST_LOOKUP_WITH_PEERS, WITH_PEERS, Write},
     record::{EXPIRE, MAX_RECORDS, SLOTS, decode, encode},
     *,
 };
@@ -191,7 +191,7 @@ impl World {
         };
         let (node, part) = (&mut self.nodes[n], self.parts[n]);
         let is_live = |peer: &PeerId| self.parts[self.numbers[peer]] == part;
-        let outcome = node.listing.on_read(context, &pages, is_live, is_alone);
+        let outcome = look_up(&mut node.listing, context, &pages, is_live, is_alone);
         node.write = outcome.write;
         if node.write.is_some() {
             self.writes += 1;
@@ -400,7 +400,7 @@ impl Alone {
         };
         let (known, is_alone) = (&self.known, self.known.is_empty());
         let is_live = |peer: &PeerId| known.contains(peer);
-        self.listing.on_read(context, &pages, is_live, is_alone)
+        look_up(&mut self.listing, context, &pages, is_live, is_alone)
     }
 
     fn knows(&mut self, peers: impl IntoIterator<Item = usize>) {
@@ -505,6 +505,29 @@ fn write_keeps_only_records_of_live_peers() {
     assert_eq!(second.found, first.found);
     let third = node.read(&[(1, now + 1), (2, now)]);
     assert_eq!(listed(&third), [0, 1, 2].map(peer));
+}
+
+/// The listed peers that a lookup reports, and its write.
+#[derive(Debug, Default, PartialEq)]
+struct LookupResult {
+    found: Vec<PeerAddr>,
+    write: Option<Write>,
+}
+
+fn look_up(
+    listing: &mut Listing,
+    context: ReadContext<'_>,
+    pages: &BTreeMap<Slot, Page>,
+    is_live: impl Fn(&PeerId) -> bool,
+    is_alone: bool,
+) -> LookupResult {
+    let records = pages.values().flat_map(|page| &page.records);
+    let others = records.filter(|(_, it)| it.is_of_other(&context.addr.peer, context.minute));
+    let others: BTreeMap<_, _> = others.collect();
+    LookupResult {
+        found: others.values().map(|record| record.addr.clone()).collect(),
+        write: listing.on_read(context, pages, is_live, is_alone),
+    }
 }
 
 fn in_order(peers: impl IntoIterator<Item = usize>) -> Vec<PeerAddr> {

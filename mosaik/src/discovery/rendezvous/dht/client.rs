@@ -2,21 +2,28 @@
 
 use std::{
     collections::BTreeSet,
-    net::{SocketAddr, SocketAddrV4, ToSocketAddrs as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, ToSocketAddrs as _, UdpSocket},
+    pin::pin,
     time::Duration,
 };
 
-use futures::StreamExt as _;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use mainline::{Config, DEFAULT_BOOTSTRAP_NODES, Dht, MutableItem, async_dht::AsyncDht};
 
 use super::keys::{CONTENT, Keys};
 use crate::{
-    discovery::proto::dht::{Page, Slot, Write, decode, encode},
+    discovery::proto::dht::{Page, Record, Slot, Write, decode, encode},
     rt::{self, Instant},
 };
 
-/// Timeout for resolving the names of the DHT's bootstrap nodes.
-const START: Duration = Duration::from_secs(10);
+/// Timeout for resolving the names of the DHT's bootstrap nodes. The C library waits 5 s for each dead name server.
+const RESOLVE: Duration = Duration::from_secs(60);
+/// How long the other names may take once the first name is resolved.
+const STRAGGLERS: Duration = Duration::from_millis(300);
+/// Below this number of nodes, the requests for different slots reach the same nodes.
+const SMALL: usize = 500;
+/// The number of nodes from which the next client starts.
+const KEPT_NODES: usize = 8;
 /// Timeout for reading or writing a slot.
 const QUERY: Duration = Duration::from_secs(15);
 /// Age at which a client is replaced. After 15 minutes, a client that is not behind a NAT would
@@ -30,6 +37,10 @@ const MAX_AGE: Duration = Duration::from_secs(600);
 pub(super) struct Client {
     dht: AsyncDht,
     since: Instant,
+    /// The address from which this machine reaches the DHT.
+    pub(super) local_ip: Option<IpAddr>,
+    /// Whether the DHT runs on `127.0.0.1`, as in a test.
+    is_local: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,16 +64,36 @@ impl Client {
     /// `None`.
     pub(super) async fn start(nodes: Option<&[String]>) -> Result<Self, DhtError> {
         let public = DEFAULT_BOOTSTRAP_NODES.map(ToOwned::to_owned);
-        let nodes = nodes.map_or_else(|| public.to_vec(), <[String]>::to_vec);
-        let started = rt::run_on_thread(move || connect(&nodes));
-        match rt::timeout(START, started).await {
-            Ok(Ok(dht)) => Ok(Self {
-                dht: dht?.as_async(),
-                since: rt::now(),
-            }),
-            Ok(Err(error)) => Err(DhtError::Start(error.to_string())),
-            Err(_) => Err(DhtError::Bootstrap("the DNS does not answer".into())),
-        }
+        // An empty list would leave no node to query, so `resolve` fails then.
+        let bootstrap = resolve(nodes.unwrap_or(&public)).await?;
+        let is_local = bootstrap.iter().all(|it| *it.ip() == Ipv4Addr::LOCALHOST);
+        let local_ip = bootstrap.iter().find_map(source_ip);
+        let config = Config {
+            bootstrap: Some(bootstrap),
+            port: Some(0),
+            ..Config::default()
+        };
+        let dht = rt::run_on_thread(|| Dht::new(config)).await.flatten();
+        Ok(Self {
+            dht: dht
+                .map_err(|error| DhtError::Start(error.to_string()))?
+                .as_async(),
+            since: rt::now(),
+            local_ip,
+            is_local,
+        })
+    }
+
+    /// Whether requests need a [budget](crate::discovery::proto::dht::budget). A finished read shows the DHT's size.
+    pub(super) async fn needs_budget(&self) -> bool {
+        !self.is_local && self.dht.info().await.dht_size_estimate().0 < SMALL
+    }
+
+    /// Some nodes of the routing table, as `ip:port`.
+    pub(super) async fn known_nodes(&self) -> Vec<String> {
+        let mut nodes = self.dht.to_bootstrap().await;
+        nodes.truncate(KEPT_NODES);
+        nodes
     }
 
     /// Whether the client is younger than `MAX_AGE` and may be reused.
@@ -70,30 +101,35 @@ impl Client {
         rt::now() < self.since + MAX_AGE
     }
 
-    /// Reads and merges all versions of a slot that DHT nodes hold.
-    pub(super) async fn read(&self, keys: &Keys, slot: Slot) -> Result<Page, DhtError> {
+    /// Reads and merges all versions of a slot that DHT nodes hold. Calls `found` with each record as it arrives.
+    pub(super) async fn read(
+        &self,
+        keys: &Keys,
+        slot: Slot,
+        found: impl Fn(&Record),
+    ) -> Result<Page, DhtError> {
         let (key, salt) = (keys.signer(slot).verifying_key(), keys.salt(slot));
+        let asked = self
+            .dht
+            .get_mutable_detailed(key.as_bytes(), Some(&salt), None);
         let query = async {
-            let asked = self
-                .dht
-                .get_mutable_detailed(key.as_bytes(), Some(&salt), None);
-            let versions = asked.items.map(|item| (item.seq(), item.value().to_vec()));
-            let versions: BTreeSet<(i64, Vec<u8>)> = versions.collect().await;
-            (versions, asked.outcome.recv().await)
+            let (mut page, mut seen, mut items) =
+                (Page::default(), BTreeSet::new(), pin!(asked.items));
+            while let Some(item) = items.next().await {
+                if seen.insert((item.seq(), item.value().to_vec())) {
+                    let content = keys.open(slot, item.value());
+                    let records = content.and_then(|content| decode(slot, &content).ok());
+                    records.iter().flatten().for_each(&found);
+                    page.add(item.seq(), records);
+                }
+            }
+            (asked.outcome.recv().await.valid_responses() > 0).then_some(page)
         };
-        let (versions, outcome) = rt::timeout(QUERY, query)
+        rt::timeout(QUERY, query)
             .await
-            .map_err(|_| DhtError::Silent)?;
-        if outcome.valid_responses() == 0 {
-            return Err(DhtError::Silent);
-        }
-        let mut page = Page::default();
-        for (seq, sealed) in versions {
-            let content = keys.open(slot, &sealed);
-            let records = content.and_then(|content| decode(slot, &content).ok());
-            page.add(seq, records);
-        }
-        Ok(page)
+            .ok()
+            .flatten()
+            .ok_or(DhtError::Silent)
     }
 
     /// Replaces a slot.
@@ -111,29 +147,45 @@ impl Client {
     }
 }
 
-/// Resolves the names and starts the client. Blocks the thread.
-fn connect(nodes: &[String]) -> Result<Dht, DhtError> {
-    let (mut bootstrap, mut why) = (Vec::<SocketAddrV4>::new(), "none was given".to_owned());
-    for node in nodes {
-        match node.to_socket_addrs() {
-            Ok(addrs) => bootstrap.extend(addrs.filter_map(|addr| match addr {
-                SocketAddr::V4(addr) => Some(addr),
-                SocketAddr::V6(_) => None,
-            })),
-            Err(error) => why = format!("{node}: {error}"),
+/// Resolves the names in parallel, to their IPv4 addresses.
+async fn resolve(nodes: &[String]) -> Result<Vec<SocketAddrV4>, DhtError> {
+    let lookups = nodes.iter().map(async |node| {
+        let name = node.clone();
+        (
+            node,
+            rt::run_on_thread(move || name.to_socket_addrs())
+                .await
+                .flatten(),
+        )
+    });
+    let mut lookups: FuturesUnordered<_> = lookups.collect();
+    let (mut found, mut why) = (Vec::new(), "none was given".to_owned());
+    let mut deadline = rt::now() + RESOLVE;
+    loop {
+        match rt::timeout_at(deadline, lookups.next()).await {
+            Ok(Some((node, Ok(addrs)))) => {
+                why = format!("{node} has no IPv4 address, and the DHT uses only IPv4");
+                found.extend(addrs.filter_map(|addr| match addr {
+                    SocketAddr::V4(addr) => Some(addr),
+                    SocketAddr::V6(_) => None,
+                }));
+            }
+            Ok(Some((node, Err(error)))) => why = format!("{node}: {error}"),
+            _ if !found.is_empty() => return Ok(found),
+            Ok(None) => return Err(DhtError::Bootstrap(why)),
+            Err(_) => return Err(DhtError::Bootstrap("the DNS does not answer".into())),
+        }
+        if !found.is_empty() {
+            deadline = deadline.min(rt::now() + STRAGGLERS);
         }
     }
-    // An empty list leaves no node to query, and `None` would make the crate query the public
-    // nodes.
-    if bootstrap.is_empty() {
-        return Err(DhtError::Bootstrap(why));
-    }
-    let config = Config {
-        bootstrap: Some(bootstrap),
-        port: Some(0),
-        ..Config::default()
-    };
-    Dht::new(config).map_err(|error| DhtError::Start(error.to_string()))
+}
+
+/// The address from which packets to `node` leave. Connecting a UDP socket sends nothing.
+fn source_ip(node: &SocketAddrV4) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(node).ok()?;
+    socket.local_addr().ok().map(|addr| addr.ip())
 }
 
 #[cfg(test)]
@@ -141,10 +193,7 @@ mod tests {
     use mainline::Testnet;
 
     use super::{super::keys::SEALED, *};
-    use crate::{
-        discovery::proto::dht::Record,
-        id::{PeerAddr, SecretKey},
-    };
+    use crate::id::{PeerAddr, SecretKey};
 
     const SLOT: Slot = Slot { hour: 7, number: 1 };
 
@@ -153,7 +202,7 @@ mod tests {
         let testnet = Testnet::builder(5).build().unwrap();
         let client = Client::start(Some(&testnet.bootstrap)).await.unwrap();
         let keys = Keys::new("n".into(), None);
-        assert_eq!(client.read(&keys, SLOT).await, Ok(Page::default()));
+        assert_eq!(client.read(&keys, SLOT, |_| {}).await, Ok(Page::default()));
         let put = async |seq, value: &[u8]| {
             let (signer, salt) = (keys.signer(SLOT), keys.salt(SLOT));
             let item = MutableItem::new(signer, value, seq, Some(&salt));
@@ -161,7 +210,7 @@ mod tests {
         };
         for (seq, len) in [(1, 7), (2, SEALED), (3, 1000)] {
             put(seq, &vec![b'x'; len]).await.unwrap();
-            let page = client.read(&keys, SLOT).await.unwrap();
+            let page = client.read(&keys, SLOT, |_| {}).await.unwrap();
             assert_eq!((page.seq, page.unreadable), (Some(seq), 1), "{len} bytes");
             assert!(page.records.is_empty());
         }
@@ -180,7 +229,7 @@ mod tests {
             records: vec![record.clone()],
         };
         client.write(&keys, &write).await.unwrap();
-        let page = client.read(&keys, SLOT).await.unwrap();
+        let page = client.read(&keys, SLOT, |_| {}).await.unwrap();
         assert_eq!(page.records.into_values().collect::<Vec<_>>(), [record]);
         // The write names a previous version that has been replaced.
         let refused = client.write(&keys, &write).await;

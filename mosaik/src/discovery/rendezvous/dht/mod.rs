@@ -1,48 +1,48 @@
 //! The Mainline DHT as a source of peers.
 //!
 //! `proto::dht` schedules the reads and writes. [`keys`] locates and seals the slots, and
-//! [`client`] queries the DHT. [`run`] is the task that connects these parts.
+//! [`client`] queries the DHT. [`lookup`] orders the requests of one lookup, and [`run`] is the task that repeats it.
 
 mod client;
 mod keys;
+mod lookup;
 
-use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::join_all};
+use futures::FutureExt as _;
 
-use client::Client;
-use client::DhtError;
+use client::{Client, DhtError};
 pub(crate) use keys::Keys;
+pub(crate) use lookup::Config;
+use lookup::Lookup;
+#[cfg(feature = "cli")]
+pub(crate) use lookup::published;
 
-use super::Finder;
+use super::{Finder, finder::FIRST_LOOKUP};
 use crate::{
     discovery::{
-        proto::dht::{Listing, MAX_IPS, Page, ReadContext, Slot, relay, slots},
+        proto::dht::{
+            Listing,
+            budget::{self, Budget},
+        },
         shared::DiscoveryInner,
     },
-    id::{PeerAddr, PeerId},
+    id::PeerAddr,
     rt::{self, watch},
 };
 
 /// A client is kept if it is needed again within this time.
 const KEEP: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Debug)]
-pub(crate) struct Config {
-    /// The keys that locate and seal the network's slots.
-    pub(crate) keys: Keys,
-    /// The keys of the other secrets that the node accepts. Their slots are read but never written.
-    pub(crate) also_read: Vec<Keys>,
-    /// The nodes of the DHT to start from, as `host:port`; the public ones by default.
-    pub(crate) bootstrap: Option<Vec<String>>,
-}
-
 /// Looks up peers in the DHT and lists this node there, until dropped.
 pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, config: Config) {
     let mut task = Task {
         listing: Listing::new(shared.me(), shared.time()),
         client: None,
+        known_nodes: Vec::new(),
+        budget: Budget::default(),
         is_hurried: false,
+        has_looked: false,
         addr: shared.endpoint.addr(),
         shared,
         finder,
@@ -58,7 +58,8 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finde
             Ok(Err(error)) => error,
             Err(_) => DhtError::Start("it panicked".into()),
         };
-        task.client = None;
+        (task.client, task.has_looked) = (None, true);
+        task.known_nodes.clear();
         task.finder.failed(error);
         task.listing.on_failed(task.shared.time());
     }
@@ -70,10 +71,15 @@ struct Task {
     config: Config,
     listing: Listing,
     client: Option<Client>,
+    /// Nodes of the last client's routing table. They spare the DHT's bootstrap nodes.
+    known_nodes: Vec<String>,
+    budget: Budget,
     /// Where this node can be reached.
     addr: watch::Receiver<PeerAddr>,
     /// Whether a waiting group has brought the first lookup forward.
     is_hurried: bool,
+    /// Whether a group no longer waits for this source.
+    has_looked: bool,
 }
 
 impl Task {
@@ -108,96 +114,44 @@ impl Task {
         }
     }
 
-    /// Reads the slots, reports the listed peers, and writes if necessary.
+    /// Runs one lookup. A group that begins to wait ends a slow lookup, so that a hurried one can follow.
     async fn look_up(&mut self) -> Result<(), DhtError> {
         let client = match self.client.take().filter(Client::is_young) {
             Some(client) => client,
-            None => Client::start(self.config.bootstrap.as_deref()).await?,
+            None => self.start_client().await?,
         };
-        let minute = rt::unix_millis() / 60_000;
-        let pages = read(&client, &self.config.keys, minute).await?;
-        for keys in &self.config.also_read {
-            let pages = read(&client, keys, minute).await?.into_values();
-            let records = pages.flat_map(|page| page.records.into_values());
-            for record in records.filter(|record| record.is_fresh(minute)) {
-                self.finder.found(record.addr);
-            }
-        }
-        let addr = listed(&self.shared, &self.addr.borrow_and_update());
-        let context = ReadContext {
-            now: self.shared.time(),
-            minute,
-            addr: &addr,
-            random: rt::random_u64(),
+        let may_hurry = !self.is_hurried && !self.has_looked;
+        let mut awaited = self.shared.rendezvous.awaited();
+        let is_awaited = awaited
+            .borrow()
+            .is_some_and(|since| since.elapsed() < FIRST_LOOKUP);
+        let lookup = Lookup {
+            shared: &self.shared,
+            finder: &self.finder,
+            config: &self.config,
+            client: &client,
+            addr: self.addr.borrow_and_update().clone(),
+            minute: rt::unix_millis() / 60_000,
+            is_hurried: is_awaited && !self.has_looked,
         };
-        let catalog = self.shared.snapshots.borrow().clone();
-        let is_live = |peer: &PeerId| catalog.contains(peer);
-        let listing = &mut self.listing;
-        let outcome = listing.on_read(context, &pages, is_live, catalog.is_empty());
-        for found in outcome.found {
-            self.finder.found(found);
-        }
-        if let Some(write) = outcome.write {
-            let written = client.write(&self.config.keys, &write).await;
-            let now = self.shared.time();
-            self.listing.on_written(now, rt::random_u64());
-            match written {
-                // Other nodes are writing concurrently. The next lookup shows which version won.
-                Err(error @ DhtError::NotStored(_)) => tracing::debug!(%error, "not listed yet"),
-                written => written?,
-            }
-        } else {
-            // The lookup only counts once this node is listed. If two nodes start together, one
-            // must find the other.
+        let is_complete = tokio::select! {
+            biased;
+            is_complete = lookup.run(&mut self.listing, &mut self.budget) => is_complete?,
+            true = awaited.wait_for(Option::is_some).map(|it| it.is_ok()), if may_hurry => false,
+        };
+        if is_complete {
+            self.has_looked = true;
             self.finder.looked();
         }
+        self.known_nodes = client.known_nodes().await;
         self.client = Some(client);
         Ok(())
     }
-}
 
-/// Reads the slots that may hold peers at `minute`, in minutes since 1970.
-///
-/// # Errors
-/// Fails if no slot could be read.
-async fn read(client: &Client, keys: &Keys, minute: u64) -> Result<BTreeMap<Slot, Page>, DhtError> {
-    let reads = slots(minute).into_iter();
-    let reads = reads.map(|slot| async move { (slot, client.read(keys, slot).await) });
-    let (mut pages, mut failed) = (BTreeMap::new(), None);
-    for (slot, page) in join_all(reads).await {
-        match page {
-            Ok(page) => drop(pages.insert(slot, page)),
-            Err(error) => failed = Some(error),
-        }
+    async fn start_client(&mut self) -> Result<Client, DhtError> {
+        let known = Some(self.known_nodes.as_slice()).filter(|nodes| !nodes.is_empty());
+        let client = Client::start(known.or(self.config.bootstrap.as_deref())).await?;
+        self.budget.on_sent(budget::READ, self.shared.time());
+        Ok(client)
     }
-    match failed {
-        Some(error) if pages.is_empty() => Err(error),
-        _ => Ok(pages),
-    }
-}
-
-/// Returns the most widely reachable addresses that fit a record.
-fn listed(shared: &DiscoveryInner, addr: &PeerAddr) -> PeerAddr {
-    PeerAddr {
-        relays: relay(addr).into_iter().cloned().collect(),
-        ..shared.offered(addr, MAX_IPS)
-    }
-}
-
-/// Returns the records in all slots of a network, and the number of unreadable versions.
-///
-/// # Errors
-/// Fails if the DHT does not answer.
-#[cfg(feature = "cli")]
-pub(crate) async fn published(config: &Config) -> Result<Page, DhtError> {
-    let client = Client::start(config.bootstrap.as_deref()).await?;
-    let pages = read(&client, &config.keys, rt::unix_millis() / 60_000).await?;
-    let mut all = Page::default();
-    for page in pages.into_values() {
-        all.unreadable += page.unreadable;
-        if let Some(seq) = page.seq {
-            all.add(seq, Some(page.records.into_values().collect()));
-        }
-    }
-    Ok(all)
 }
