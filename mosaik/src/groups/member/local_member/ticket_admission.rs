@@ -54,7 +54,9 @@ impl LocalMember {
         };
         core.join_requests.insert(peer, join_request);
         // If the peer is still unknown or has no valid tickets, the next review checks it again.
-        self.examine(&mut core, peer);
+        if self.examine(&mut core, peer).is_some() {
+            conn.admissions.schedule_review();
+        }
     }
 
     /// Rechecks all peers that are not admitted yet. Returns the time of the next scheduled check,

@@ -75,6 +75,11 @@ impl Admissions {
         self.news.notify_one();
     }
 
+    /// Wakes the task that reviews tickets, because a refusal may end at a known time.
+    pub(crate) fn schedule_review(&self) {
+        self.news.notify_one();
+    }
+
     /// Drops the authorization after this node or the peer has left the group.
     pub(crate) fn forget(&self, group: &GroupId) {
         lock(&self.held).remove(group);
