@@ -6,13 +6,11 @@
 //! The hosts run in separate network namespaces, joined by a bridge. `reach CASE` runs one of the
 //! [`CASES`].
 
-use std::{
-    env,
-    io::{BufRead as _, BufReader, Write as _},
-    net::{TcpListener, TcpStream},
-    thread,
-    time::Duration,
-};
+mod nat;
+mod recovery;
+mod relay;
+
+use std::{env, time::Duration};
 
 use anyhow::{bail, ensure};
 use mosaik::{Network, streams::Event};
@@ -21,17 +19,20 @@ use mosaik_tests::{
     namespaces::{Net, address, enter},
 };
 
-const CASES: [&str; 3] = [
+const CASES: [&str; 5] = [
     // An offline node still uses a relay that is configured explicitly.
     "relay",
     // Two nodes find each other through a directory, but all packets between them are dropped.
-    "apart", // A firewall drops the TCP packets of a running stream for a while.
+    "apart",
+    // A firewall drops the TCP packets of a running stream for a while.
     "firewall",
+    // A NAT changes its mapping under a running stream.
+    "rebinding",
+    // The relay of a running stream dies, and a second relay takes over.
+    "failover",
 ];
 /// The environment variable that is set inside the namespaces.
 const INSIDE: &str = "MOSAIK_REACH";
-/// The port of the relay.
-const PORT: u16 = 3340;
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
@@ -41,7 +42,11 @@ fn main() -> anyhow::Result<()> {
         ["apart"] if env::var_os(INSIDE).is_some() => apart(),
         ["firewall"] if env::var_os(INSIDE).is_some() => firewall(),
         ["stream", role, dir] => stream(role, dir),
-        ["serve"] => serve(),
+        ["rebinding"] if env::var_os(INSIDE).is_some() => recovery::rebinding(),
+        ["failover"] if env::var_os(INSIDE).is_some() => recovery::failover(),
+        ["peer", role, relays, bootstrap] => recovery::peer(role, relays, bootstrap),
+        ["nat", outer] => nat::run(outer.parse()?),
+        ["serve"] => relay::run(),
         ["node", case, at] => node(case, at),
         [] => {
             let cases = CASES.map(|case| [case]);
@@ -61,7 +66,7 @@ fn start(net: &Net, host: usize, args: &[&str]) -> anyhow::Result<Child> {
 
 fn relay() -> anyhow::Result<()> {
     let net = Net::new(2)?;
-    let url = format!("http://{}:{PORT}", address(0));
+    let url = format!("http://{}:{}", address(0), relay::PORT);
     let relay = start(&net, 0, &["serve"])?;
     relay.expect("serving");
     let node = start(&net, 1, &["node", "relay", &url])?;
@@ -146,31 +151,6 @@ async fn stream(role: &str, dir: &str) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Runs a fake relay. An HTTP reply is enough for a node to select it.
-fn serve() -> anyhow::Result<()> {
-    let listener = TcpListener::bind(("0.0.0.0", PORT))?;
-    println!("serving");
-    for client in listener.incoming() {
-        let client = client?;
-        thread::spawn(move || {
-            if let Err(error) = answer(client) {
-                println!("a client was not answered: {error}");
-            }
-        });
-    }
-    Ok(())
-}
-
-fn answer(mut client: TcpStream) -> std::io::Result<()> {
-    let request = BufReader::new(client.try_clone()?);
-    for line in request.lines() {
-        if line?.is_empty() {
-            break;
-        }
-    }
-    client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 }
 
 /// Runs a node that prints the `explain()` line relevant to `case`, once the line appears.
