@@ -70,6 +70,8 @@ mod book {
     mod installation {}
     #[doc = include_str!("../../book/src/two-machines.md")]
     mod two_machines {}
+    #[doc = include_str!("../../book/src/relays.md")]
+    mod relays {}
     #[doc = include_str!("../../book/src/troubleshooting.md")]
     mod troubleshooting {}
     #[doc = include_str!("../../book/src/coming-from-0.4.md")]
