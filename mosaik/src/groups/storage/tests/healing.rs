@@ -64,6 +64,23 @@ fn writes_after_failed_sync_survive_power_cut() {
     }
 }
 
+/// An open may trust the database's cache, so the cache must lose the unsynced writes at once.
+#[test]
+fn failed_sync_leaves_only_durable_data_in_the_cache() {
+    simulated(1, async |machine| {
+        let (disk, database) = (machine.disk(), Path::new("d/groups.redb"));
+        let (run, log) = open().await;
+        append(&log, 20_000).await.unwrap();
+        disk.set_faults(|faults| faults.sync_error = Some(io::ErrorKind::Other));
+        append(&log, 20_000).await.unwrap_err();
+        disk.set_faults(|faults| faults.sync_error = None);
+        let cached = fs::read(database).unwrap();
+        disk.crash();
+        run.kill().await;
+        assert!(fs::read(database).unwrap() == cached);
+    });
+}
+
 #[test]
 fn move_keeps_files_and_ban_at_every_power_cut() {
     let (dir, mark) = (Path::new(DIR), Path::new("d/groups.mark"));
