@@ -76,7 +76,8 @@ fn log(verbosity: u8) {
         // The DHT client (`mainline`) logs errors when there is merely no internet access.
         1 => EnvFilter::new("warn,mosaik=info,mainline=off"),
         2 => EnvFilter::new("info,mosaik=debug"),
-        _ => EnvFilter::new("debug,mosaik=trace"),
+        // The relay client would log the password of a proxy.
+        _ => EnvFilter::new("debug,mosaik=trace,iroh_relay::client::tls=info"),
     };
     tracing_subscriber::fmt()
         .with_env_filter(filter)

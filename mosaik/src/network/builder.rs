@@ -230,7 +230,7 @@ impl Builder {
     }
 
     /// Reaches relays through an HTTP proxy, such as `http://user:password@proxy.example:3128`. Default: no proxy,
-    /// whatever the environment says.
+    /// whatever the environment says. The target `iroh_relay` logs the URL, with its password, at the level DEBUG.
     ///
     /// An invalid URL makes [`build`](Self::build) fail.
     pub fn relay_proxy(mut self, url: impl ToString) -> Self {

@@ -479,11 +479,7 @@ impl Channels {
             reader,
             is_passive: extras.is_passive,
             is_fencing: false,
-            // The probe costs the worker a warning, so a producer without a token sends none.
-            probe: match (wishes.extras, self.topic.fence) {
-                (None, Some(_)) => FenceProbe::Due,
-                _ => FenceProbe::Passed,
-            },
+            probe: FenceProbe::new(wishes.extras.is_none(), self.topic.fence),
             wants_ack: false,
             dropped: 0,
             counters: Arc::default(),

@@ -137,7 +137,8 @@ impl Endpoint {
         &self.identity
     }
 
-    /// Watches the local addresses, which change as the endpoint discovers them.
+    /// Watches the local addresses, which change as the endpoint discovers them. Also notifies when the home relay
+    /// is reached again.
     pub(crate) fn addr(&self) -> watch::Receiver<PeerAddr> {
         match &self.kind {
             Kind::Iroh(endpoint) => endpoint.addr(),

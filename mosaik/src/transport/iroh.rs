@@ -3,6 +3,7 @@
 //! A QUIC handshake continues even if its caller is cancelled. See [`Handshakes`].
 
 use std::{
+    fmt,
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -48,7 +49,6 @@ pub(super) struct Endpoint {
     addr: watch::Receiver<PeerAddr>,
 }
 
-#[derive(Debug)]
 struct EndpointShared {
     /// `None` once closed. The sockets close with the last clone of the iroh endpoint, so handles
     /// that outlive the network must not retain it.
@@ -57,6 +57,13 @@ struct EndpointShared {
     tasks: Tasks,
     handshakes: Handshakes,
     routes: Arc<Routes>,
+}
+
+/// Leaves the options out, because the URL of a proxy may hold a password.
+impl fmt::Debug for EndpointShared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EndpointShared").finish_non_exhaustive()
+    }
 }
 
 impl Drop for EndpointShared {
@@ -160,13 +167,21 @@ impl Endpoint {
         let mut changes = inner.watch_addr();
         let (sender, addr) = watch::channel(peer_addr(&changes.get()));
         let tasks = Tasks::new(tracing::Span::current());
-        tasks.spawn(async move {
-            while let Ok(changed) = changes.updated().await {
-                sender.send_replace(peer_addr(&changed));
-            }
-        });
         let routes = Routes::new(reach, tasks.clone());
         routes.start(&inner);
+        let watched = routes.clone();
+        tasks.spawn(async move {
+            loop {
+                tokio::select! {
+                    biased;
+                    changed = changes.updated() => match changed {
+                        Ok(changed) => drop(sender.send_replace(peer_addr(&changed))),
+                        Err(_) => return,
+                    },
+                    () = watched.home_reached.notified() => sender.send_modify(|_| {}),
+                }
+            }
+        });
         let inner = Mutex::new(Some(inner));
         let handshakes = Handshakes(Tasks::new(tracing::Span::current()));
         let shared = Arc::new(EndpointShared {
@@ -405,18 +420,13 @@ impl Connection {
     }
 
     pub(super) async fn closed(&self) -> Closed {
-        self.cause(self.0.closed().await)
+        closed(self.0.on_ended(self.0.closed().await))
     }
 
     pub(super) fn close_reason(&self) -> Option<Closed> {
-        self.0.close_reason().map(|error| self.cause(error))
-    }
-
-    fn cause(&self, error: ConnectionError) -> Closed {
-        match error {
-            ConnectionError::LocallyClosed if self.0.is_cut() => closed(ConnectionError::TimedOut),
-            error => closed(error),
-        }
+        self.0
+            .close_reason()
+            .map(|error| closed(self.0.on_ended(error)))
     }
 }
 

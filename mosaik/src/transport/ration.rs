@@ -10,10 +10,10 @@ use crate::{id::PeerId, rt::Instant};
 pub(super) const FORGOTTEN_AFTER: Duration = Duration::from_secs(70);
 /// Maximum number of dials within `FORGOTTEN_AFTER`. Each dial sends two or three packets.
 const MAX_DIALS: usize = 16;
-/// Maximum number of these dials to one peer. The peer may reach its next relay later than this node.
-const MAX_OF_PEER: usize = 2;
-/// The least time between two dials to one peer.
-const PAUSE: Duration = Duration::from_secs(3);
+/// The least time from a peer's first dial to its second. The peer may reach its next relay later than this node.
+const FIRST_PAUSE: Duration = Duration::from_secs(3);
+/// The least time before each further dial. These dials leave half of the ration to other peers.
+const PAUSE: Duration = Duration::from_secs(10);
 
 /// The recent dials that have sent packets to one dead relay, oldest first.
 #[derive(Debug, Default)]
@@ -24,9 +24,11 @@ impl Ration {
     pub(super) fn take(&mut self, peer: PeerId, now: Instant) -> bool {
         self.0.retain(|(_, at)| now < *at + FORGOTTEN_AFTER);
         let mut of_peer = self.0.iter().filter(|(other, _)| *other == peer);
-        let is_allowed = self.0.len() < MAX_DIALS
-            && of_peer.clone().count() < MAX_OF_PEER
-            && of_peer.all(|(_, at)| now >= *at + PAUSE);
+        let (limit, pause) = match of_peer.clone().count() {
+            0 | 1 => (MAX_DIALS, FIRST_PAUSE),
+            _ => (MAX_DIALS / 2, PAUSE),
+        };
+        let is_allowed = self.0.len() < limit && of_peer.all(|(_, at)| now >= *at + pause);
         self.0.extend(is_allowed.then_some((peer, now)));
         is_allowed
     }
@@ -46,14 +48,13 @@ mod tests {
                 began + Duration::from_secs(secs),
             )
         };
+        let taken = [0, 1, 3, 9, 13].map(|secs| take(0, secs));
+        assert_eq!(taken, [true, false, true, false, true]);
+        assert!((1..6).all(|peer| take(peer, 20)) && !take(0, 30));
         assert_eq!(
-            [0, 1, 3, 9].map(|secs| take(0, secs)),
-            [true, false, true, false]
+            (6..100).filter(|peer| take(*peer, 30)).count(),
+            MAX_DIALS / 2
         );
-        assert_eq!(
-            (1..100).filter(|peer| take(*peer, 10)).count(),
-            MAX_DIALS - 2
-        );
-        assert!(!take(200, 69) && take(0, 70));
+        assert!(!take(200, 69) && take(200, 70));
     }
 }

@@ -30,6 +30,7 @@ const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(
 /// Watches one relay.
 pub(super) struct Monitor {
     builder: ClientBuilder,
+    has_proxy: bool,
     client: Option<Client>,
     /// The earliest time of the next attempt, and the pause after that attempt.
     next: (Instant, Duration),
@@ -48,12 +49,14 @@ impl Monitor {
         );
         let mut builder = ClientBuilder::new(relay, key, resolver.clone())
             .tls_client_config(endpoint.tls_config().clone());
+        let has_proxy = proxy.is_some();
         if let Some(proxy) = proxy {
             builder = builder.proxy_url(proxy.into());
         }
         let next = (rt::now(), BACKOFF[0]);
         Some(Self {
             builder,
+            has_proxy,
             client: None,
             next,
         })
@@ -78,10 +81,21 @@ impl Monitor {
                 source: handshake::Error::ServerDeniedAuth { .. },
                 ..
             })) => {}
-            Some(Err(error)) => return Err(cause(&shown(&error))),
+            Some(Err(error)) => return Err(self.cause(&shown(&error))),
             None => return Err(format!("no answer within {limit:?}")),
         }
         Ok(())
+    }
+
+    /// Adds the remedy or the likely place to an error.
+    fn cause(&self, error: &str) -> String {
+        match error.contains("UnknownIssuer") {
+            true => format!(
+                "{error}; no trusted authority has signed its certificate: see `relay_authority` and `--relay-authority`"
+            ),
+            false if self.has_proxy => format!("{error} (through the proxy)"),
+            false => error.into(),
+        }
     }
 }
 
@@ -109,14 +123,4 @@ async fn pong(client: &mut Client) -> bool {
         }
     }
     false
-}
-
-/// Adds the remedy to an error that has one.
-fn cause(error: &str) -> String {
-    match error.contains("UnknownIssuer") {
-        true => format!(
-            "{error}; if a private authority has signed its certificate, give that to `relay_authority`"
-        ),
-        false => error.into(),
-    }
 }

@@ -18,6 +18,7 @@ use ::iroh::{
     EndpointAddr, PublicKey, RelayMap, RelayUrl, TransportAddr, Watcher as _,
     endpoint::{Connection, Endpoint},
 };
+use tokio::sync::Notify;
 use tracing::{debug, info, warn};
 
 use super::{
@@ -33,8 +34,12 @@ use crate::{
 
 /// How often a waiting dial looks at the peer's paths and at its ration.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// If a dial has no answer for this long while another connection lives, the peer's address may have changed.
-const MIGRATED_AFTER: Duration = Duration::from_millis(2500);
+/// After this time without an answer, a peer may have moved to another address or relay. A dial takes up to 5 s.
+const SILENT_AFTER: Duration = Duration::from_secs(6);
+/// Likewise, if one connection to the peer has just timed out while another lives.
+const SILENT_AFTER_TIMEOUT: Duration = Duration::from_millis(750);
+/// The time in which iroh leaves a dead home relay, if another relay works.
+const MOVE_TIME: Duration = Duration::from_secs(8);
 /// Maximum number of watched relays. Further relays count as working.
 const MAX_RELAYS: usize = 32;
 
@@ -47,6 +52,8 @@ pub(super) struct Routes {
     /// Runs a monitor for each watched relay.
     tasks: Tasks,
     state: Mutex<State>,
+    /// Notified when the node has connected to its home relay.
+    pub(super) home_reached: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -55,8 +62,10 @@ struct State {
     connections: BTreeMap<PublicKey, Vec<WeakTracked>>,
     /// The number of connections until the closed ones are removed again.
     until_pruning: usize,
-    /// The start of the last dial to each peer, unless a connection has followed.
+    /// The start of the first dial to each peer that no connection has followed.
     unanswered: BTreeMap<PublicKey, Instant>,
+    /// When a connection was last seen to run through a relay.
+    last_relayed: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -65,9 +74,9 @@ struct Relay {
     failure: Option<String>,
     /// Why the relay refuses this node's key.
     denial: Option<String>,
+    /// When the relay has last begun or ceased to work.
+    changed: Instant,
     last_used: Instant,
-    /// When the relay's failure has ended connections, which need another relay now.
-    cut: Option<Instant>,
     ration: Ration,
 }
 
@@ -85,6 +94,7 @@ impl Routes {
             reach,
             tasks,
             state: Mutex::default(),
+            home_reached: Notify::new(),
         })
     }
 
@@ -98,26 +108,40 @@ impl Routes {
             self.is_usable(endpoint, relay);
         }
         if self.reach.has_relays() {
-            self.tasks
-                .spawn(self.clone().report_denials(endpoint.clone()));
+            self.tasks.spawn(self.clone().watch_home(endpoint.clone()));
         }
     }
 
-    /// Warns once when the home relay begins to refuse this node's key.
-    async fn report_denials(self: Arc<Self>, endpoint: Endpoint) {
+    /// Follows iroh's connection to the home relay. Leaves a home that refuses this node's key.
+    async fn watch_home(self: Arc<Self>, endpoint: Endpoint) {
         let mut status = endpoint.home_relay_status();
         while let Ok(homes) = status.updated().await {
             for home in homes {
-                let denial =
-                    (home.auth_denied_reason()).map(|why| format!("it denies this node: {why:?}"));
-                if let Some(relay) = lock(&self.state).relays.get_mut(home.url())
-                    && (denial.is_some() || home.is_connected())
-                    && std::mem::replace(&mut relay.denial, denial.clone()).is_none()
-                    && let Some(why) = denial
-                {
-                    warn!(relay = %home.url(), why, "a relay cannot be used");
+                let url = home.url();
+                if home.is_connected() {
+                    self.record_denial(url, None);
+                    self.home_reached.notify_one();
+                } else if home.last_error().is_some() {
+                    self.is_usable(&endpoint, url);
+                }
+                let Some(why) = home.auth_denied_reason() else {
+                    continue;
+                };
+                self.record_denial(url, Some(format!("it denies this node: {why:?}")));
+                let own: Vec<RelayUrl> = self.own.urls();
+                if own.iter().any(|other| !lock(&self.state).is_dead(other)) {
+                    endpoint.remove_relay(url).await;
                 }
             }
+        }
+    }
+
+    fn record_denial(&self, url: &RelayUrl, denial: Option<String>) {
+        if let Some(relay) = lock(&self.state).relays.get_mut(url) {
+            if let (None, Some(why)) = (&relay.denial, &denial) {
+                warn!(relay = %url, why, "a relay cannot be used");
+            }
+            relay.denial = denial;
         }
     }
 
@@ -157,6 +181,11 @@ impl Routes {
     ) -> Result<Route, ConnectError> {
         let id = PublicKey::from_bytes(addr.peer.as_bytes())
             .map_err(|_| ConnectError::Transport("the peer's id is no public key".into()))?;
+        let was_silent = {
+            let unanswered = &mut lock(&self.state).unanswered;
+            unanswered.retain(|_, dialed| dialed.elapsed() < FORGOTTEN_AFTER);
+            unanswered.entry(id).or_insert_with(rt::now).elapsed() > SILENT_AFTER_TIMEOUT
+        };
         let is_rationed = loop {
             let dead = self.dead_relays_of(endpoint, id).await;
             if dead.is_empty() || self.take_ration(endpoint, &dead, addr.peer) {
@@ -165,7 +194,7 @@ impl Routes {
             rt::sleep(POLL_INTERVAL).await;
         };
         let ips = addr.ips.iter().copied().map(TransportAddr::Ip);
-        let relays = self.relays_for(endpoint, addr, id).into_iter();
+        let relays = self.relays_for(endpoint, addr, was_silent).into_iter();
         let addr = EndpointAddr::from_parts(id, ips.chain(relays.map(TransportAddr::Relay)));
         Ok(Route { addr, is_rationed })
     }
@@ -177,14 +206,14 @@ impl Routes {
             .iter()
             .map(Tracked::downgrade)
             .collect::<Vec<_>>();
-        let (mut waited, mut was_stale) = (Duration::ZERO, false);
+        let (began, mut was_stale) = (rt::now(), false);
+        let silent_at = lock(&self.state).silent_at(&peer, began);
         loop {
             rt::sleep(POLL_INTERVAL).await;
-            waited += POLL_INTERVAL;
             let has_migrated = |it: Tracked| it.may_have_migrated(addr);
             let open = lock(&self.state).open_to(&peer);
             let is_stale = !open.iter().any(Tracked::has_selected_path)
-                || waited >= MIGRATED_AFTER
+                || rt::now() >= silent_at
                     && earlier
                         .iter()
                         .filter_map(WeakTracked::upgrade)
@@ -202,20 +231,13 @@ impl Routes {
         self: &Arc<Self>,
         endpoint: &Endpoint,
         addr: &PeerAddr,
-        id: PublicKey,
+        was_silent: bool,
     ) -> BTreeSet<RelayUrl> {
         if !self.reach.has_relays() {
             return BTreeSet::new();
         }
         let is_usable = |relay: &RelayUrl| self.is_usable(endpoint, relay);
         let mut relays: BTreeSet<_> = self.reach.relays_of(addr).filter(is_usable).collect();
-        let was_silent = {
-            let unanswered = &mut lock(&self.state).unanswered;
-            unanswered.retain(|_, dialed| dialed.elapsed() < FORGOTTEN_AFTER);
-            unanswered
-                .insert(id, rt::now())
-                .is_some_and(|at| at.elapsed() > POLL_INTERVAL)
-        };
         let own = match &self.reach.relays {
             _ if !was_silent && !relays.is_empty() => Vec::new(),
             Some(given) => given.clone(),
@@ -229,10 +251,15 @@ impl Routes {
     /// The dead relays to which a dial of this peer would send, while relayed connections could suffer from that.
     async fn dead_relays_of(&self, endpoint: &Endpoint, peer: PublicKey) -> Vec<RelayUrl> {
         let is_harmless = {
-            let state = lock(&self.state);
-            state.relays.values().all(|relay| relay.failure.is_none())
+            let mut state = lock(&self.state);
+            // iroh keeps a dead home if no other relay works.
+            let is_stranded =
+                |relay: &Relay| relay.is_dead() && relay.changed.elapsed() > MOVE_TIME;
+            !state.relays.values().any(Relay::is_dead)
                 || state.open_to(&peer).iter().any(Tracked::has_selected_path)
                 || !self.has_several_relays(&state)
+                || home(endpoint)
+                    .is_none_or(|home| state.relays.get(&home).is_some_and(is_stranded))
                 || !state.needs_relays()
         };
         if is_harmless {
@@ -269,14 +296,14 @@ impl Routes {
         let relays = &mut lock(&self.state).relays;
         if let Some(relay) = relays.get_mut(url) {
             relay.last_used = rt::now();
-            return relay.failure.is_none();
+            return !relay.is_dead();
         }
         if relays.len() < MAX_RELAYS {
             let relay = Relay {
                 failure: None,
                 denial: None,
+                changed: rt::now(),
                 last_used: rt::now(),
-                cut: None,
                 ration: Ration::default(),
             };
             relays.insert(url.clone(), relay);
@@ -291,7 +318,7 @@ impl Routes {
         else {
             return;
         };
-        let mut has_worked = false;
+        let mut has_worked = home(&endpoint).as_ref() == Some(&url);
         let is_given = self
             .reach
             .relays
@@ -309,7 +336,7 @@ impl Routes {
                     }
                     Err(why) => debug!(relay = %url, why, "a relay cannot be used"),
                 }
-                self.choose_home(&endpoint, &url).await;
+                self.choose_home(&endpoint).await;
             }
             if !is_given && lock(&self.state).remove_if_unused(&url) {
                 return;
@@ -320,31 +347,50 @@ impl Routes {
     /// Stores the state of a relay, and returns whether the relay has begun or ceased to work.
     fn record(&self, url: &RelayUrl, failure: Option<String>) -> bool {
         let state = &mut *lock(&self.state);
-        let has_changed = state.is_dead(url) != failure.is_some();
-        (state.relays.entry(url.clone())).and_modify(|relay| relay.failure = failure);
+        let has_failed = state
+            .relays
+            .get(url)
+            .is_some_and(|relay| relay.failure.is_some());
+        let has_changed = has_failed != failure.is_some();
+        // A silent relay is found out only after its connections have timed out, so each call looks for them.
+        let is_needed = self.has_several_relays(state) && state.needs_relays();
+        (state.relays.entry(url.clone())).and_modify(|relay| {
+            relay.failure = failure;
+            relay.changed = if has_changed {
+                rt::now()
+            } else {
+                relay.changed
+            };
+        });
         // The connections of a dead relay would fill its queue before they time out.
-        if has_changed && state.is_dead(url) && self.has_several_relays(state) {
+        if has_changed && !has_failed && is_needed {
             let is_lost = |it: &Tracked| it.relays().iter().all(|it| it.as_ref() == Some(url));
             for connection in state.open().into_iter().filter(is_lost) {
                 connection.cut("the relay has failed");
-                (state.relays.entry(url.clone())).and_modify(|relay| relay.cut = Some(rt::now()));
             }
         }
         has_changed
     }
 
     /// Makes iroh choose a home now if it has no working one. By itself, iroh chooses every 20 to 26 s.
-    async fn choose_home(&self, endpoint: &Endpoint, changed: &RelayUrl) {
-        let is_homeless = home(endpoint).is_none_or(|home| lock(&self.state).is_dead(&home));
-        if let Some(config) = self.own.get(changed).filter(|_| is_homeless) {
-            endpoint.insert_relay(changed.clone(), config).await;
+    async fn choose_home(&self, endpoint: &Endpoint) {
+        if home(endpoint).is_none_or(|home| lock(&self.state).is_dead(&home)) {
+            for config in self.own.relays::<Vec<_>>() {
+                endpoint.insert_relay(config.url.clone(), config).await;
+            }
         }
+    }
+}
+
+impl Relay {
+    fn is_dead(&self) -> bool {
+        self.failure.is_some() || self.denial.is_some()
     }
 }
 
 impl State {
     fn is_dead(&self, url: &RelayUrl) -> bool {
-        (self.relays.get(url)).is_some_and(|relay| relay.failure.is_some())
+        self.relays.get(url).is_some_and(Relay::is_dead)
     }
 
     fn open(&self) -> Vec<Tracked> {
@@ -360,11 +406,26 @@ impl State {
         handles.filter_map(WeakTracked::upgrade).collect()
     }
 
-    /// Whether a connection runs through a relay, or has just lost its relay.
-    fn needs_relays(&self) -> bool {
+    /// The time from which a dial that has begun `now` suggests that the peer has moved.
+    fn silent_at(&self, peer: &PublicKey, now: Instant) -> Instant {
+        let handles = self.connections.get(peer).into_iter().flatten();
+        match handles
+            .filter_map(WeakTracked::timed_out)
+            .any(|at| now < at + SILENT_AFTER)
+        {
+            true => now + SILENT_AFTER_TIMEOUT,
+            false => *self.unanswered.get(peer).unwrap_or(&now) + SILENT_AFTER,
+        }
+    }
+
+    /// Whether a connection runs through a relay, or has lately done so.
+    fn needs_relays(&mut self) -> bool {
         let is_relayed = |it: &Tracked| it.relays().iter().all(Option::is_some);
-        let mut cuts = self.relays.values().filter_map(|relay| relay.cut);
-        cuts.any(|at| at.elapsed() < FORGOTTEN_AFTER) || self.open().iter().any(is_relayed)
+        if self.open().iter().any(is_relayed) {
+            self.last_relayed = Some(rt::now());
+        }
+        self.last_relayed
+            .is_some_and(|at| at.elapsed() < FORGOTTEN_AFTER)
     }
 
     /// Removes a relay that neither a recent dial nor a connection has used. Returns whether the relay is gone.

@@ -4,50 +4,68 @@ use std::{
     net::IpAddr,
     ops::Deref,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use ::iroh::{
     RelayUrl, TransportAddr,
-    endpoint::{Connection, VarInt, WeakConnectionHandle},
+    endpoint::{Connection, ConnectionError, VarInt, WeakConnectionHandle},
 };
 
 use super::CloseCode;
-use crate::id::PeerAddr;
+use crate::{
+    id::PeerAddr,
+    rt::{self, Instant},
+};
 
 #[derive(Clone, Debug)]
 pub(super) struct Tracked {
     connection: Connection,
-    is_cut: Arc<AtomicBool>,
+    ending: Arc<Ending>,
 }
 
 /// Does not keep its connection open.
 #[derive(Debug)]
-pub(super) struct WeakTracked(WeakConnectionHandle, Arc<AtomicBool>);
+pub(super) struct WeakTracked(WeakConnectionHandle, Arc<Ending>);
+
+/// The facts about a connection's end that iroh does not keep.
+#[derive(Debug, Default)]
+struct Ending {
+    is_cut: AtomicBool,
+    timed_out: OnceLock<Instant>,
+}
 
 impl Tracked {
     pub(super) fn new(connection: Connection) -> Self {
-        let is_cut = Arc::default();
-        Self { connection, is_cut }
+        let ending = Arc::default();
+        Self { connection, ending }
     }
 
     pub(super) fn downgrade(&self) -> WeakTracked {
-        WeakTracked(self.weak_handle(), self.is_cut.clone())
+        WeakTracked(self.weak_handle(), self.ending.clone())
     }
 
     /// Closes the connection as if it had timed out, so that both ends dial again.
     pub(super) fn cut(&self, reason: &str) {
-        self.is_cut.store(true, Ordering::Release);
+        self.ending.is_cut.store(true, Ordering::Release);
         self.close(
             VarInt::from_u32(CloseCode::TimedOut.code()),
             reason.as_bytes(),
         );
     }
 
-    pub(super) fn is_cut(&self) -> bool {
-        self.is_cut.load(Ordering::Acquire)
+    /// Notes how the connection has ended, and returns that. A cut counts as a timeout.
+    pub(super) fn on_ended(&self, error: ConnectionError) -> ConnectionError {
+        match error {
+            ConnectionError::LocallyClosed if self.ending.is_cut.load(Ordering::Acquire) => {}
+            ConnectionError::TimedOut => {
+                self.ending.timed_out.get_or_init(rt::now);
+            }
+            error => return error,
+        }
+        ConnectionError::TimedOut
     }
 
     pub(super) fn has_selected_path(&self) -> bool {
@@ -88,10 +106,15 @@ impl Deref for Tracked {
 }
 
 impl WeakTracked {
+    /// When the connection has timed out.
+    pub(super) fn timed_out(&self) -> Option<Instant> {
+        self.1.timed_out.get().copied()
+    }
+
     /// Returns the connection if it is open.
     pub(super) fn upgrade(&self) -> Option<Tracked> {
         let connection = self.0.upgrade().filter(|it| it.close_reason().is_none())?;
-        let is_cut = self.1.clone();
-        Some(Tracked { connection, is_cut })
+        let ending = self.1.clone();
+        Some(Tracked { connection, ending })
     }
 }

@@ -66,6 +66,9 @@ impl Driver {
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "own addresses are not announced"),
         }
+        if !addr.relays.is_empty() {
+            self.revisit_all();
+        }
     }
 
     /// Signs the local entry with a version above `version`, which another node holds for our peer

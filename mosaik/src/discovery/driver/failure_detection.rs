@@ -251,6 +251,14 @@ impl Driver {
         }
     }
 
+    /// Redials the lost peers, because a relay may connect them again.
+    pub(super) fn revisit_all(&mut self) {
+        let lost = self.catalog.tombstones().iter_lost().take(MAX_REDIALED);
+        for peer in Vec::from_iter(lost.map(|record| record.peer())) {
+            self.redial(peer);
+        }
+    }
+
     /// Resets the retry back-off after a peer is lost.
     pub(super) fn revisit_soon(&mut self) {
         let grown = REVISIT + REVISIT.saturating_mul(self.live_len()) / REVISIT_PEERS;

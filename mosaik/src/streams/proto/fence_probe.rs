@@ -26,6 +26,14 @@ pub(crate) enum FenceProbe {
 }
 
 impl FenceProbe {
+    /// The probe costs the worker a warning, so a producer without a `token` sends none.
+    pub(crate) fn new(is_legacy: bool, token: Option<u64>) -> Self {
+        match is_legacy && token.is_some() {
+            true => Self::Due,
+            false => Self::Passed,
+        }
+    }
+
     /// Adds the probe to a worker's records if it is due.
     pub(crate) fn add_to(&mut self, pieces: &mut Vec<Piece>) {
         let is_revoked = || pieces.contains(&Piece::Control(Control::Revoked));

@@ -16,4 +16,4 @@ mod record;
 mod tests;
 
 pub(crate) use listing::{Listing, ReadContext, Write};
-pub(crate) use record::{MAX_IPS, Page, Record, Slot, decode, encode, relay, slots, urgent_slots};
+pub(crate) use record::{MAX_IPS, Page, Record, Slot, decode, encode, relay, slots};

@@ -52,16 +52,8 @@ impl Slot {
 /// The slots to read at `minute`, in minutes since 1970. Near a full hour, skewed clocks may show
 /// the adjacent hour.
 pub(crate) fn slots(minute: u64) -> Vec<Slot> {
-    slots_at([minute.saturating_sub(MAX_SKEW), minute, minute + MAX_SKEW])
-}
-
-/// Like `slots`, for clocks that agree within two minutes. A listed peer moves to a new hour within ten minutes.
-pub(crate) fn urgent_slots(minute: u64) -> Vec<Slot> {
-    slots_at([minute.saturating_sub(12), minute, minute + 2])
-}
-
-fn slots_at(minutes: [u64; 3]) -> Vec<Slot> {
-    let mut hours = minutes.map(|minute| minute / HOUR).to_vec();
+    let hours = [minute.saturating_sub(MAX_SKEW), minute, minute + MAX_SKEW];
+    let mut hours = hours.map(|minute| minute / HOUR).to_vec();
     hours.dedup();
     let numbers = |hour| (0..SLOTS).map(move |number| Slot { hour, number });
     hours.into_iter().flat_map(numbers).collect()

@@ -20,7 +20,7 @@ use crate::{
         proto::dht::{
             Listing, MAX_IPS, Page, ReadContext, Record, Slot,
             budget::{Budget, READ, WRITE},
-            relay, slots, urgent_slots,
+            relay, slots,
         },
         shared::DiscoveryInner,
     },
@@ -58,7 +58,7 @@ type Pages = BTreeMap<Slot, Page>;
 type SharedBudget<'a> = Mutex<&'a mut Budget>;
 
 impl Lookup<'_> {
-    /// Returns whether the other slots were read after this node was listed. Only then has it missed no peer.
+    /// Returns whether the lookup is complete: it has met a peer, or has read the other slots after listing this node.
     ///
     /// # Errors
     /// Fails if the DHT does not answer.
@@ -69,7 +69,7 @@ impl Lookup<'_> {
     ) -> Result<bool, DhtError> {
         let budget = &Mutex::new(budget);
         if !self.shared.snapshots.borrow().is_empty() {
-            let pages = self.read_others(budget).await;
+            let pages = self.read_others(|_| true, budget).await;
             return Ok(!self.list(listing, pages, budget).await?);
         }
         let mut listed = Box::pin(self.list(listing, Pages::new(), budget));
@@ -78,9 +78,14 @@ impl Lookup<'_> {
             false => Some((&mut listed).await),
         };
         let Some(has_written) = first.transpose()? else {
-            return Ok(!join(listed, self.read_others(budget)).await.0?);
+            return Ok(!join(listed, self.read_others(|_| true, budget)).await.0?);
         };
-        self.read_others(budget).await;
+        let hour = self.own_slot().hour;
+        self.read_others(|slot| slot.hour == hour, budget).await;
+        if self.is_hurried && self.meets_peer().await {
+            return Ok(true);
+        }
+        self.read_others(|slot| slot.hour != hour, budget).await;
         Ok(!has_written || self.is_listed(budget).await)
     }
 
@@ -124,24 +129,32 @@ impl Lookup<'_> {
         Ok(true)
     }
 
+    /// Whether the catalog lists a peer soon. That peer knows the others, so further requests are needless.
+    async fn meets_peer(&self) -> bool {
+        let mut catalogs = self.shared.snapshots.clone();
+        let met = catalogs.wait_for(|catalog| !catalog.is_empty());
+        matches!(rt::timeout(HEAD_START, met).await, Ok(Ok(_)))
+    }
+
     /// Whether the own slot has this node. Also reports a peer that has written to that slot at the same time.
     async fn is_listed(&self, budget: &SharedBudget<'_>) -> bool {
         let page = self.read(&self.config.keys, self.own_slot(), budget).await;
         page.is_ok_and(|page| page.records.contains_key(&self.shared.me()))
     }
 
-    /// Reads all slots but the own one, those of this hour first. Returns the pages of the node's own secret.
-    async fn read_others(&self, budget: &SharedBudget<'_>) -> Pages {
+    /// Reads the selected slots but the own one, those of this hour first. Returns the pages of the node's own secret.
+    async fn read_others(
+        &self,
+        selects: impl Fn(&Slot) -> bool,
+        budget: &SharedBudget<'_>,
+    ) -> Pages {
         let (
             own,
             Config {
                 keys, also_read, ..
             },
         ) = (self.own_slot(), self.config);
-        let slots = match self.is_hurried {
-            true => urgent_slots(self.minute),
-            false => slots(self.minute),
-        };
+        let slots: Vec<_> = slots(self.minute).into_iter().filter(selects).collect();
         let mut wanted: Vec<_> = slots
             .iter()
             .filter(|slot| **slot != own)
