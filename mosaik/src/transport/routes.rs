@@ -201,13 +201,10 @@ impl Routes {
 
     /// Runs beside a dial. Closes the peer's other connections if they keep a dead path selected.
     pub(super) async fn free_stale_path(&self, addr: &PeerAddr, peer: PublicKey) -> Infallible {
-        let earlier = lock(&self.state)
-            .open_to(&peer)
-            .iter()
-            .map(Tracked::downgrade)
-            .collect::<Vec<_>>();
-        let (began, mut was_stale) = (rt::now(), false);
-        let silent_at = lock(&self.state).silent_at(&peer, began);
+        let open = lock(&self.state).open_to(&peer);
+        let earlier = Vec::from_iter(open.into_iter().map(|it| it.downgrade()));
+        let mut was_stale = false;
+        let silent_at = lock(&self.state).silent_at(&peer, rt::now());
         loop {
             rt::sleep(POLL_INTERVAL).await;
             let has_migrated = |it: Tracked| it.may_have_migrated(addr);
@@ -354,14 +351,12 @@ impl Routes {
         let has_changed = has_failed != failure.is_some();
         // A silent relay is found out only after its connections have timed out, so each call looks for them.
         let is_needed = self.has_several_relays(state) && state.needs_relays();
-        (state.relays.entry(url.clone())).and_modify(|relay| {
+        if let Some(relay) = state.relays.get_mut(url) {
             relay.failure = failure;
-            relay.changed = if has_changed {
-                rt::now()
-            } else {
-                relay.changed
-            };
-        });
+            if has_changed {
+                relay.changed = rt::now();
+            }
+        }
         // The connections of a dead relay would fill its queue before they time out.
         if has_changed && !has_failed && is_needed {
             let is_lost = |it: &Tracked| it.relays().iter().all(|it| it.as_ref() == Some(url));
@@ -433,13 +428,8 @@ impl State {
         let is_idle = |relay: &Relay| relay.last_used.elapsed() >= FORGOTTEN_AFTER;
         if self.relays.get(url).is_some_and(is_idle) {
             let uses = |it: &Tracked| it.relays().contains(&Some(url.clone()));
-            match self.open().iter().any(uses) {
-                true => drop(
-                    self.relays
-                        .entry(url.clone())
-                        .and_modify(|it| it.last_used = rt::now()),
-                ),
-                false => drop(self.relays.remove(url)),
+            if !self.open().iter().any(uses) {
+                self.relays.remove(url);
             }
         }
         !self.relays.contains_key(url)
