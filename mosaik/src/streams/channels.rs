@@ -479,7 +479,7 @@ impl Channels {
             reader,
             is_passive: extras.is_passive,
             is_fencing: false,
-            probe: FenceProbe::new(wishes.extras.is_none(), self.topic.fence),
+            probe: FenceProbe::new(wishes.extras.is_none()),
             wants_ack: false,
             dropped: 0,
             counters: Arc::default(),

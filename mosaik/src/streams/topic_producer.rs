@@ -596,9 +596,7 @@ mod tests {
 
     #[tokio::test]
     async fn jobs_that_a_legacy_worker_drops_as_fenced_are_counted() {
-        for (fence, is_fenced, probes) in
-            [(Some(1), true, 1), (Some(1), false, 1), (None, false, 0)]
-        {
+        for (fence, is_fenced) in [(Some(1), true), (None, true), (None, false)] {
             let topic = Topic {
                 fence,
                 ..Topic::raw("test")
@@ -620,7 +618,7 @@ mod tests {
             let slot = producer.subscribe(of(1, 1), None, None, wishes).unwrap();
             (0..4).for_each(|datum| push(&producer, datum).unwrap());
             let undecodable = work_as_legacy(&slot, is_fenced) + work_as_legacy(&slot, is_fenced);
-            assert_eq!((undecodable, producer.is_flushed(4)), (probes, true));
+            assert_eq!((undecodable, producer.is_flushed(4)), (1, true));
             assert_eq!(
                 producer.undelivered_before(4),
                 if is_fenced { 4 } else { 0 }

@@ -26,9 +26,9 @@ pub(crate) enum FenceProbe {
 }
 
 impl FenceProbe {
-    /// The probe costs the worker a warning, so a producer without a `token` sends none.
-    pub(crate) fn new(is_legacy: bool, token: Option<u64>) -> Self {
-        match is_legacy && token.is_some() {
+    /// Only a worker that `is_legacy` needs the probe.
+    pub(crate) fn new(is_legacy: bool) -> Self {
+        match is_legacy {
             true => Self::Due,
             false => Self::Passed,
         }
