@@ -301,6 +301,7 @@ impl Reply {
         }
     }
 
+    #[inline]
     pub(super) fn released_len(&self) -> usize {
         let released = self.released.as_ref();
         released.map_or(self.bytes.len(), |released| released.bytes.len())
@@ -317,12 +318,12 @@ impl Reply {
     }
 }
 
+#[inline]
 fn check_len(len: usize) -> Result<(), Unencodable> {
-    if len > MAX_OUTPUT {
-        let reason = format!("the outputs are over {MAX_OUTPUT} bytes");
-        return Err(Unencodable(reason));
+    match len > MAX_OUTPUT {
+        true => Err(Unencodable::too_large()),
+        false => Ok(()),
     }
-    Ok(())
 }
 
 /// An output cannot be encoded. Use types that postcard supports, and return less data at once.
@@ -331,6 +332,11 @@ fn check_len(len: usize) -> Result<(), Unencodable> {
 pub struct Unencodable(pub(super) String);
 
 impl Unencodable {
+    #[cold]
+    fn too_large() -> Self {
+        Self(format!("the outputs are over {MAX_OUTPUT} bytes"))
+    }
+
     fn output(type_name: &str, error: &Unwritable) -> Self {
         Self(format!(
             "the output cannot be encoded: {error} (type `{type_name}`)"

@@ -134,10 +134,17 @@ impl Ctx {
         *self.charter_id.as_bytes()
     }
 
-    /// Returns the context for the command at position `command` of the same item.
-    pub(super) fn at(&self, command: u32) -> Self {
+    /// Moves on to the command at position `command` of the same item.
+    #[inline]
+    pub(super) fn begin_command(&mut self, command: u32) {
+        self.command = command;
+        self.generators.set(0);
+    }
+
+    /// Returns the context for the first command of the same item.
+    pub(super) fn of_first_command(&self) -> Self {
         Self {
-            command,
+            command: 0,
             generators: Cell::new(0),
             members: self.members.clone(),
             emitter: self.emitter.clone(),
@@ -187,7 +194,7 @@ mod tests {
     use super::*;
 
     fn ctx(index: u64, item: u32, command: u32) -> Ctx {
-        let ctx = Ctx {
+        let mut ctx = Ctx {
             charter_id: CharterId::from_bytes([1; 16]),
             index,
             term: 1,
@@ -201,7 +208,8 @@ mod tests {
             emitter: None,
             lost_event: Default::default(),
         };
-        ctx.at(command)
+        ctx.begin_command(command);
+        ctx
     }
 
     fn drawn(ctx: &Ctx) -> [u64; 3] {

@@ -452,7 +452,7 @@ impl<M: Application> Machine for ErasedMachine<M> {
         let mut command = 0;
         let mut reply = Reply::of_commands(self.rules.clone(), std::mem::take(out));
         let applied = guarded(|| {
-            let mut lost_event = None;
+            let mut ctx = ctx.of_first_command();
             for next in commands {
                 if let Some(independent) = &independent {
                     reply.begin();
@@ -461,16 +461,15 @@ impl<M: Application> Machine for ErasedMachine<M> {
                     }
                 }
                 reply.transcoder = transcoders.next().flatten();
-                let mut ctx = ctx.at(command);
+                ctx.begin_command(command);
                 slot.state.run(&ctx, next, &mut reply)?;
-                lost_event = lost_event.take().or(ctx.lost_event.take());
                 command += 1;
                 if let Some(independent) = &mut independent {
-                    reply.report_lost_event(lost_event.take());
+                    reply.report_lost_event(ctx.lost_event.take());
                     reply.end(&mut independent.ends);
                 }
             }
-            reply.report_lost_event(lost_event);
+            reply.report_lost_event(ctx.lost_event.take());
             Ok(())
         });
         *out = reply.bytes;

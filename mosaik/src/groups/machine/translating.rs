@@ -266,7 +266,7 @@ impl Machine for Translating {
         let ctx = Ctx {
             members: Some(selection.members.clone()),
             emitter: self.emitters[usize::from(selection.runs == Ok(Runs::Previous))].clone(),
-            ..ctx.at(0)
+            ..ctx.of_first_command()
         };
         let machine = self.running();
         machine.convert_outputs(
