@@ -20,7 +20,7 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{Entry, EntryError, TopicInfo},
+    discovery::{DepartReason, Entry, EntryError, Event, TopicInfo},
     id::PeerId,
     rt::{self, Tasks},
     transport::Connection,
@@ -46,13 +46,27 @@ pub(super) fn start(streams: &Inner, mut connections: mpsc::Receiver<Connection>
     streams.tasks().spawn(announce(streams.clone()));
     streams.tasks().spawn(supersede(streams.clone()));
     streams.tasks().spawn(fence_producers(streams.clone()));
-    let sweeping = streams.clone();
-    streams.tasks().spawn(async move {
-        loop {
-            rt::sleep(SWEEP_INTERVAL).await;
-            sweeping.sweep();
+    streams.tasks().spawn(sweep(streams.clone()));
+}
+
+/// Runs the periodic cleanup. A farewell goes first, so that the cleanup does not take it for a crash.
+async fn sweep(streams: Inner) {
+    let mut events = streams.discovery().events();
+    let mut due = rt::now() + SWEEP_INTERVAL;
+    loop {
+        tokio::select! {
+            biased;
+            Some(event) = events.next() => {
+                if let Event::Departed { peer, reason: DepartReason::Left } = event {
+                    streams.forget_workers_of(peer);
+                }
+            }
+            () = rt::sleep_until(due) => {
+                streams.sweep();
+                due = rt::now() + SWEEP_INTERVAL;
+            }
         }
-    });
+    }
 }
 
 /// Publishes the locally produced and consumed topics to discovery, initially and on each change.
@@ -77,8 +91,8 @@ async fn announce(streams: Inner) {
             .iter()
             .map(|(topic, share)| Entry::worker_carrier(topic, share));
         let consumed = carriers
-            .chain(consumed.iter().map(info))
             .chain(workers)
+            .chain(consumed.iter().map(info))
             .take(MAX_TOPICS);
         let announced = streams
             .discovery()

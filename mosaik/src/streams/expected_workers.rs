@@ -6,17 +6,24 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    discovery::Discovery,
-    id::PeerId,
+    discovery::{Discovery, Entry},
+    id::{PeerId, TopicId},
     rt::{self, Instant},
 };
 
 /// How long a worker is expected although the catalog does not list it. Its subscription may be faster than its entry.
 const UNLISTED_FOR: Duration = Duration::from_secs(1);
 
-/// The time at which each worker was last connected, by its share and node.
+/// The workers by their share and node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ExpectedWorkers(BTreeMap<(String, PeerId), Instant>);
+pub(super) struct ExpectedWorkers(BTreeMap<(String, PeerId), Worker>);
+
+#[derive(Clone, Debug)]
+struct Worker {
+    last_connected: Instant,
+    /// The incarnation in which the catalog first listed the worker's node.
+    boot: Option<u64>,
+}
 
 impl ExpectedWorkers {
     pub(super) fn is_empty(&self) -> bool {
@@ -30,7 +37,11 @@ impl ExpectedWorkers {
 
     /// Adds a worker that has been connected until now.
     pub(super) fn insert(&mut self, share: &str, peer: PeerId) {
-        self.0.insert((share.into(), peer), rt::now());
+        let worker = Worker {
+            last_connected: rt::now(),
+            boot: None,
+        };
+        self.0.insert((share.into(), peer), worker);
     }
 
     pub(super) fn extend(&mut self, other: Self) {
@@ -45,13 +56,32 @@ impl ExpectedWorkers {
         self.0.retain(|(other, _), _| other != share);
     }
 
-    /// Removes the workers that have ended.
-    pub(super) fn sweep(&mut self, topic: &str, discovery: &Discovery) {
-        self.0.retain(|(share, peer), connected| {
+    /// Removes the workers of a node that has left in good order.
+    pub(super) fn remove_peer(&mut self, peer: PeerId) {
+        self.0.retain(|(_, other), _| *other != peer);
+    }
+
+    /// Removes the workers that have ended. Returns the share of each worker that was lost with its node.
+    pub(super) fn sweep(&mut self, topic: &str, discovery: &Discovery) -> Vec<String> {
+        let mut lost = Vec::new();
+        self.0.retain(|(share, peer), worker| {
             let own = Some(discovery.me()).filter(|me| me.peer() == *peer);
             let entry = own.or_else(|| discovery.catalog().get(peer));
-            entry.is_some_and(|it| it.has_worker(topic, share))
-                || connected.elapsed() < UNLISTED_FOR
+            let boot = entry.as_ref().map(Entry::boot);
+            worker.boot = worker.boot.or(boot);
+            let is_expected = entry.is_some_and(|it| may_have_worker(&it, topic, share))
+                || worker.last_connected.elapsed() < UNLISTED_FOR;
+            if !is_expected && (boot.is_none() || boot != worker.boot) {
+                lost.push(share.clone());
+            }
+            is_expected
         });
+        lost
     }
+}
+
+/// A node of version 0.1.1 announces a worker as a plain consumer.
+fn may_have_worker(entry: &Entry, topic: &str, share: &str) -> bool {
+    entry.has_worker(topic, share)
+        || entry.is_before_0_1_2() && entry.consumes(TopicId::from_name(topic)).is_some()
 }

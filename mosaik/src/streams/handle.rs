@@ -310,6 +310,17 @@ impl Inner {
         }
     }
 
+    /// Stops expecting the workers of a node that has left in good order.
+    pub(super) fn forget_workers_of(&self, peer: PeerId) {
+        let mut state = self.state();
+        for workers in state.former_workers.values_mut() {
+            workers.remove_peer(peer);
+        }
+        for topic_producer in state.all_producers() {
+            topic_producer.state().expected_workers.remove_peer(peer);
+        }
+    }
+
     /// Records that the catalog lists another peer.
     pub(super) fn note_peer(&self) {
         (self.0.has_met_peer).send_if_modified(|has_met| !std::mem::replace(has_met, true));

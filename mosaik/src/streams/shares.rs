@@ -155,8 +155,8 @@ impl Shares {
         self.attached(name, next, is_provisional);
     }
 
-    /// Ends the provisional shares that no worker is expected for, as if they had never begun. Returns whether
-    /// any share has ended.
+    /// Ends the provisional shares whose workers have all left in good order, as if they had never begun.
+    /// Returns whether any share has ended.
     pub(super) fn end_provisional(&mut self, expected: &ExpectedWorkers) -> bool {
         let before = self.shares.len();
         (self.shares)

@@ -139,10 +139,12 @@ impl TopicProducer {
         state.expected_workers = workers;
     }
 
-    /// Stops expecting the workers that have ended.
+    /// Stops expecting the workers that have ended. The share of a lost worker keeps its jobs.
     pub(super) fn sweep_workers(&self, discovery: &Discovery) {
         let state = &mut *self.state();
-        state.expected_workers.sweep(&self.topic.name, discovery);
+        for share in state.expected_workers.sweep(&self.topic.name, discovery) {
+            state.begin_share(&share, false);
+        }
         if state.shares.end_provisional(&state.expected_workers) {
             self.wake_waiting();
         }

@@ -1,8 +1,13 @@
 //! Workers, producers and shares that end while jobs are open.
 
-use mosaik::streams::{AbandonReason, RemoveShareError, SendError};
+use mosaik::streams::{AbandonReason, NamedTopic, RemoveShareError, SendError};
 
 use super::*;
+
+/// A topic whose producers wait for nobody.
+fn jobs(node: &Network) -> NamedTopic<u64> {
+    node.streams().topic("jobs").online_when(0)
+}
 
 #[test]
 fn leaving_worker_finishes_its_job_and_hands_back_the_rest() {
@@ -164,12 +169,7 @@ fn shutdown_ends_flush_and_returns_open_jobs() {
 #[test]
 fn successor_of_a_dropped_producer_keeps_its_shares() {
     simulate(1, 2, async |fleet| {
-        let topic = |at: usize| {
-            fleet.nodes[at]
-                .streams()
-                .topic::<u64>("jobs")
-                .online_when(0)
-        };
+        let topic = |at: usize| jobs(&fleet.nodes[at]);
         let (first, mut worker) = (
             topic(0).produce(),
             topic(1).consumer_builder().share("pool").build(),
@@ -190,12 +190,7 @@ fn successor_of_a_dropped_producer_keeps_its_shares() {
 fn recreated_producer_passes_no_running_worker_by() {
     for at in [0, 1] {
         simulate(1, 2, async |fleet| {
-            let topic = |at: usize| {
-                fleet.nodes[at]
-                    .streams()
-                    .topic::<u64>("jobs")
-                    .online_when(0)
-            };
+            let topic = |at: usize| jobs(&fleet.nodes[at]);
             let mut worker = topic(at).consumer_builder().share("pool").build();
             let first = topic(0).produce();
             first.when().subscribed().await;
@@ -223,14 +218,31 @@ fn recreated_producer_passes_no_running_worker_by() {
 }
 
 #[test]
+fn recreated_producer_counts_the_jobs_of_a_lost_worker() {
+    for is_crash in [true, false] {
+        simulate(3, 2, async |fleet| {
+            let topic = |at: usize| jobs(&fleet.nodes[at]);
+            let worker = topic(1).consumer_builder().share("pool").build();
+            let first = topic(0).produce();
+            first.when().subscribed().await;
+            drop(first);
+            worker.when().offline().await;
+            match is_crash {
+                true => fleet.hosts[1].crash().await,
+                false => fleet.nodes[1].shutdown().await,
+            }
+            let second = topic(0).produce();
+            second.send(1).await.unwrap();
+            let expected = is_crash.then_some(SendError::Unacknowledged(1));
+            assert_eq!(second.flush().await.err(), expected);
+        });
+    }
+}
+
+#[test]
 fn worker_of_a_closed_producer_is_expected_by_the_next() {
     simulate(1, 2, async |fleet| {
-        let topic = |at: usize| {
-            fleet.nodes[at]
-                .streams()
-                .topic::<u64>("jobs")
-                .online_when(0)
-        };
+        let topic = |at: usize| jobs(&fleet.nodes[at]);
         let pool = || topic(1).consumer_builder().share("pool").build();
         let (first, mut early) = (topic(0).produce(), pool());
         first.when().subscribed().await;
