@@ -6,20 +6,16 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    consumer::Consumer,
-    desk::Desk,
+    consumer::{desk::Desk, handle::Consumer, receive_queue::ReceiveQueue, worker::Worker},
     handle::{Streams, Subscription},
     position::Position,
-    producer::Producer,
+    producer::{handle::Producer, writing::DatumEncoder},
     proto::{
         key::Key,
         receipt::Terms,
         subscription::{Extras, Filter},
     },
-    receive_queue::ReceiveQueue,
     topic::{self, Topic},
-    worker::Worker,
-    writing::DatumEncoder,
 };
 use crate::declare::{self, Declaration, Declared};
 

@@ -13,10 +13,9 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::{
+    consumer::{receive_queue::ReceiveQueue, subscribe::Session},
     handle::Inner,
-    receive_queue::ReceiveQueue,
-    serve,
-    subscribe::Session,
+    producer::serve,
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{

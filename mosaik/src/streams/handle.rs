@@ -13,18 +13,19 @@ use tracing::{debug, warn};
 
 use super::{
     DescribeError, Description,
-    closed_producers::{ClosedProducers, ProducerLookup},
+    consumer::{receive_queue::ReceiveQueue, subscribe::LEAVE_TIMEOUT},
     describe, driver,
-    expected_workers::ExpectedWorkers,
+    producer::{
+        closed_producers::{ClosedProducers, ProducerLookup},
+        expected_workers::ExpectedWorkers,
+        topic_producer::TopicProducer,
+    },
     proto::{
         share::AbandonReason,
         subscription::{Filter, Position},
     },
-    receive_queue::ReceiveQueue,
     status::{Refused, StreamsStatus},
-    subscribe::LEAVE_TIMEOUT,
     topic::{self, Topic},
-    topic_producer::TopicProducer,
 };
 use crate::{
     declare::{Fingerprint, Schema},

@@ -36,72 +36,47 @@
 //!   framing, and `proto::subscription` is the handshake.
 //!   `proto::reader` selects a consumer's records from the ring and `proto::history`. `proto::share`
 //!   divides jobs among workers.
-//! - `topic_producer` is the state shared by a topic's producers. `channels` tracks their
-//!   consumers, each with a `subscriber_slot`. `writing` encodes datums, and `closed_producers`
-//!   remembers earlier epochs.
-//! - `receive_queue` is the state shared by a consumer's sessions. `consumed` counts the bytes that
-//!   the application has read.
-//! - `shares` runs a producer's shares, and `dead_letters` returns their abandoned jobs. `desk` times the jobs
-//!   of a worker, and `receipts` carries its answers. `expected_workers` hands shares on to the next producer.
-//! - `serve` and `subscribe` run the two ends of a subscription, and `driver` starts them.
-//!   `ack_timer` delays acknowledgements.
+//! - `producer` and `consumer` are the two sides, and `driver` starts their tasks.
+//! - `handle` holds the producers and consumers of a node. `consumed` counts the bytes that the application has read.
 
-mod ack_timer;
 mod admission;
 mod builder;
-mod channels;
-mod closed_producers;
 mod condition;
 mod consumed;
 mod consumer;
-mod dead_letters;
 mod describe;
-mod desk;
 mod driver;
 mod error;
-mod expected_workers;
 mod handle;
 mod info;
-mod intake;
-mod job;
 mod named;
-mod negotiation;
 mod position;
 mod producer;
 mod proto;
 mod reason;
-mod receipts;
-mod receive_queue;
-mod serve;
-mod shares;
 mod status;
-mod subscribe;
-mod subscriber_slot;
 mod subscribers;
 #[cfg(test)]
 mod tests;
 mod topic;
-mod topic_producer;
-mod worker;
-mod writing;
 
 pub use builder::{ConsumerBuilder, DEFAULT_WINDOW, ProducerBuilder, WorkerBuilder};
 pub use condition::{Condition, When};
-pub use consumer::{Consumer, Event};
-pub use dead_letters::{DeadLetter, DeadLetters};
+pub use consumer::handle::{Consumer, Event};
+pub use consumer::job::{Job, JobControl};
+pub use consumer::worker::Worker;
 pub use describe::{DescribeError, Description};
 pub use error::{RecvError, RemoveShareError, SendError, TryRecvError, TrySendError};
 pub use handle::Streams;
 pub use info::{ChannelInfo, ChannelState, ShareInfo};
-pub use job::{Job, JobControl};
 pub use named::NamedTopic;
 pub use position::Position;
-pub use producer::Producer;
+pub use producer::dead_letters::{DeadLetter, DeadLetters};
+pub use producer::handle::Producer;
 pub use proto::share::AbandonReason;
-pub use worker::Worker;
 
 #[cfg(any(feature = "cli", test))]
-pub(crate) use channels::ReceivedRange;
+pub(crate) use producer::channels::ReceivedRange;
 pub(crate) use status::StreamsStatus;
 #[cfg(feature = "cli")]
 pub(crate) use topic::check_name;

@@ -7,9 +7,9 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     builder::{ConsumerBuilder, ProducerBuilder},
-    consumer::Consumer,
+    consumer::handle::Consumer,
     handle::Streams,
-    producer::Producer,
+    producer::handle::Producer,
     topic::Topic,
 };
 use crate::{

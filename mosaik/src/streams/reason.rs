@@ -10,10 +10,10 @@ use tokio::sync::futures::Notified;
 use tracing::warn;
 
 use super::{
+    consumer::receive_queue::ReceiveQueue,
     handle::Inner,
     info::{ChannelInfo, ChannelState},
-    receive_queue::ReceiveQueue,
-    topic_producer::TopicProducer,
+    producer::topic_producer::TopicProducer,
 };
 use crate::{
     discovery::{Role, is_similar},

@@ -3,9 +3,9 @@
 use std::{fmt, sync::Arc};
 
 use super::{
+    consumer::receive_queue::ReceiveQueue,
     info::{ChannelInfo, ChannelState, ShareInfo},
-    receive_queue::ReceiveQueue,
-    topic_producer::TopicProducer,
+    producer::topic_producer::TopicProducer,
 };
 use crate::id::PeerId;
 

@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use tracing::info;
 
-use super::topic::Topic;
-use crate::declare::{Fingerprint, Plan, Schema};
+use crate::{
+    declare::{Fingerprint, Plan, Schema},
+    streams::topic::Topic,
+};
 
 /// The result of comparing a consumer's type with the last known schema of a producer.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +83,7 @@ impl Negotiation {
     }
 
     /// The producer's schema, if the consumer reads it by name.
-    pub(super) fn written(&self) -> Option<&Schema> {
+    pub(crate) fn written(&self) -> Option<&Schema> {
         match &self.reading {
             Reading::ByName { written, .. } => Some(written),
             _ => None,
@@ -98,7 +100,7 @@ impl Negotiation {
 
     /// Adds the consumer's reason to a refusal. The producer names only the first difference, which
     /// may be harmless.
-    pub(super) fn explain(&self, refusal: &mut String) {
+    pub(crate) fn explain(&self, refusal: &mut String) {
         if let Reading::Impossible(reason) = &self.reading {
             refusal.push_str("; ");
             refusal.push_str(reason);

@@ -7,8 +7,10 @@ use std::{future::pending, time::Duration};
 
 use futures::future::BoxFuture;
 
-use super::proto::credit::Due;
-use crate::rt::{self, Instant};
+use crate::{
+    rt::{self, Instant},
+    streams::proto::credit::Due,
+};
 
 /// How long a non-urgent acknowledgement is delayed to coalesce updates.
 const ACK_DELAY: Duration = Duration::from_millis(5);
@@ -17,7 +19,7 @@ const ACK_DELAY: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct AckTimer {
     /// The interval that the producer has set.
-    pub(super) pace: Duration,
+    pub(crate) pace: Duration,
     last: Option<Instant>,
     next: Option<(Instant, BoxFuture<'static, ()>)>,
 }
@@ -51,7 +53,7 @@ impl AckTimer {
     }
 
     /// Waits until the timer expires. Call `update` afterwards.
-    pub(super) async fn expired(&mut self) {
+    pub(crate) async fn expired(&mut self) {
         match &mut self.next {
             Some((_, sleep)) => sleep.await,
             None => pending().await,

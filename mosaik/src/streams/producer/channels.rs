@@ -9,31 +9,30 @@ use std::{
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
-use super::{
-    consumed::ConsumedBytes,
-    error::RemoveShareError,
-    expected_workers::ExpectedWorkers,
-    info::{ChannelInfo, ChannelState, Counters},
-    proto::{
-        fence_probe::FenceProbe,
-        history::{History, Past},
-        key::{Key, RingKeys},
-        losses::Losses,
-        reader::Reader,
-        receipt::Receipt,
-        record::{self, Control, Piece},
-        ring::{CursorId, PushError, Ring},
-        share::Profile,
-        subscription::{Extras, Filter, Position},
-    },
-    shares::Shares,
-    topic::Topic,
-};
+use super::{expected_workers::ExpectedWorkers, shares::Shares};
 use crate::{
     declare::Lag,
     id::PeerId,
     metrics,
     rt::{self, Instant},
+    streams::{
+        consumed::ConsumedBytes,
+        error::RemoveShareError,
+        info::{ChannelInfo, ChannelState, Counters},
+        proto::{
+            fence_probe::FenceProbe,
+            history::{History, Past},
+            key::{Key, RingKeys},
+            losses::Losses,
+            reader::Reader,
+            receipt::Receipt,
+            record::{self, Control, Piece},
+            ring::{CursorId, PushError, Ring},
+            share::Profile,
+            subscription::{Extras, Filter, Position},
+        },
+        topic::Topic,
+    },
     transport::{CloseCode, SHORT_BREAK},
     wire::EncodeError,
 };
@@ -74,17 +73,17 @@ pub(crate) struct Wishes<'a> {
 /// The mutable state of a `TopicProducer`.
 #[derive(Debug)]
 pub(super) struct Channels {
-    pub(super) ring: Ring,
+    pub(crate) ring: Ring,
     topic: Arc<Topic>,
     keys: RingKeys,
     history: History,
-    pub(super) shares: Shares,
-    pub(super) expected_workers: ExpectedWorkers,
+    pub(crate) shares: Shares,
+    pub(crate) expected_workers: ExpectedWorkers,
     channels: BTreeMap<CursorId, Channel>,
     /// The number of connected channels.
-    pub(super) connected: usize,
+    pub(crate) connected: usize,
     /// The number of connected channels that are not passive.
-    pub(super) counted: usize,
+    pub(crate) counted: usize,
     /// Whether these channels exist, and each consumer drops the datums for their fencing token.
     pub(super) is_fenced_by_all: bool,
     /// Whether that has become true since the last `flush`. The dropped datums count as received.
@@ -99,10 +98,10 @@ pub(super) struct Channels {
     /// The ranges received by channels that have ended.
     ended: VecDeque<ReceivedRange>,
     /// The number of writers waiting for room.
-    pub(super) waiting: usize,
+    pub(crate) waiting: usize,
     /// The current or most recent period in which the ring was full.
     full: Option<Full>,
-    pub(super) closing: Option<(CloseCode, &'static str)>,
+    pub(crate) closing: Option<(CloseCode, &'static str)>,
 }
 
 /// A period in which a full ring blocked writers.
@@ -118,7 +117,7 @@ pub(super) struct Channel {
     consumer: Identity,
     /// Sequence number of the consumer's first datum, including earlier connections.
     first: u64,
-    pub(super) wake: Arc<Notify>,
+    pub(crate) wake: Arc<Notify>,
     /// Whether the channel is listed in `Channels::idle`.
     idle: bool,
     last_progress: Instant,
@@ -126,7 +125,7 @@ pub(super) struct Channel {
     consumed: u64,
     /// The live count of consumed bytes. Only set for a local consumer.
     consumed_bytes: Option<Arc<ConsumedBytes>>,
-    pub(super) state: SubscriberState,
+    pub(crate) state: SubscriberState,
     reader: Reader,
     /// Whether neither writers nor `flush` depend on the consumer.
     is_passive: bool,
@@ -137,7 +136,7 @@ pub(super) struct Channel {
     wants_ack: bool,
     /// The datums that `drop_oldest` has dropped since the last warning.
     dropped: u64,
-    pub(super) counters: Arc<Counters>,
+    pub(crate) counters: Arc<Counters>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,16 +160,16 @@ pub(super) enum SubscriberState {
 
 /// The handles of a newly attached channel.
 #[derive(Debug)]
-pub(super) struct Attached {
-    pub(super) cursor: CursorId,
-    pub(super) first: u64,
+pub(crate) struct Attached {
+    pub(crate) cursor: CursorId,
+    pub(crate) first: u64,
     pub(super) is_member: bool,
-    pub(super) wake: Arc<Notify>,
-    pub(super) counters: Arc<Counters>,
+    pub(crate) wake: Arc<Notify>,
+    pub(crate) counters: Arc<Counters>,
 }
 
 impl Channels {
-    pub(super) fn new(topic: Arc<Topic>) -> Self {
+    pub(crate) fn new(topic: Arc<Topic>) -> Self {
         let options = &topic.options;
         Self {
             ring: Ring::new(options.capacity, options.capacity_bytes),
@@ -197,7 +196,7 @@ impl Channels {
 
     /// Writes a datum that `encode` appends, and wakes its readers. A tombstone deletes its key.
     #[inline]
-    pub(super) fn push(
+    pub(crate) fn push(
         &mut self,
         key: Option<Key>,
         is_tombstone: bool,
@@ -245,13 +244,13 @@ impl Channels {
     }
 
     /// The number of times that the history has dropped a key for lack of room.
-    pub(super) fn dropped_keys(&self) -> u64 {
+    pub(crate) fn dropped_keys(&self) -> u64 {
         (self.topic.options.key.as_ref()).map_or(0, |_| self.history.dropped_keys())
     }
 
     /// Appends a channel's records until `limit` bytes of datums are reached. Returns whether the
     /// channel belongs to a share with open jobs.
-    pub(super) fn read(&mut self, cursor: CursorId, limit: u64, pieces: &mut Vec<Piece>) -> bool {
+    pub(crate) fn read(&mut self, cursor: CursorId, limit: u64, pieces: &mut Vec<Piece>) -> bool {
         let Some(channel) = self.channels.get_mut(&cursor) else {
             return false;
         };
@@ -291,7 +290,7 @@ impl Channels {
     }
 
     /// Handles the receipts of a share's member.
-    pub(super) fn receive(&mut self, cursor: CursorId, receipts: Vec<Receipt>) {
+    pub(crate) fn receive(&mut self, cursor: CursorId, receipts: Vec<Receipt>) {
         let Some(Channel { probe, .. }) = self.channels.get_mut(&cursor) else {
             return;
         };
@@ -325,7 +324,7 @@ impl Channels {
     }
 
     /// The workers that are connected or expected.
-    pub(super) fn workers(&self) -> ExpectedWorkers {
+    pub(crate) fn workers(&self) -> ExpectedWorkers {
         let mut workers = self.expected_workers.clone();
         for (cursor, channel) in &self.channels {
             if let Some(share) = self.shares.name_of(*cursor) {
@@ -336,7 +335,7 @@ impl Channels {
     }
 
     /// Records that a consumer drops the datums for their fencing token.
-    pub(super) fn set_fencing(&mut self, cursor: CursorId) {
+    pub(crate) fn set_fencing(&mut self, cursor: CursorId) {
         (self.channels.entry(cursor)).and_modify(|channel| channel.is_fencing = true);
         self.recount();
     }
@@ -350,7 +349,7 @@ impl Channels {
     }
 
     /// Checks the timers of shares, and logs dropped datums. Returns whether writers should look again.
-    pub(super) fn sweep(&mut self) -> bool {
+    pub(crate) fn sweep(&mut self) -> bool {
         for channel in self
             .channels
             .values_mut()
@@ -382,7 +381,7 @@ impl Channels {
     }
 
     /// Moves the slowest consumers forward. Returns `false` if there is none.
-    pub(super) fn drop_oldest(&mut self) -> bool {
+    pub(crate) fn drop_oldest(&mut self) -> bool {
         let moved = self.ring.drop_oldest();
         for (cursor, dropped) in &moved {
             metrics::dropped(*dropped);
@@ -393,7 +392,7 @@ impl Channels {
         !moved.is_empty()
     }
 
-    pub(super) fn get_mut(&mut self, cursor: CursorId) -> Option<&mut Channel> {
+    pub(crate) fn get_mut(&mut self, cursor: CursorId) -> Option<&mut Channel> {
         self.channels.get_mut(&cursor)
     }
 
@@ -402,7 +401,7 @@ impl Channels {
         self.idle.len()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.channels.is_empty() && !self.shares.has_work()
     }
 
@@ -423,13 +422,13 @@ impl Channels {
     }
 
     /// The peers of the connected consumers that are not passive.
-    pub(super) fn peers(&self) -> Vec<PeerId> {
+    pub(crate) fn peers(&self) -> Vec<PeerId> {
         let connected = self.channels.values().filter(|c| c.is_counted());
         connected.map(|c| c.consumer.peer).collect()
     }
 
     /// Creates a channel, replacing any earlier channel of the same consumer.
-    pub(super) fn attach(
+    pub(crate) fn attach(
         &mut self,
         consumer: Identity,
         resume: Option<Position>,
@@ -534,7 +533,7 @@ impl Channels {
     }
 
     /// Statistics for each channel, except lapsed channels.
-    pub(super) fn infos(&self) -> Vec<ChannelInfo> {
+    pub(crate) fn infos(&self) -> Vec<ChannelInfo> {
         let info = |(cursor, channel): (&CursorId, &Channel)| ChannelInfo {
             peer: channel.consumer.peer,
             state: match channel.state {
@@ -556,7 +555,7 @@ impl Channels {
     }
 
     #[cfg(any(feature = "cli", test))]
-    pub(super) fn places(&self) -> Vec<ReceivedRange> {
+    pub(crate) fn places(&self) -> Vec<ReceivedRange> {
         let open = self.awaited().map(|(cursor, channel)| ReceivedRange {
             open: true,
             ..self.received_range(*cursor, channel)
@@ -602,7 +601,7 @@ impl Channels {
 
     /// Records the consumer's received position and consumed bytes. Returns whether the ring may
     /// have more room.
-    pub(super) fn ack(&mut self, cursor: CursorId, received: u64, consumed: u64) -> bool {
+    pub(crate) fn ack(&mut self, cursor: CursorId, received: u64, consumed: u64) -> bool {
         let arrived = self.ring.ack(cursor, received);
         if let Some(channel) = self.channels.get_mut(&cursor)
             && (channel.update_consumed(consumed) || arrived)
@@ -614,14 +613,14 @@ impl Channels {
 
     /// The acknowledged position and consumed bytes, for detecting a stall. `None` once the slot is
     /// released.
-    pub(super) fn progress(&self, cursor: CursorId) -> Option<(u64, u64)> {
+    pub(crate) fn progress(&self, cursor: CursorId) -> Option<(u64, u64)> {
         let channel = self.channels.get(&cursor)?;
         Some((self.ring.acked(cursor)?, channel.consumed))
     }
 
     /// Marks a consumer as lost and reserves its slot until `until`. Returns its peer if it was
     /// connected.
-    pub(super) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
+    pub(crate) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
         if let Some(share) = self.shares.name_of(cursor) {
             (self.expected_workers).insert(share, self.channels.get(&cursor)?.consumer.peer);
             // The member's jobs go to other members at once.
@@ -644,7 +643,7 @@ impl Channels {
     }
 
     /// Removes a channel and frees the datums that no other channel needs.
-    pub(super) fn remove(&mut self, cursor: CursorId) -> Option<Channel> {
+    pub(crate) fn remove(&mut self, cursor: CursorId) -> Option<Channel> {
         let channel = self.channels.remove(&cursor)?;
         if channel.idle {
             self.idle.retain(|idle| *idle != cursor);
@@ -675,7 +674,7 @@ impl Channels {
     }
 
     /// The number of datums so far that were sent to consumers and that no consumer received.
-    pub(super) fn undelivered(&mut self) -> u64 {
+    pub(crate) fn undelivered(&mut self) -> u64 {
         let mut floor = self.ring.floor();
         let mut received = Vec::with_capacity(self.channels.len());
         for (cursor, channel) in self.awaited() {
@@ -811,7 +810,7 @@ impl Channels {
     }
 
     /// Records that a writer stopped waiting.
-    pub(super) fn waited(&mut self) {
+    pub(crate) fn waited(&mut self) {
         self.waiting -= 1;
         if let Some(full) = &mut self.full {
             full.last = rt::now();

@@ -12,22 +12,24 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use super::{
-    consumed::ConsumedBytes,
-    proto::{
-        receipt::{Outcome, Receipt},
-        record::{JobHeader, KeyOrder},
+use crate::{
+    rt::lock,
+    streams::{
+        consumed::ConsumedBytes,
+        proto::{
+            receipt::{Outcome, Receipt},
+            record::{JobHeader, KeyOrder},
+        },
     },
 };
-use crate::rt::lock;
 
 /// The receipts of one subscription.
 #[derive(Debug)]
 pub(crate) struct Receipts {
     /// Whether the producer runs version 0.1.1, which knows only `Done`, `Failed` and `Ready`.
-    pub(super) is_legacy: bool,
+    pub(crate) is_legacy: bool,
     /// The producer's epoch.
-    pub(super) epoch: u64,
+    pub(crate) epoch: u64,
     /// The number of jobs that the worker may hold, so no more acknowledgements can be lost.
     prefetch: usize,
     state: Mutex<State>,
@@ -51,7 +53,7 @@ struct State {
 }
 
 impl Receipts {
-    pub(super) fn new(
+    pub(crate) fn new(
         session: Arc<ConsumedBytes>,
         is_legacy: bool,
         epoch: u64,
@@ -92,7 +94,7 @@ impl Receipts {
         self.add(Receipt::Done(seq));
     }
 
-    pub(super) fn add(&self, receipt: Receipt) {
+    pub(crate) fn add(&self, receipt: Receipt) {
         self.add_with_setback(receipt, None);
     }
 
@@ -113,7 +115,7 @@ impl Receipts {
         self.session.wake();
     }
 
-    pub(super) fn take(&self) -> Vec<Receipt> {
+    pub(crate) fn take(&self) -> Vec<Receipt> {
         std::mem::take(&mut lock(&self.state).unsent)
     }
 }
@@ -121,13 +123,13 @@ impl Receipts {
 /// One delivery of a job, and the means to answer it.
 #[derive(Clone, Debug)]
 pub(crate) struct Ticket {
-    pub(super) header: JobHeader,
-    pub(super) order: Option<KeyOrder>,
-    pub(super) receipts: Arc<Receipts>,
+    pub(crate) header: JobHeader,
+    pub(crate) order: Option<KeyOrder>,
+    pub(crate) receipts: Arc<Receipts>,
 }
 
 impl Ticket {
-    pub(super) fn acknowledge(&self) {
+    pub(crate) fn acknowledge(&self) {
         self.receipts.acknowledge(self.header.seq, false);
     }
 

@@ -14,18 +14,24 @@ use serde::de::DeserializeOwned;
 use tracing::{debug, warn};
 
 use super::{
-    condition::When,
-    consumed::ConsumedBytes,
-    error::{RecvError, TryRecvError},
-    handle::Subscription,
-    info::ChannelInfo,
-    position::Position,
-    proto::{receipt::Receipt, record, subscription},
-    reason::WatchedHandle,
     receipts::Ticket,
     receive_queue::{Delivery, Envelope, Item, Taken},
 };
-use crate::{id::PeerId, metrics, wire};
+use crate::{
+    id::PeerId,
+    metrics,
+    streams::{
+        condition::When,
+        consumed::ConsumedBytes,
+        error::{RecvError, TryRecvError},
+        handle::Subscription,
+        info::ChannelInfo,
+        position::Position,
+        proto::{receipt::Receipt, record, subscription},
+        reason::WatchedHandle,
+    },
+    wire,
+};
 
 /// Receives datums of type `T` from all current and future producers of a topic, local or remote.
 ///
@@ -44,7 +50,7 @@ pub struct Consumer<T> {
     /// The last records that yielded no datum, until they are reported.
     skipped: Option<Skipped>,
     /// Set if the last event came from a job.
-    pub(super) job: Option<Ticket>,
+    pub(crate) job: Option<Ticket>,
 }
 
 /// Decodes a datum from a range of a batch. Logs the error of an undecodable datum.
@@ -129,7 +135,7 @@ pub enum Event<T> {
     /// The producer has restarted or gone since the position to resume from, or it was lost and many others have
     /// come since. The size of the gap is unknown.
     Restarted(PeerId),
-    /// A share has given up on a datum after all tries. Only one [`Worker`](super::Worker) is notified.
+    /// A share has given up on a datum after all tries. Only one [`Worker`](crate::streams::Worker) is notified.
     Abandoned {
         /// The producer.
         producer: PeerId,
@@ -137,7 +143,7 @@ pub enum Event<T> {
         datum: T,
     },
     /// The consumer has read the datums that the producer had when this subscription began. Only a consumer
-    /// with [`mark_history_end`](super::ConsumerBuilder::mark_history_end) gets this event.
+    /// with [`mark_history_end`](crate::streams::ConsumerBuilder::mark_history_end) gets this event.
     HistoryEnd(PeerId),
     /// The next gap may hide the last datum of a key, or the deletion of a key, because the producer's history
     /// was full. Values that were read earlier may be out of date for good. A new consumer gets the current keys.
@@ -145,7 +151,7 @@ pub enum Event<T> {
 }
 
 impl<T: DeserializeOwned> Consumer<T> {
-    pub(super) fn new(subscription: Subscription) -> Self {
+    pub(crate) fn new(subscription: Subscription) -> Self {
         Self::with(subscription, Current::decode)
     }
 
@@ -224,7 +230,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         self.subscription.receive_queue().channels()
     }
 
-    pub(super) fn subscription(&self) -> &Subscription {
+    pub(crate) fn subscription(&self) -> &Subscription {
         &self.subscription
     }
 
@@ -233,7 +239,7 @@ impl<T: DeserializeOwned> Consumer<T> {
         self.origin
     }
 
-    /// The place after the last returned datum, for [`resume`](super::ConsumerBuilder::resume).
+    /// The place after the last returned datum, for [`resume`](crate::streams::ConsumerBuilder::resume).
     pub fn position(&self) -> Position {
         let queue = self.subscription.receive_queue();
         let mut producers = queue.positions();
@@ -398,7 +404,7 @@ impl<T: DeserializeOwned> Consumer<T> {
 
 impl Consumer<Bytes> {
     /// Creates a consumer that returns datums undecoded.
-    pub(super) fn raw(subscription: Subscription) -> Self {
+    pub(crate) fn raw(subscription: Subscription) -> Self {
         Self::with(subscription, |current, part| {
             Some(current.records.slice(part))
         })

@@ -16,7 +16,7 @@ const UNLISTED_FOR: Duration = Duration::from_secs(1);
 
 /// The workers by their share and node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ExpectedWorkers(BTreeMap<(String, PeerId), Worker>);
+pub(crate) struct ExpectedWorkers(BTreeMap<(String, PeerId), Worker>);
 
 #[derive(Clone, Debug)]
 struct Worker {
@@ -26,17 +26,17 @@ struct Worker {
 }
 
 impl ExpectedWorkers {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The share of each worker.
-    pub(super) fn shares(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn shares(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(|(share, _)| share.as_str())
     }
 
     /// Adds a worker that has been connected until now.
-    pub(super) fn insert(&mut self, share: &str, peer: PeerId) {
+    pub(crate) fn insert(&mut self, share: &str, peer: PeerId) {
         let worker = Worker {
             last_connected: rt::now(),
             boot: None,
@@ -44,11 +44,11 @@ impl ExpectedWorkers {
         self.0.insert((share.into(), peer), worker);
     }
 
-    pub(super) fn extend(&mut self, other: Self) {
+    pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    pub(super) fn remove(&mut self, share: &str, peer: PeerId) {
+    pub(crate) fn remove(&mut self, share: &str, peer: PeerId) {
         self.0.remove(&(share.into(), peer));
     }
 
@@ -57,12 +57,12 @@ impl ExpectedWorkers {
     }
 
     /// Removes the workers of a node that has left in good order.
-    pub(super) fn remove_peer(&mut self, peer: PeerId) {
+    pub(crate) fn remove_peer(&mut self, peer: PeerId) {
         self.0.retain(|(_, other), _| *other != peer);
     }
 
     /// Removes the workers that have ended. Returns the share of each worker that was lost with its node.
-    pub(super) fn sweep(&mut self, topic: &str, discovery: &Discovery) -> Vec<String> {
+    pub(crate) fn sweep(&mut self, topic: &str, discovery: &Discovery) -> Vec<String> {
         let mut lost = Vec::new();
         self.0.retain(|(share, peer), worker| {
             let own = Some(discovery.me()).filter(|me| me.peer() == *peer);

@@ -9,23 +9,22 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use tracing::warn;
 
-use super::{
-    dead_letters::Letters,
-    error::RemoveShareError,
-    expected_workers::ExpectedWorkers,
-    info::ShareInfo,
-    proto::{
-        key::Key,
-        receipt::Receipt,
-        record::Piece,
-        ring::CursorId,
-        share::{AbandonReason, Profile, Share},
-    },
-    topic::Topic,
-};
+use super::{dead_letters::Letters, expected_workers::ExpectedWorkers};
 use crate::{
     metrics,
     rt::{self, Instant},
+    streams::{
+        error::RemoveShareError,
+        info::ShareInfo,
+        proto::{
+            key::Key,
+            receipt::Receipt,
+            record::Piece,
+            ring::CursorId,
+            share::{AbandonReason, Profile, Share},
+        },
+        topic::Topic,
+    },
 };
 
 /// Maximum number of shares of one producer.
@@ -40,7 +39,7 @@ pub(super) struct Shares {
     shares: BTreeMap<String, Attached>,
     wakers: BTreeMap<CursorId, Arc<Notify>>,
     /// The number of jobs that all shares have abandoned.
-    pub(super) abandoned: u64,
+    pub(crate) abandoned: u64,
     pub(super) letters: Letters,
 }
 
@@ -86,7 +85,7 @@ impl Attached {
 }
 
 impl Shares {
-    pub(super) fn new(topic: Arc<Topic>) -> Self {
+    pub(crate) fn new(topic: Arc<Topic>) -> Self {
         Self {
             letters: Letters::new(&topic.options),
             topic,
@@ -98,7 +97,7 @@ impl Shares {
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.shares.is_empty()
     }
 
@@ -130,7 +129,7 @@ impl Shares {
     }
 
     /// Adds a member. A new share begins with the datum `next`.
-    pub(super) fn join(
+    pub(crate) fn join(
         &mut self,
         name: &str,
         next: u64,
@@ -151,7 +150,7 @@ impl Shares {
     }
 
     /// Begins a share with the datum `next`, unless the share exists.
-    pub(super) fn begin(&mut self, name: &str, next: u64, is_provisional: bool) {
+    pub(crate) fn begin(&mut self, name: &str, next: u64, is_provisional: bool) {
         self.attached(name, next, is_provisional);
     }
 
@@ -187,7 +186,7 @@ impl Shares {
     }
 
     /// Returns whether the channel was a member.
-    pub(super) fn leave(&mut self, member: CursorId) -> bool {
+    pub(crate) fn leave(&mut self, member: CursorId) -> bool {
         let now = self.began.elapsed();
         if let Some(one) = self.of(member) {
             if one.share.has_active_members() {
@@ -200,7 +199,7 @@ impl Shares {
 
     /// Removes a share without members, and abandons its jobs. Returns their number, and the sequence number
     /// of the share's first datum.
-    pub(super) fn remove(&mut self, name: &str) -> Result<(u64, u64), RemoveShareError> {
+    pub(crate) fn remove(&mut self, name: &str) -> Result<(u64, u64), RemoveShareError> {
         let one = self.shares.get_mut(name);
         let one = one.ok_or(RemoveShareError::NotFound)?;
         if let (workers @ 1.., _) = one.share.member_counts() {
@@ -225,14 +224,14 @@ impl Shares {
     }
 
     /// Makes a datum a job of each share. A lapsed share makes room by abandoning its oldest jobs.
-    pub(super) fn push(&mut self, seq: u64, key: Option<Key>, record: &Bytes) {
+    pub(crate) fn push(&mut self, seq: u64, key: Option<Key>, record: &Bytes) {
         for one in self.shares.values_mut() {
             while one.is_full(&self.topic) && one.share.abandon_oldest(&AbandonReason::NoWorker) {}
             one.share.push(seq, key, record.clone());
         }
     }
 
-    pub(super) fn receive(&mut self, member: CursorId, receipts: impl Iterator<Item = Receipt>) {
+    pub(crate) fn receive(&mut self, member: CursorId, receipts: impl Iterator<Item = Receipt>) {
         let now = self.began.elapsed();
         if let Some(one) = self.of(member) {
             for receipt in receipts {
@@ -242,7 +241,7 @@ impl Shares {
     }
 
     /// Takes a member's records. Also returns whether its share has open jobs.
-    pub(super) fn take(&mut self, member: CursorId) -> Option<(Vec<Piece>, bool)> {
+    pub(crate) fn take(&mut self, member: CursorId) -> Option<(Vec<Piece>, bool)> {
         let one = self.of(member)?;
         Some((one.share.take(member), one.has_work()))
     }
@@ -254,20 +253,20 @@ impl Shares {
     }
 
     /// The number of jobs that a channel holds, or `None` if it is no member.
-    pub(super) fn held_by(&self, member: CursorId) -> Option<u64> {
+    pub(crate) fn held_by(&self, member: CursorId) -> Option<u64> {
         self.shares
             .values()
             .find_map(|one| one.share.held_by(member))
     }
 
     /// The time by which a member's share must advance. `None` also stands for the far future.
-    pub(super) fn deadline(&mut self, member: CursorId) -> Option<Instant> {
+    pub(crate) fn deadline(&mut self, member: CursorId) -> Option<Instant> {
         let began = self.began;
         began.checked_add(self.of(member)?.share.deadline(began.elapsed())?)
     }
 
     /// Dispatches jobs, and collects the abandoned jobs.
-    pub(super) fn advance(&mut self) {
+    pub(crate) fn advance(&mut self) {
         if self.is_empty() {
             return;
         }
@@ -291,7 +290,7 @@ impl Shares {
     }
 
     /// Handles silent members and shares without members.
-    pub(super) fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         let (topic, stall) = (&self.topic.name, self.topic.options.stall);
         for (share, one) in &mut self.shares {
             if one.share.has_active_members() {
@@ -317,7 +316,7 @@ impl Shares {
     }
 
     /// The datums before `next` that each share accounts for.
-    pub(super) fn ranges(&self, next: u64) -> impl Iterator<Item = Range<u64>> {
+    pub(crate) fn ranges(&self, next: u64) -> impl Iterator<Item = Range<u64>> {
         let shares = self.shares.values().filter(|one| !one.is_provisional);
         shares.map(move |one| one.first..next)
     }
@@ -329,24 +328,24 @@ impl Shares {
     }
 
     /// Whether the named share has no open job before `seq`.
-    pub(super) fn is_settled_in(&self, name: &str, seq: u64) -> bool {
+    pub(crate) fn is_settled_in(&self, name: &str, seq: u64) -> bool {
         let one = self.shares.get(name);
         one.is_none_or(|one| one.share.open_before(seq).next().is_none())
     }
 
     /// The number of datums before `seq` that are neither acknowledged nor abandoned.
-    pub(super) fn open_before(&self, seq: u64) -> u64 {
+    pub(crate) fn open_before(&self, seq: u64) -> u64 {
         let shares = self.shares.values();
         shares.flat_map(|one| one.share.open_before(seq)).count() as u64
     }
 
     /// The size of the jobs of the fullest share.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let sizes = self.shares.values().map(|one| one.share.size().1);
         sizes.max().unwrap_or(0)
     }
 
-    pub(super) fn infos(&self) -> Vec<ShareInfo> {
+    pub(crate) fn infos(&self) -> Vec<ShareInfo> {
         let info = |(name, one): (&String, &Attached)| {
             let (workers, failing_workers) = one.share.member_counts();
             ShareInfo {

@@ -15,12 +15,10 @@ use futures::{
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
-use super::{
-    proto::share::{AbandonReason, Abandoned},
-    topic_producer::TopicProducer,
-};
+use super::topic_producer::TopicProducer;
 use crate::{
     declare::TopicOptions,
+    streams::proto::share::{AbandonReason, Abandoned},
     wire::{self, HEADER_LEN},
 };
 
@@ -38,7 +36,7 @@ pub struct DeadLetter<T> {
     pub failures: u32,
 }
 
-/// A [`Stream`] of abandoned jobs. Returned by [`Producer::abandoned`](super::Producer::abandoned).
+/// A [`Stream`] of abandoned jobs. Returned by [`Producer::abandoned`](crate::streams::Producer::abandoned).
 ///
 /// The stream ends once the producer is closed and has no open job.
 #[must_use = "a stream does nothing unless polled"]
@@ -48,7 +46,7 @@ pub struct DeadLetters<T> {
 }
 
 impl<T: DeserializeOwned + Send + 'static> DeadLetters<T> {
-    pub(super) fn new(topic_producer: Arc<TopicProducer>) -> Self {
+    pub(crate) fn new(topic_producer: Arc<TopicProducer>) -> Self {
         let letters = stream::unfold(topic_producer.clone(), |topic_producer| async move {
             loop {
                 let (share, job) = topic_producer.next_dead_letter().await?;
@@ -118,7 +116,7 @@ pub(super) struct Letters {
 }
 
 impl Letters {
-    pub(super) fn new(options: &TopicOptions) -> Self {
+    pub(crate) fn new(options: &TopicOptions) -> Self {
         Self {
             queue: VecDeque::new(),
             bytes: 0,
@@ -128,7 +126,7 @@ impl Letters {
         }
     }
 
-    pub(super) fn push(&mut self, share: &str, job: Abandoned) {
+    pub(crate) fn push(&mut self, share: &str, job: Abandoned) {
         while (self.queue.len() >= self.limits.0 || self.bytes >= self.limits.1)
             && self.pop_front().is_some()
         {
@@ -138,7 +136,7 @@ impl Letters {
         self.queue.push_back((share.into(), job));
     }
 
-    pub(super) fn read(&mut self) -> Option<(String, Abandoned)> {
+    pub(crate) fn read(&mut self) -> Option<(String, Abandoned)> {
         self.logged.get_or_insert(0);
         self.pop_front()
     }

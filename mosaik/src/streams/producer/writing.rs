@@ -7,9 +7,9 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::proto::key::Key;
 use crate::{
     declare::{KeyOf, Schema, SchemaError, TypeCache, once},
+    streams::proto::key::Key,
     wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };
 

@@ -17,17 +17,9 @@ use futures::task::AtomicWaker;
 use tracing::warn;
 
 use super::{
-    consumed::ConsumedBytes,
     desk::Desk,
-    info::{ChannelInfo, ChannelState, Counters},
     negotiation::Negotiation,
-    proto::{
-        receipt::Outcome,
-        subscription::{Extras, Filter, Position},
-    },
     receipts::{Receipts, Ticket},
-    subscribers::{Status, Subscriber},
-    topic::Topic,
 };
 use crate::{
     declare::Plan,
@@ -35,6 +27,16 @@ use crate::{
     id::PeerId,
     metrics,
     rt::{self, Tasks, watch},
+    streams::{
+        consumed::ConsumedBytes,
+        info::{ChannelInfo, ChannelState, Counters},
+        proto::{
+            receipt::Outcome,
+            subscription::{Extras, Filter, Position},
+        },
+        subscribers::{Status, Subscriber},
+        topic::Topic,
+    },
 };
 
 /// Maximum number of departed producers whose positions are kept. Gaps of evicted producers are not
@@ -215,7 +217,7 @@ impl ReceiveQueue {
     }
 
     /// Sets the datums to ask for, and the saved positions to resume from.
-    pub(super) fn selecting(
+    pub(crate) fn selecting(
         self,
         filter: Filter,
         extras: Extras,
@@ -245,24 +247,24 @@ impl ReceiveQueue {
         }
     }
 
-    pub(super) fn extras(&self) -> Extras {
+    pub(crate) fn extras(&self) -> Extras {
         self.extras
     }
 
     /// The name of a worker's share.
-    pub(super) fn share(&self) -> Option<&str> {
+    pub(crate) fn share(&self) -> Option<&str> {
         match &self.filter {
             Filter::Share { name, .. } => Some(name),
             _ => None,
         }
     }
 
-    pub(super) fn desk(&self) -> Option<&Arc<Desk>> {
+    pub(crate) fn desk(&self) -> Option<&Arc<Desk>> {
         self.desk.as_ref()
     }
 
     /// Drains a worker, whose subscriptions end with `sessions`.
-    pub(super) async fn drain(&self, sessions: &Tasks) {
+    pub(crate) async fn drain(&self, sessions: &Tasks) {
         if let Some(desk) = &self.desk {
             desk.drain(self, sessions).await;
             self.close();
@@ -270,7 +272,7 @@ impl ReceiveQueue {
     }
 
     /// Describes the topic if a peer produces it, or has open jobs for this worker.
-    pub(super) fn offer_in<'a>(&self, entry: &'a Entry) -> Option<&'a TopicInfo> {
+    pub(crate) fn offer_in<'a>(&self, entry: &'a Entry) -> Option<&'a TopicInfo> {
         let jobs = || {
             self.desk
                 .as_ref()
@@ -288,7 +290,7 @@ impl ReceiveQueue {
         }
     }
 
-    pub(super) fn fenced(&self) -> u64 {
+    pub(crate) fn fenced(&self) -> u64 {
         self.fenced.load(Ordering::Relaxed)
     }
 
@@ -302,18 +304,18 @@ impl ReceiveQueue {
     }
 
     /// Whether a producer of the saved position has been neither reached nor reported as gone.
-    pub(super) fn awaits_saved_producers(&self) -> bool {
+    pub(crate) fn awaits_saved_producers(&self) -> bool {
         !self.state().restored.is_empty()
     }
 
     /// Whether the consumer has no position for this producer.
-    pub(super) fn is_new(&self, peer: &PeerId) -> bool {
+    pub(crate) fn is_new(&self, peer: &PeerId) -> bool {
         let state = self.state();
         !state.sources.contains_key(peer) && state.gone.iter().all(|gone| gone.peer != *peer)
     }
 
     /// Reports the saved producers that `is_gone`, unless a session is trying to reach them.
-    pub(super) fn report_gone(&self, is_gone: impl Fn(&PeerId) -> bool) {
+    pub(crate) fn report_gone(&self, is_gone: impl Fn(&PeerId) -> bool) {
         let restored = self.state().restored.clone();
         for peer in restored.into_iter().filter(is_gone) {
             let mut state = self.state();
@@ -330,20 +332,20 @@ impl ReceiveQueue {
         self.waker.register(cx.waker());
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.waker.wake();
     }
 
-    pub(super) fn filter(&self) -> &Filter {
+    pub(crate) fn filter(&self) -> &Filter {
         &self.filter
     }
 
     #[inline]
-    pub(super) fn fence(&self) -> u64 {
+    pub(crate) fn fence(&self) -> u64 {
         self.fence.load(Ordering::Acquire)
     }
 
-    pub(super) fn raise_fence(&self, token: u64) {
+    pub(crate) fn raise_fence(&self, token: u64) {
         self.fence.fetch_max(token, Ordering::AcqRel);
     }
 
@@ -369,7 +371,7 @@ impl ReceiveQueue {
     }
 
     /// Advances the position over datums that the consumer has not asked for.
-    pub(super) fn skip(&self, peer: PeerId, count: u64) {
+    pub(crate) fn skip(&self, peer: PeerId, count: u64) {
         let mut state = self.state();
         // A closed queue discards datums, so its position must not pass them.
         if !state.closed {
@@ -378,7 +380,7 @@ impl ReceiveQueue {
     }
 
     /// Whether the application has not taken a job that has arrived.
-    pub(super) fn has_jobs(&self) -> bool {
+    pub(crate) fn has_jobs(&self) -> bool {
         let state = self.state();
         let mut queued = state.sources.values().flat_map(|source| &source.queue);
         queued.any(|queued| matches!(&queued.item, Item::Datums(_, it) if it.job.is_some()))
@@ -557,7 +559,7 @@ impl ReceiveQueue {
         }
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.state().closed
     }
 

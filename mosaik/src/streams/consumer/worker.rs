@@ -12,25 +12,24 @@ use futures::Stream;
 use serde::de::DeserializeOwned;
 
 use super::{
-    condition::When,
-    consumer::{Consumer, Event},
     desk::Desk,
-    error::RecvError,
-    info::ChannelInfo,
+    handle::{Consumer, Event},
     job::Job,
-    proto::receipt::Outcome,
     receipts::Ticket,
 };
+use crate::streams::{
+    condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome,
+};
 
-/// A member of a [share](super::ConsumerBuilder::share). Each datum goes to one member.
+/// A member of a [share](crate::streams::ConsumerBuilder::share). Each datum goes to one member.
 ///
 /// Delivery is at least once while the producer lives. A job goes to a member again if it is
 /// dropped without [`Job::ack`], or if its worker leaves or takes too long.
 ///
 /// A worker is also a [`Stream`].
 pub struct Worker<T> {
-    pub(super) consumer: Consumer<T>,
-    pub(super) desk: Arc<Desk>,
+    pub(crate) consumer: Consumer<T>,
+    pub(crate) desk: Arc<Desk>,
 }
 
 impl<T: DeserializeOwned> Worker<T> {

@@ -15,17 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{debug, warn};
 
 use super::{
-    admission::{Admission, Denied},
     channels::{Identity, Wishes},
     closed_producers::ProducerLookup,
-    handle::Inner,
-    proto::{
-        credit::Sending,
-        record::{Control, Piece},
-        subscription::{
-            self, Accept, ConsumerMessage, Extras, Filter, MAX_MESSAGE, ProducerMessage, Subscribe,
-        },
-    },
     subscriber_slot::{Next, SubscriberSlot},
     topic_producer::TopicProducer,
 };
@@ -33,6 +24,18 @@ use crate::{
     declare::{Lengths, Schema},
     id::TopicId,
     metrics, rt,
+    streams::{
+        admission::{Admission, Denied},
+        handle::Inner,
+        proto::{
+            credit::Sending,
+            record::{Control, Piece},
+            subscription::{
+                self, Accept, ConsumerMessage, Extras, Filter, MAX_MESSAGE, ProducerMessage,
+                Subscribe,
+            },
+        },
+    },
     transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp},
 };
 
@@ -74,7 +77,7 @@ impl Checks {
 }
 
 /// Serves the streams that a peer opens on `connection`.
-pub(super) async fn connection(streams: Inner, connection: Connection) {
+pub(crate) async fn connection(streams: Inner, connection: Connection) {
     let requests = Arc::new(Semaphore::new(MAX_REQUESTS));
     while let Ok(permit) = requests.clone().acquire_owned().await {
         match connection.accept_bi().await {

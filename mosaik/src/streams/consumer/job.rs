@@ -7,7 +7,8 @@ use std::{
     time::Duration,
 };
 
-use super::{desk::Desk, proto::receipt::Outcome, receipts::Ticket};
+use super::{desk::Desk, receipts::Ticket};
+use crate::streams::proto::receipt::Outcome;
 
 /// Longest reason of a rejection, in bytes.
 const MAX_REASON: usize = 256;
@@ -21,7 +22,7 @@ pub struct Job<T> {
 }
 
 impl<T> Job<T> {
-    pub(super) fn new(datum: T, ticket: Ticket, desk: Arc<Desk>) -> Self {
+    pub(crate) fn new(datum: T, ticket: Ticket, desk: Arc<Desk>) -> Self {
         let number = desk.take(ticket.clone());
         let control = JobControl { desk, number };
         Self {
@@ -56,7 +57,7 @@ impl<T> Job<T> {
     }
 
     /// Acknowledges the report of an abandoned job.
-    pub(super) fn acknowledge(&self) {
+    pub(crate) fn acknowledge(&self) {
         let JobControl { desk, number } = &self.claim.control;
         desk.settle(*number, None);
     }

@@ -19,16 +19,20 @@ use futures::{Sink, Stream, StreamExt as _, future::BoxFuture};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    condition::When,
     dead_letters::DeadLetters,
-    error::{RemoveShareError, SendError, TrySendError},
-    handle::{Inner, ProducerGuard},
-    info::{ChannelInfo, ShareInfo},
-    reason::WatchedHandle,
     topic_producer::{Refusal, TopicProducer},
     writing::DatumEncoder,
 };
-use crate::rt::{self, Patience};
+use crate::{
+    rt::{self, Patience},
+    streams::{
+        condition::When,
+        error::{RemoveShareError, SendError, TrySendError},
+        handle::{Inner, ProducerGuard},
+        info::{ChannelInfo, ShareInfo},
+        reason::WatchedHandle,
+    },
+};
 
 /// Sends datums of type `T` to every consumer of a topic.
 ///
@@ -48,7 +52,7 @@ pub struct Producer<T> {
 }
 
 impl<T: Serialize + Send + 'static> Producer<T> {
-    pub(super) fn new(guard: Arc<ProducerGuard>, writing: Arc<DatumEncoder>) -> Self {
+    pub(crate) fn new(guard: Arc<ProducerGuard>, writing: Arc<DatumEncoder>) -> Self {
         let reported = AtomicU64::new(guard.topic_producer().undelivered());
         Self {
             guard,
@@ -123,7 +127,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     }
 
     /// Waits until every connected consumer's node has received all datums sent before the call.
-    /// Each [share](super::ConsumerBuilder::share) must have acknowledged or abandoned them.
+    /// Each [share](crate::streams::ConsumerBuilder::share) must have acknowledged or abandoned them.
     ///
     /// If a consumer's connection breaks, `flush` waits for it to reconnect, up to the topic's
     /// `stall` timeout.
@@ -214,7 +218,7 @@ impl<T: Serialize + Send + 'static> Producer<T> {
 
     /// The ranges received by current and recently departed consumers.
     #[cfg(any(feature = "cli", test))]
-    pub(crate) fn places(&self) -> Vec<super::ReceivedRange> {
+    pub(crate) fn places(&self) -> Vec<crate::streams::ReceivedRange> {
         self.topic_producer().places()
     }
 

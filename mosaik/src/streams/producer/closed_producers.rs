@@ -6,12 +6,14 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{
-    proto::{share::AbandonReason, subscription::Position},
-    topic::Topic,
-    topic_producer::TopicProducer,
+use super::topic_producer::TopicProducer;
+use crate::{
+    id::TopicId,
+    streams::{
+        proto::{share::AbandonReason, subscription::Position},
+        topic::Topic,
+    },
 };
-use crate::id::TopicId;
 
 /// Maximum number of closed producers that keep datums while no consumer is connected. The oldest
 /// is evicted first.
@@ -22,7 +24,7 @@ const MAX_WITH_JOBS: usize = 256;
 const MAX_LENGTHS: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct ClosedProducers {
+pub(crate) struct ClosedProducers {
     /// Closed producers that still have a connected consumer or a reserved slot.
     topic_producers: Vec<Arc<TopicProducer>>,
     lengths: VecDeque<Length>,
@@ -38,7 +40,7 @@ struct Length {
 
 /// The result of finding the producer for a subscription.
 #[derive(Debug)]
-pub(super) enum ProducerLookup {
+pub(crate) enum ProducerLookup {
     Serving(Arc<TopicProducer>),
     /// The epoch that the consumer wants to resume has ended, and its datums are gone.
     EpochEnded {
@@ -50,22 +52,22 @@ pub(super) enum ProducerLookup {
 
 impl ClosedProducers {
     /// Adds a producer whose last handle was dropped.
-    pub(super) fn push(&mut self, topic_producer: Arc<TopicProducer>) {
+    pub(crate) fn push(&mut self, topic_producer: Arc<TopicProducer>) {
         self.topic_producers.push(topic_producer);
         self.sweep();
     }
 
-    pub(super) fn topic_producers(&self) -> &[Arc<TopicProducer>] {
+    pub(crate) fn topic_producers(&self) -> &[Arc<TopicProducer>] {
         &self.topic_producers
     }
 
     /// The producers with open jobs, oldest first.
-    pub(super) fn with_jobs(&self) -> impl Iterator<Item = &Arc<TopicProducer>> {
+    pub(crate) fn with_jobs(&self) -> impl Iterator<Item = &Arc<TopicProducer>> {
         self.topic_producers.iter().filter(|it| it.has_jobs(None))
     }
 
     /// Takes and reopens a producer with open jobs, if it can stand for a new producer of `topic`.
-    pub(super) fn reopen(&mut self, topic: &Topic) -> Option<Arc<TopicProducer>> {
+    pub(crate) fn reopen(&mut self, topic: &Topic) -> Option<Arc<TopicProducer>> {
         let is_same = |old: &Topic| {
             (old.id, old.fence, old.fingerprint()) == (topic.id, topic.fence, topic.fingerprint())
                 && old.options == topic.options
@@ -77,7 +79,7 @@ impl ClosedProducers {
     }
 
     /// Drops the producers that no consumer needs, keeping only their sequence lengths.
-    pub(super) fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         let excess = self.with_jobs().count().saturating_sub(MAX_WITH_JOBS);
         for oldest in self.with_jobs().filter(|it| it.is_idle()).take(excess) {
             oldest.abandon_jobs(&AbandonReason::NoWorker);
@@ -110,7 +112,7 @@ impl ClosedProducers {
     }
 
     /// Finds the remaining datums, or the final length, for a consumer resuming at `resume`.
-    pub(super) fn find(&self, topic: &TopicId, resume: Position) -> ProducerLookup {
+    pub(crate) fn find(&self, topic: &TopicId, resume: Position) -> ProducerLookup {
         let asked = |id: &TopicId, epoch: u64| id == topic && epoch == resume.epoch;
         let mut topic_producers = self.topic_producers.iter();
         if let Some(topic_producer) = topic_producers

@@ -14,24 +14,26 @@ use tokio::sync::Notify;
 
 use super::{
     channels::{Channels, Identity, Wishes},
-    consumed::ConsumedBytes,
     expected_workers::ExpectedWorkers,
-    info::ChannelInfo,
-    proto::{
-        record::Control,
-        ring::PushError,
-        share::{AbandonReason, Abandoned},
-        subscription::{Filter, Position},
-    },
     subscriber_slot::SubscriberSlot,
-    subscribers::{Status, Subscriber},
-    topic::Topic,
     writing::DatumEncoder,
 };
 use crate::{
     declare::Lag,
     discovery::Discovery,
     rt::{self, Instant, watch},
+    streams::{
+        consumed::ConsumedBytes,
+        info::ChannelInfo,
+        proto::{
+            record::Control,
+            ring::PushError,
+            share::{AbandonReason, Abandoned},
+            subscription::{Filter, Position},
+        },
+        subscribers::{Status, Subscriber},
+        topic::Topic,
+    },
     transport::CloseCode,
     wire::EncodeError,
 };
@@ -95,19 +97,19 @@ impl TopicProducer {
     }
 
     /// Whether a share has open jobs, while nothing is left for this consumer.
-    pub(super) fn serves_only_others(&self, resume: Position) -> bool {
+    pub(crate) fn serves_only_others(&self, resume: Position) -> bool {
         let state = self.state();
         state.shares.has_work() && resume.next >= state.ring.next()
     }
 
     /// Whether the share of this name has open jobs, or any share for `None`.
-    pub(super) fn has_jobs(&self, share: Option<&str>) -> bool {
+    pub(crate) fn has_jobs(&self, share: Option<&str>) -> bool {
         let shares = &self.state().shares;
         share.map_or_else(|| shares.has_work(), |name| shares.has_work_for(name))
     }
 
     /// Accepts writes again if the last handle was dropped while jobs were open. Returns whether it does.
-    pub(super) fn reopen(&self) -> bool {
+    pub(crate) fn reopen(&self) -> bool {
         let is_reopened = {
             let mut state = self.state();
             let has_work = state.shares.has_work();
@@ -120,7 +122,7 @@ impl TopicProducer {
 
     /// Begins the shares of an earlier producer of the topic, so that no datum passes their workers by. Fences
     /// that producer if its token is smaller.
-    pub(super) fn succeed(&self, earlier: &Self) {
+    pub(crate) fn succeed(&self, earlier: &Self) {
         let names = earlier.state().shares.in_use();
         for name in names {
             self.state().begin_share(&name, false);
@@ -131,7 +133,7 @@ impl TopicProducer {
     }
 
     /// Begins the shares of the workers that the last producer of the topic had.
-    pub(super) fn expect_workers(&self, workers: ExpectedWorkers) {
+    pub(crate) fn expect_workers(&self, workers: ExpectedWorkers) {
         let mut state = self.state();
         workers
             .shares()
@@ -140,7 +142,7 @@ impl TopicProducer {
     }
 
     /// Stops expecting the workers that have ended. The share of a lost worker keeps its jobs.
-    pub(super) fn sweep_workers(&self, discovery: &Discovery) {
+    pub(crate) fn sweep_workers(&self, discovery: &Discovery) {
         let state = &mut *self.state();
         for share in state.expected_workers.sweep(&self.topic.name, discovery) {
             state.begin_share(&share, false);
@@ -151,7 +153,7 @@ impl TopicProducer {
     }
 
     /// Closes the producer, because another producer has a greater fencing token.
-    pub(super) fn fence(&self) {
+    pub(crate) fn fence(&self) {
         self.close(
             CloseCode::Superseded,
             "a producer with a greater token took over",
@@ -159,12 +161,12 @@ impl TopicProducer {
         self.abandon_jobs(&AbandonReason::Fenced);
     }
 
-    pub(super) fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         let state = self.state();
         state.is_fenced_by_all || matches!(state.closing, Some((CloseCode::Superseded, _)))
     }
 
-    pub(super) fn abandon_jobs(&self, reason: &AbandonReason) {
+    pub(crate) fn abandon_jobs(&self, reason: &AbandonReason) {
         {
             let mut state = self.state();
             state.shares.abandon_all(reason);
@@ -366,7 +368,7 @@ impl TopicProducer {
     }
 
     /// Waits until a condition on this producer holds.
-    pub(super) async fn until(&self, mut holds: impl FnMut() -> bool) {
+    pub(crate) async fn until(&self, mut holds: impl FnMut() -> bool) {
         loop {
             let changed = self.changed();
             tokio::pin!(changed);
@@ -408,7 +410,7 @@ impl TopicProducer {
     }
 
     #[inline]
-    pub(super) fn state(&self) -> MutexGuard<'_, Channels> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, Channels> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -429,7 +431,7 @@ impl TopicProducer {
     }
 
     /// Publishes the connected consumers and wakes all waiters.
-    pub(super) fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let state = self.state();
         let subscribers = state.peers().into_iter();
         let subscribers: Vec<_> = subscribers.map(|peer| Subscriber { peer }).collect();
@@ -486,13 +488,15 @@ mod tests {
         declare::TopicOptions,
         id::PeerId,
         streams::{
-            closed_producers::{ClosedProducers, ProducerLookup},
             info::ChannelState,
+            producer::{
+                closed_producers::{ClosedProducers, ProducerLookup},
+                subscriber_slot::Next,
+            },
             proto::{
                 receipt::{Receipt, Terms},
                 record::{self, Piece},
             },
-            subscriber_slot::Next,
         },
         transport::SHORT_BREAK,
         wire,

@@ -7,31 +7,35 @@ use tracing::{debug, info, warn};
 
 use super::{
     ack_timer::AckTimer,
-    admission::Admission,
-    channels::{Identity, Wishes},
-    closed_producers::ProducerLookup,
-    describe::{self, DescribeError},
-    driver::Active,
-    handle::Inner,
-    info::ChannelState,
     intake::Intake,
     negotiation::Negotiation,
-    proto::{
-        credit::{Due, Receiving},
-        record::{self, Control, Front, Piece},
-        subscription::{
-            ConsumerMessage, Filter, MAX_MESSAGE, MAX_SEQUENCE, Position, ProducerMessage,
-            Subscribe,
-        },
-    },
     receive_queue::{ReceiveQueue, Start},
-    subscriber_slot::{Next, SubscriberSlot},
 };
 use crate::{
     declare::Lengths,
     id::PeerId,
     metrics,
     rt::{self, Tasks},
+    streams::{
+        admission::Admission,
+        describe::{self, DescribeError},
+        driver::Active,
+        handle::Inner,
+        info::ChannelState,
+        producer::{
+            channels::{Identity, Wishes},
+            closed_producers::ProducerLookup,
+            subscriber_slot::{Next, SubscriberSlot},
+        },
+        proto::{
+            credit::{Due, Receiving},
+            record::{self, Control, Front, Piece},
+            subscription::{
+                ConsumerMessage, Filter, MAX_MESSAGE, MAX_SEQUENCE, Position, ProducerMessage,
+                Subscribe,
+            },
+        },
+    },
     transport::{CloseCode, ConnectError, Connection, Link, LinkError, LinkSender, tcp},
 };
 
@@ -39,7 +43,7 @@ use crate::{
 /// may have accepted the request, and loses datums if the consumer gives up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for delivering the final acknowledgement.
-pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of receipts in one message. They fit even if each has a reason.
 const MAX_RECEIPTS: usize = 512;
 
@@ -54,13 +58,13 @@ const BACKOFF_LAST: Duration = Duration::from_secs(5);
 
 /// The task that keeps one consumer subscribed to one producer.
 #[derive(Clone, Debug)]
-pub(super) struct Session {
-    pub(super) streams: Inner,
-    pub(super) receive_queue: Arc<ReceiveQueue>,
-    pub(super) peer: PeerId,
+pub(crate) struct Session {
+    pub(crate) streams: Inner,
+    pub(crate) receive_queue: Arc<ReceiveQueue>,
+    pub(crate) peer: PeerId,
     /// Cancelled when the consumer is dropped.
-    pub(super) consumer: Tasks,
-    pub(super) active: Active,
+    pub(crate) consumer: Tasks,
+    pub(crate) active: Active,
 }
 
 /// How an attempt ended.
@@ -110,7 +114,7 @@ impl AttemptEnd {
 
 impl Session {
     /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut backoff = BACKOFF_FIRST;
         let mut last_logged = None;
         let mut negotiation = Negotiation::default();

@@ -14,13 +14,13 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::{
-    proto::receipt::{Outcome, Pause, Receipt, Terms},
     receipts::{Receipts, Ticket},
     receive_queue::ReceiveQueue,
 };
 use crate::{
     id::PeerId,
     rt::{self, Instant, Tasks, lock},
+    streams::proto::receipt::{Outcome, Pause, Receipt, Terms},
 };
 
 /// The interval at which a desk with jobs checks its times.
@@ -84,7 +84,7 @@ struct InHand {
 }
 
 impl Desk {
-    pub(super) fn new(terms: Terms) -> Self {
+    pub(crate) fn new(terms: Terms) -> Self {
         Self {
             terms,
             state: Mutex::default(),
@@ -93,11 +93,11 @@ impl Desk {
         }
     }
 
-    pub(super) fn prefetch(&self) -> u32 {
+    pub(crate) fn prefetch(&self) -> u32 {
         self.terms.prefetch
     }
 
-    pub(super) fn subscribed(&self, peer: PeerId, receipts: Arc<Receipts>) {
+    pub(crate) fn subscribed(&self, peer: PeerId, receipts: Arc<Receipts>) {
         let mut state = lock(&self.state);
         let earlier = state.ended.iter().position(|it| it.epoch == receipts.epoch);
         if let Some(earlier) = earlier.and_then(|at| state.ended.remove(at)) {
@@ -116,7 +116,7 @@ impl Desk {
         self.arrival.notify_one();
     }
 
-    pub(super) fn unsubscribed(&self, peer: PeerId) {
+    pub(crate) fn unsubscribed(&self, peer: PeerId) {
         let mut state = lock(&self.state);
         if let Some(subscription) = state.subscriptions.remove(&peer) {
             state.ended.truncate(MAX_ENDED - 1);
@@ -130,7 +130,7 @@ impl Desk {
     }
 
     /// Records that the application asks for a job. Returns `false` if the worker drains.
-    pub(super) fn ask(&self) -> bool {
+    pub(crate) fn ask(&self) -> bool {
         let mut state = lock(&self.state);
         if state.pause == Some(Pause::Draining) {
             return false;
@@ -147,7 +147,7 @@ impl Desk {
     }
 
     /// Starts the time-out of a job, and returns the job's number.
-    pub(super) fn take(&self, ticket: Ticket) -> u64 {
+    pub(crate) fn take(&self, ticket: Ticket) -> u64 {
         let (mut state, now) = (lock(&self.state), rt::now());
         state.taken += 1;
         let (number, taken_at, renewed_at) = (state.taken, now, now);
@@ -195,7 +195,7 @@ impl Desk {
     }
 
     /// Watches the jobs of the worker that reads `queue`. Runs until it is dropped.
-    pub(super) async fn watch(&self, queue: &ReceiveQueue) {
+    pub(crate) async fn watch(&self, queue: &ReceiveQueue) {
         loop {
             self.arrival.notified().await;
             loop {
@@ -253,7 +253,7 @@ impl Desk {
     }
 
     /// Takes no more jobs, waits for the jobs in hand, and then ends the subscriptions in `sessions`.
-    pub(super) async fn drain(&self, queue: &ReceiveQueue, sessions: &Tasks) {
+    pub(crate) async fn drain(&self, queue: &ReceiveQueue, sessions: &Tasks) {
         {
             let mut state = lock(&self.state);
             state.pause = Some(Pause::Draining);

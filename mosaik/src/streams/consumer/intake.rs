@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use super::{
-    proto::record::{Control, JobHeader, KeyOrder, Piece},
     receipts::{Receipts, Ticket},
     receive_queue::{Envelope, Item, ReceiveQueue, Start},
 };
-use crate::{declare::Plan, id::PeerId, metrics};
+use crate::{
+    declare::Plan,
+    id::PeerId,
+    metrics,
+    streams::proto::record::{Control, JobHeader, KeyOrder, Piece},
+};
 
 /// The receiving end of a local or remote subscription.
 pub(super) struct Intake<'a> {
@@ -21,12 +25,12 @@ pub(super) struct Intake<'a> {
     knows_fence: bool,
     /// The fencing token arrives before the first datum.
     has_datums: bool,
-    pub(super) receipts: Arc<Receipts>,
+    pub(crate) receipts: Arc<Receipts>,
 }
 
 impl<'a> Intake<'a> {
     /// A producer that `is_legacy` is older than version 0.1.2.
-    pub(super) fn new(
+    pub(crate) fn new(
         queue: &'a ReceiveQueue,
         peer: PeerId,
         plan: Option<Arc<Plan>>,
@@ -63,7 +67,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Returns the number of datums by which the position advances.
-    pub(super) fn take(&mut self, piece: Piece) -> u64 {
+    pub(crate) fn take(&mut self, piece: Piece) -> u64 {
         let (queue, peer) = (self.queue, self.peer);
         match piece {
             Piece::Datums { count, records } => {

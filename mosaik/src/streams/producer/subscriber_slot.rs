@@ -7,11 +7,16 @@ use tracing::info;
 
 use super::{
     channels::{Attached, SubscriberState},
-    info::Counters,
-    proto::{receipt::Receipt, record::Piece, ring::CursorId},
     topic_producer::TopicProducer,
 };
-use crate::{rt, transport::CloseCode};
+use crate::{
+    rt,
+    streams::{
+        info::Counters,
+        proto::{receipt::Receipt, record::Piece, ring::CursorId},
+    },
+    transport::CloseCode,
+};
 
 /// The handle through which one channel reads the ring.
 ///
@@ -41,7 +46,7 @@ pub(crate) enum Next {
 }
 
 impl SubscriberSlot {
-    pub(super) fn new(topic_producer: Arc<TopicProducer>, attached: Attached) -> Self {
+    pub(crate) fn new(topic_producer: Arc<TopicProducer>, attached: Attached) -> Self {
         Self {
             topic_producer,
             cursor: attached.cursor,
