@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 #[cfg(feature = "dht")]
 use super::rendezvous::dht;
-use super::{hosts, proto::entry::AccessTicket};
+use super::{proto::entry::AccessTicket, rendezvous::hosts};
 use crate::id::PeerAddr;
 
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Config {
     pub(crate) data_dir: Option<PathBuf>,
     /// Keys for LAN announcements; default none, which disables LAN discovery.
     #[cfg(feature = "lan")]
-    pub(crate) lan: Option<super::lan::Keys>,
+    pub(crate) lan: Option<crate::discovery::rendezvous::lan::Keys>,
 }
 
 impl Default for Config {

@@ -6,17 +6,15 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
     Catalog, Config, Dial, DialError, DiscoveryStatus, Entry, EntryError, Events, Refusal,
-    RendezvousStatus, Snapshots, SyncError, bootstrap,
+    RendezvousStatus, Snapshots, SyncError,
     driver::Driver,
     event::EVENT_BACKLOG,
-    hosts, local,
     local_entry::LocalEntry,
     proto::{
         candidates::Source,
         entry::{AccessTicket, Body, GroupInfo, SignedEntry, TopicInfo},
     },
-    remembered,
-    rendezvous::{self, Finder},
+    rendezvous::{self, Finder, bootstrap, hosts, local, remembered},
     shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
     snapshot::Rtts,
 };
@@ -117,7 +115,7 @@ impl Discovery {
         #[cfg(feature = "lan")]
         if let Some(keys) = config.lan {
             let finder = Finder::new(shared.clone(), Source::Lan);
-            let looking = super::lan::run(shared.clone(), finder, keys);
+            let looking = crate::discovery::rendezvous::lan::run(shared.clone(), finder, keys);
             shared.leaving.spawn(looking);
         }
         if let Some(dir) = config.data_dir {

@@ -28,7 +28,6 @@
 
 mod announcement;
 mod apart;
-mod bootstrap;
 mod config;
 mod dial;
 mod driver;
@@ -39,18 +38,12 @@ mod exchange;
 mod frame;
 mod gossip;
 mod handle;
-pub(crate) mod hosts;
-mod introducers;
-#[cfg(feature = "lan")]
-pub(crate) mod lan;
-mod local;
 mod local_entry;
 mod outbound;
 mod proto;
 mod rate_limit;
 mod reason;
-mod remembered;
-mod rendezvous;
+pub(crate) mod rendezvous;
 mod serve;
 mod shared;
 mod similar;

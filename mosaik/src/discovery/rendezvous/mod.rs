@@ -1,14 +1,22 @@
-//! Rendezvous: nodes that share nothing but a network id find each other.
+//! All ways to find peers: `bootstrap` addresses, the names of `hosts`, `remembered` peers, a `local` directory, the
+//! `lan` and the `dht`.
 //!
 //! Each [`Source`](super::proto::candidates::Source) of addresses is one task, which reports to its
 //! [`Finder`]. All addresses go into one table, `proto::candidates`, and the `dialer` dials the
 //! peers that the table chooses. Addresses are not trusted: a peer proves during admission that it
 //! belongs to the same network.
 
+pub(super) mod bootstrap;
 #[cfg(feature = "dht")]
 pub(crate) mod dht;
 mod dialer;
 mod finder;
+pub(crate) mod hosts;
+mod introducers;
+#[cfg(feature = "lan")]
+pub(crate) mod lan;
+pub(super) mod local;
+pub(super) mod remembered;
 
 pub(super) use dialer::run;
 #[allow(

@@ -24,8 +24,9 @@ use tokio::{
 pub(crate) use question::Key;
 use question::{Answer, Question};
 
-use super::{proto::candidates::Source, rendezvous::Finder, shared::DiscoveryInner};
+use super::Finder;
 use crate::{
+    discovery::{proto::candidates::Source, shared::DiscoveryInner},
     id::{PeerAddr, PeerId},
     rt,
 };
@@ -58,7 +59,7 @@ pub(crate) struct Config {
 
 /// Spawns the tasks that query the configured hosts and answer questions. The tasks run until this
 /// node leaves.
-pub(super) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
+pub(crate) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
     let Some(Config {
         key,
         also_answered,

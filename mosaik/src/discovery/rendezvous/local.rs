@@ -20,11 +20,12 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use places::{RendezvousDirs, ScanResult};
 
-use super::{
-    introducers::Introducers, proto::entry::SignedEntry, rendezvous::Finder,
-    shared::DiscoveryInner, status::RendezvousStatus,
+use super::{Finder, introducers::Introducers};
+use crate::{
+    discovery::{proto::entry::SignedEntry, shared::DiscoveryInner, status::RendezvousStatus},
+    id::PeerId,
+    rt,
 };
-use crate::{id::PeerId, rt};
 
 /// Polling interval at startup, and while no peer is known.
 const EAGER_POLL: Duration = Duration::from_millis(100);
@@ -37,7 +38,7 @@ const ALONE_POLL: Duration = Duration::from_secs(1);
 const MAX_POLL: Duration = Duration::from_secs(2);
 
 /// Posts our address and reports the addresses that other processes post, until dropped.
-pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option<PathBuf>) {
+pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: Option<PathBuf>) {
     let network = data_encoding::HEXLOWER.encode(&shared.network[..16]);
     let mut places = RendezvousDirs::new(dir, &network);
     let _taken_down = places.take_down();

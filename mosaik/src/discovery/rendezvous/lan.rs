@@ -20,8 +20,9 @@ use daemons::{Daemons, PROPERTY};
 use seal::Listed;
 pub(crate) use seal::{Key, Keys};
 
-use super::{introducers::Introducers, rendezvous::Finder, shared::DiscoveryInner};
+use super::{Finder, introducers::Introducers};
 use crate::{
+    discovery::shared::DiscoveryInner,
     id::{PeerAddr, PeerId},
     rt,
 };
@@ -40,7 +41,7 @@ const INTERFACE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LAN_PEERS: usize = 1024;
 
 /// Announces this node on the LAN and reports the peers announced there, until dropped.
-pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
+pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
     loop {
         if let Err(error) = listen(&shared, &finder, &keys).await {
             finder.failed(error);

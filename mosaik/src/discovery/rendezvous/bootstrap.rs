@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{shared::DiscoveryInner, status::BootstrapStatus};
 use crate::{
+    discovery::{shared::DiscoveryInner, status::BootstrapStatus},
     id::{PeerAddr, PeerId},
     rt,
     transport::ConnectError,
@@ -17,7 +17,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 ///
 /// The redials reconnect a network after a partition. The peer's status is registered before the
 /// future is first polled.
-pub(super) fn keep(shared: Arc<DiscoveryInner>, addr: PeerAddr) -> impl Future<Output = ()> {
+pub(crate) fn keep(shared: Arc<DiscoveryInner>, addr: PeerAddr) -> impl Future<Output = ()> {
     let status = BootstrapStatus::default();
     shared.status().bootstrap.insert(addr.peer, status);
     dial(shared, addr)

@@ -13,8 +13,9 @@ use std::{
     time::Duration,
 };
 
-use super::{Catalog, rendezvous::Finder, shared::DiscoveryInner};
+use super::Finder;
 use crate::{
+    discovery::{Catalog, shared::DiscoveryInner},
     id::{PeerAddr, Ticket},
     rt::{self, fs},
 };
@@ -29,7 +30,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Reports the peers of the file in `dir` while no peer is known, and keeps the file up to date, until dropped.
-pub(super) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBuf) {
+pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, dir: PathBuf) {
     let mut snapshots = shared.snapshots.clone();
     let reading = dir.clone();
     let mut remembered = match rt::blocking(move || read(&reading)).await {
