@@ -27,8 +27,9 @@ pub use crate::groups::{
 };
 use crate::{
     collections::layout_of,
-    declare::{KeyOf, Schema, SchemaError},
+    declare::KeyOf,
     discovery::Entry,
+    schema::{Schema, SchemaError},
     tickets::TicketValidator,
 };
 

@@ -82,6 +82,7 @@ mod id;
 mod metrics;
 mod network;
 mod rt;
+mod schema;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod streams;

@@ -9,11 +9,11 @@ use std::{
 use tracing::{Span, debug};
 
 use crate::{
-    declare::{Fingerprint, Schema},
     discovery::Catalog,
     id::{PeerId, TopicId},
     network::Network,
     rt::{self, Tasks, watch},
+    schema::{Fingerprint, Schema},
 };
 
 /// The maximum number of schema requests to a producer.

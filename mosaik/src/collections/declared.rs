@@ -14,8 +14,9 @@ use super::{
     ttl_task,
 };
 use crate::{
-    declare::{self, Declaration, GroupDecl, Schema, SchemaError, SchemaSource},
+    declare::{self, Declaration, GroupDecl, SchemaSource},
     groups::{GroupBuilder, GroupError, Groups, Options, Refusal, Version},
+    schema::{Schema, SchemaError},
 };
 
 /// The collections of a `#[mosaik::replicated]` type. Implemented by the marker type that

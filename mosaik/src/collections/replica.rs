@@ -17,11 +17,12 @@ use super::{
     store_state::States,
 };
 use crate::{
-    declare::{Schema, SchemaSource},
+    declare::SchemaSource,
     groups::{
         Application, AskError, ConversionCursor, Ctx, Cursor, Here, Interface, Rebase, Reply, Role,
         Unencodable, Unknown, number,
     },
+    schema::Schema,
 };
 
 /// Describes the collections of a store.

@@ -20,8 +20,9 @@ use super::{
     vec::state::{VecState, VecWrite},
 };
 use crate::{
-    declare::{Schema, SchemaSource},
+    declare::SchemaSource,
     groups::{Application, Ctx, Cursor, Reply, number},
+    schema::Schema,
     wire,
 };
 

@@ -9,13 +9,12 @@
 mod once;
 mod registry;
 mod rules;
-mod schema;
 mod topic;
 
+pub use crate::schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
 pub use registry::{
     ConflictError, check_declarations, declarations, generic_origin, topic_of_type,
 };
-pub use schema::{Fingerprint, MAX_SCHEMA, Resolver, Schema, SchemaError};
 pub use topic::{
     Declaration, Declared, GenericDecl, GroupDecl, Lag, Location, SchemaSource, TopicDecl,
     TopicOptions, default_topic_name,
@@ -24,7 +23,6 @@ pub use topic::{
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
 pub(crate) use rules::{KeyOf, Predicates};
-pub(crate) use schema::{Dropped, Effort, FullSchema, Lengths, Losses, Plan, Transcoder};
 
 #[doc(hidden)]
 pub use registry::Submission;

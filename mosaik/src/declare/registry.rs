@@ -6,10 +6,8 @@ use std::{
     sync::{LazyLock, Mutex, PoisonError},
 };
 
-use super::{
-    schema::SchemaError,
-    topic::{Declaration, GenericDecl, GroupDecl, Location, TopicDecl},
-};
+use super::topic::{Declaration, GenericDecl, GroupDecl, Location, TopicDecl};
+use crate::schema::SchemaError;
 
 /// An entry that a macro expansion submits to the link-time registry.
 #[derive(Debug)]

@@ -4,11 +4,11 @@ use std::{any::TypeId, fmt, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    rules::{KeyOf, Predicates},
+use super::rules::{KeyOf, Predicates};
+use crate::{
     schema::{Schema, SchemaError},
+    tickets::RequiredTickets,
 };
-use crate::tickets::RequiredTickets;
 
 /// A type with a `#[mosaik::stream]` declaration.
 pub trait Declared: Serialize + DeserializeOwned + Send + Sync + 'static {

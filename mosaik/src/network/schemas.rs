@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::Network;
 use crate::{
-    declare::{self, FullSchema, Schema, SchemaError, Transcoder},
+    declare,
     groups::GroupTypes,
+    schema::{FullSchema, Schema, SchemaError, Transcoder},
     wire,
 };
 

@@ -9,9 +9,9 @@ use super::{
     proto::subscription::{ConsumerMessage, MAX_MESSAGE, ProducerMessage},
 };
 use crate::{
-    declare::{Fingerprint, Schema, SchemaError},
     id::{PeerId, TopicId},
     rt,
+    schema::{Fingerprint, Schema, SchemaError},
     transport::{CloseCode, ConnectError, Connection, Link, LinkError},
 };
 

@@ -28,10 +28,10 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
-    declare::{Fingerprint, Schema},
     discovery::{Discovery, Entry},
     id::{PeerAddr, PeerId, TopicId},
     rt::{self, Tasks, watch},
+    schema::{Fingerprint, Schema},
     transport::{CloseCode, Connection, Pool, tcp::TcpCarrier},
 };
 

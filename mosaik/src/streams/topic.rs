@@ -5,12 +5,10 @@ use std::{any::TypeId, sync::LazyLock};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    declare::{
-        self, Fingerprint, Lengths, Plan, Schema, SchemaError, SchemaSource, TopicDecl,
-        TopicOptions, TypeCache, once,
-    },
+    declare::{self, SchemaSource, TopicDecl, TopicOptions, TypeCache, once},
     discovery::MAX_LISTED,
     id::TopicId,
+    schema::{Fingerprint, Lengths, Plan, Schema, SchemaError},
 };
 
 /// A topic as this node sees it.

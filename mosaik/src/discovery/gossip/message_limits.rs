@@ -107,7 +107,7 @@ mod tests {
     use iroh_gossip::proto::Message;
 
     use super::*;
-    use crate::{declare::Schema, id::PeerId};
+    use crate::{id::PeerId, schema::Schema};
 
     #[test]
     fn encoding_of_iroh_gossip_is_unchanged() {

@@ -23,7 +23,6 @@ use super::{
     group_client::GroupClient,
 };
 use crate::{
-    declare::{Plan, Schema},
     groups::{
         client::{
             pages::{FOLLOW, FOLLOW_FROM, next_page},
@@ -36,7 +35,9 @@ use crate::{
             journal::{Bookmark, Emitted, Page, each_event},
         },
     },
-    rt, wire,
+    rt,
+    schema::{Plan, Schema},
+    wire,
 };
 
 /// A state whose commands emit events. `#[mosaik::group(event = …)]` implements this trait.

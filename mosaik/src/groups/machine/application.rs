@@ -6,8 +6,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Ctx, Here, Interface, Previous, StateMachine, interface::number, lost_event};
 use crate::{
-    declare::{Dropped, Transcoder},
     groups::proto::cursor::Cursor,
+    schema::{Dropped, Transcoder},
     wire::{self, DecodeError, Rules, Unwritable},
 };
 

@@ -11,9 +11,9 @@ use tracing::{error, warn};
 
 use super::event_value::Value;
 use crate::{
-    declare::{Plan, Schema},
     groups::proto::journal::{Journal, SavedEvents, each_event},
     rt::{self, lock},
+    schema::{Plan, Schema},
     wire::{self, ReadBack, Rules},
 };
 

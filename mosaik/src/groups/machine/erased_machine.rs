@@ -15,12 +15,12 @@ use super::{
     interface::number,
 };
 use crate::{
-    declare::{Losses, Transcoder},
     groups::{
         proto::{comparison::Typed, cursor::Cursor, group_time::Source},
         schema::{SchemaState, SchemaTag, Switch},
     },
     rt,
+    schema::{Losses, Transcoder},
     wire::{self, DecodeError, Rules},
 };
 

@@ -10,11 +10,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{StateMachine, emitter::EventType};
 use crate::{
-    declare::{Effort, FullSchema, Schema, SchemaError, SchemaSource},
+    declare::SchemaSource,
     groups::{
         proto::versions::{Announced, MAX_METHODS, Methods, Signature},
         schema::{self, Compound, ProgramSchema, Role},
     },
+    schema::{Effort, FullSchema, Schema, SchemaError},
     wire::{self, Rules},
 };
 

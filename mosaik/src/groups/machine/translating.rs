@@ -13,12 +13,12 @@ use super::{
     previous::PreviousState,
 };
 use crate::{
-    declare::{Dropped, Losses, Transcoder},
     groups::{
         proto::{cursor::Cursor, group_time::Source, journal::Journal},
         schema::{Runs, SchemaState, SchemaTag, Selection, Selector, Switch, Translation},
     },
     rt::lock,
+    schema::{Dropped, Losses, Transcoder},
     wire,
 };
 

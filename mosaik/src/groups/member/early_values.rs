@@ -11,13 +11,13 @@ use tracing::warn;
 
 use super::{local_member::LocalMember, peers::Header};
 use crate::{
-    declare::Losses,
     groups::{
         proto::upgrade::Wait,
         schema::{ADVICE, Count, EarlyCounts},
     },
     id::GroupId,
     rt,
+    schema::Losses,
     transport::{CloseCode, Connection, Halves, Link, LinkError},
     wire,
 };

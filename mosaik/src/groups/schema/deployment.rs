@@ -10,7 +10,7 @@ use super::{
     selector::Selector,
 };
 use crate::{
-    declare::{FullSchema, Transcoder},
+    schema::{FullSchema, Transcoder},
     wire,
 };
 

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{declare::Losses, id::PeerId};
+use crate::{id::PeerId, schema::Losses};
 
 /// What to do about early values.
 pub(crate) const ADVICE: &str = "ask `Ctx::schema_has` before a command stores a new field or variant; a restart or \

@@ -4,7 +4,7 @@
 //! wrote. So these rules are stricter than the rules for a client or a consumer.
 
 use super::model::{GroupSchema, Part, Role};
-use crate::declare::Transcoder;
+use crate::schema::Transcoder;
 
 /// The type that applies the commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,8 +96,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        declare::{FullSchema, Schema},
         groups::schema::ProgramSchema,
+        schema::{FullSchema, Schema},
     };
 
     macro_rules! types {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{declare::FullSchema, groups::proto::versions::Signature};
+use crate::{groups::proto::versions::Signature, schema::FullSchema};
 
 /// The use of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

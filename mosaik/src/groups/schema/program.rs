@@ -6,8 +6,8 @@ use serde::de::DeserializeOwned;
 
 use super::model::{GroupSchema, Key, Part, Role};
 use crate::{
-    declare::FullSchema,
     groups::proto::versions::Methods,
+    schema::FullSchema,
     wire::{self, DecodeError},
 };
 

@@ -14,13 +14,13 @@ use super::{
     translation::Translation,
 };
 use crate::{
-    declare::Transcoder,
     groups::proto::{
         founding::charter::CharterId,
         upgrade::Wait,
         versions::{Announced, Methods},
     },
     rt::{lock, watch},
+    schema::Transcoder,
 };
 
 /// Holds the current [`Selection`]. The driver sets the base, and the replica sets the state.
@@ -263,8 +263,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        declare::{FullSchema, Schema},
         groups::schema::model::STATE,
+        schema::{FullSchema, Schema},
     };
 
     fn program<T: Serialize + DeserializeOwned>() -> ProgramSchema {

@@ -8,8 +8,8 @@ use super::{
     switch::SchemaTag,
 };
 use crate::{
-    declare::{Dropped, Transcoder},
     rt,
+    schema::{Dropped, Transcoder},
 };
 
 /// The conversion of each changed type in one direction, or the reason why there is none.

@@ -7,9 +7,9 @@ use super::{
     receive_queue::{Envelope, Item, ReceiveQueue, Start},
 };
 use crate::{
-    declare::Plan,
     id::PeerId,
     metrics,
+    schema::Plan,
     streams::proto::record::{Control, JobHeader, KeyOrder, Piece},
 };
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tracing::info;
 
 use crate::{
-    declare::{Fingerprint, Plan, Schema},
+    schema::{Fingerprint, Plan, Schema},
     streams::topic::Topic,
 };
 

@@ -22,11 +22,11 @@ use super::{
     receipts::{Receipts, Ticket},
 };
 use crate::{
-    declare::Plan,
     discovery::{Entry, TopicInfo},
     id::PeerId,
     metrics,
     rt::{self, Tasks, watch},
+    schema::Plan,
     streams::{
         consumed::ConsumedBytes,
         info::{ChannelInfo, ChannelState, Counters},

@@ -12,10 +12,10 @@ use super::{
     receive_queue::{ReceiveQueue, Start},
 };
 use crate::{
-    declare::Lengths,
     id::PeerId,
     metrics,
     rt::{self, Tasks},
+    schema::Lengths,
     streams::{
         admission::Admission,
         describe::{self, DescribeError},

@@ -21,9 +21,9 @@ use super::{
     topic_producer::TopicProducer,
 };
 use crate::{
-    declare::{Lengths, Schema},
     id::TopicId,
     metrics, rt,
+    schema::{Lengths, Schema},
     streams::{
         admission::{Admission, Denied},
         handle::Inner,

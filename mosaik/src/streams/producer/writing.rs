@@ -8,7 +8,8 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    declare::{KeyOf, Schema, SchemaError, TypeCache, once},
+    declare::{KeyOf, TypeCache, once},
+    schema::{Schema, SchemaError},
     streams::proto::key::Key,
     wire::{self, EncodeError, ReadBack, Rules, Unwritable},
 };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CHARTER_ID, Journal, open, request, session};
 use crate::{
-    declare::{Schema, SchemaSource},
+    declare::SchemaSource,
     groups::{
         GroupError,
         api::caller::append,
@@ -18,6 +18,7 @@ use crate::{
             state::State,
         },
     },
+    schema::Schema,
     wire::{self, Rules, Unwritable},
 };
 

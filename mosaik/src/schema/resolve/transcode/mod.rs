@@ -16,7 +16,7 @@ pub(crate) use self::losses::Losses;
 use self::plan::{Changes, Step};
 use super::{full::FullSchema, input::Input, plan::StepId};
 use crate::{
-    declare::schema::model::{Table, Type},
+    schema::model::{Table, Type},
     wire,
 };
 

@@ -10,12 +10,12 @@ use super::{
     plan::{Plan, Step, StepId, VariantId, items, without_newtypes},
 };
 use crate::{
-    declare::schema::{
+    rt,
+    schema::{
         Schema,
         model::{Body, Field, OR, Ref, Table, Type},
         trace,
     },
-    rt,
     wire::{self, Rules},
 };
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{Dropped, Transcoder};
 use crate::{
-    declare::{FullSchema, Schema},
+    schema::{FullSchema, Schema},
     wire,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use crate::declare::schema::{
+use crate::schema::{
     model::{Body, Field, Ref, Table, Type, Variant},
     render::expression,
     resolve::{

@@ -10,7 +10,7 @@ use super::{
     input::Input,
     plan::{Plan, Step, StepId, VariantId},
 };
-use crate::declare::schema::model::Type;
+use crate::schema::model::Type;
 
 impl Plan {
     /// Decodes exactly one value of the type that the plan was made for.

@@ -13,7 +13,7 @@ use super::{
     samples::{BOOLS, BYTES, CHARS, Sample, Samples, TEXTS, UNITS, integers},
     search::Position,
 };
-use crate::declare::schema::model::{Body, Ref, Type};
+use crate::schema::model::{Body, Ref, Type};
 
 /// The deserializer for one position in a value.
 pub(super) struct Site<'a> {

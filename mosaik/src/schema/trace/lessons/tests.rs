@@ -9,7 +9,7 @@ use std::{
 use serde::Deserialize;
 
 use super::*;
-use crate::declare::{Schema, SchemaError};
+use crate::schema::{Schema, SchemaError};
 
 fn rules<T: Serialize + DeserializeOwned>() -> Rules {
     let (schema, rules) = Schema::trace_written::<T>(false);

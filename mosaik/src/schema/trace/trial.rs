@@ -12,7 +12,7 @@ use serde::de::{
 };
 
 use super::{MAX_TOTAL_VALUES, TraceError, Tracer, aliases::Names, search::Position, site::Site};
-use crate::declare::schema::model::OR;
+use crate::schema::model::OR;
 
 /// The name of a struct, or the name of an enum and the index of a struct variant.
 pub(crate) type StructId = (String, Option<u32>);

@@ -8,7 +8,7 @@ use serde::{
 };
 
 use crate::{
-    declare::schema::model::{Body, Ref, Table, Type},
+    schema::model::{Body, Ref, Table, Type},
     wire,
 };
 

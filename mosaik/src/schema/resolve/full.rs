@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::input::{FieldId, Owner, Spans, spans};
-use crate::declare::schema::{
+use crate::schema::{
     Kind, Lengths, Schema,
     model::{Body, Field, OR, Table, Type},
 };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::Resolver;
 use crate::{
-    declare::schema::{
+    schema::{
         Kind, Schema, SchemaError,
         model::{Body, Field, Table, Type},
     },

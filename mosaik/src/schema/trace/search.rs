@@ -12,7 +12,7 @@ use super::{
     aliases::Names,
     samples::{Sample, Samples},
 };
-use crate::declare::schema::{lengths, model::Type};
+use crate::schema::{lengths, model::Type};
 
 /// After all values of a member have changed together, this number of its values change alone.
 const MAX_SINGLES: usize = 8;

@@ -13,7 +13,7 @@ use std::{
 use serde::de::{DeserializeSeed, IntoDeserializer, MapAccess, Visitor};
 
 use super::{TraceError, Tracer};
-use crate::declare::schema::model::OR;
+use crate::schema::model::OR;
 
 /// All names that a type announces for its members, in the order of the members.
 pub(super) type Names = &'static [&'static str];

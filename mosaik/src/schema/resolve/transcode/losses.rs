@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::{Error as _, value::Error};
 
 use super::plan::Step;
-use crate::declare::schema::{
+use crate::schema::{
     model::{Table, Type},
     resolve::{full::paths, input::Input, plan::StepId},
 };

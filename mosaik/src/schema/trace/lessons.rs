@@ -23,8 +23,8 @@ use super::{
     samples::{Choice, ODD, PLACE_BITS},
 };
 use crate::{
-    declare::schema::model::{Body, Type},
     rt,
+    schema::model::{Body, Type},
     wire::{self, Field, Numbering, Rules, SampleParts, Tuple, Unwritable, Written},
 };
 
@@ -35,7 +35,7 @@ pub(super) type FieldId = (Names, usize);
 type Variants = Vec<(Key, u32)>;
 
 /// Traces `T`, and infers the rules for writing it.
-pub(in crate::declare::schema) fn trace_written<T: Serialize + DeserializeOwned>(
+pub(in crate::schema) fn trace_written<T: Serialize + DeserializeOwned>(
     effort: Effort,
 ) -> (Result<Traced, TraceError>, Rules) {
     let (traced, tracer) = super::trace_with_tracer::<T>(effort);
