@@ -115,7 +115,7 @@ impl Discovery {
         #[cfg(feature = "lan")]
         if let Some(keys) = config.lan {
             let finder = Finder::new(shared.clone(), Source::Lan);
-            let looking = crate::discovery::rendezvous::lan::run(shared.clone(), finder, keys);
+            let looking = rendezvous::lan::run(shared.clone(), finder, keys);
             shared.leaving.spawn(looking);
         }
         if let Some(dir) = config.data_dir {

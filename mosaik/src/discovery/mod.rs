@@ -43,7 +43,7 @@ mod outbound;
 mod proto;
 mod rate_limit;
 mod reason;
-pub(crate) mod rendezvous;
+mod rendezvous;
 mod serve;
 mod shared;
 mod similar;
@@ -68,5 +68,8 @@ pub(crate) use config::Config;
 pub(crate) use proto::pages::MAX_LISTED;
 #[cfg(feature = "dht")]
 pub(crate) use rendezvous::dht;
+pub(crate) use rendezvous::hosts;
+#[cfg(feature = "lan")]
+pub(crate) use rendezvous::lan;
 pub(crate) use similar::is_similar;
 pub(crate) use status::{BootstrapStatus, DiscoveryStatus, RendezvousStatus};

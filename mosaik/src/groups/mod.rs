@@ -27,14 +27,18 @@
 mod admin;
 mod api;
 mod client;
+mod common;
 mod leader;
 mod machine;
 mod member;
+mod message;
 mod proto;
 mod raft;
+mod remote;
 mod schema;
 mod snapshot;
 mod storage;
+mod supervisor;
 
 pub use admin::{
     CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, ExportRefused,
@@ -46,17 +50,17 @@ pub use admin::{
 pub use api::call::{Batch, BatchOfAtMostTwelve};
 pub use api::condition::{Condition, When};
 pub use api::declared::DeclaredGroup;
-pub use api::error::{
-    CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
-};
-pub use api::event::{Event, Events};
 pub use api::follow::{Emits, Followed, Follower};
 pub use api::group::{Group, Member, Version};
 pub use api::group_client::GroupClient;
 pub use api::handle::{GroupBuilder, Groups};
-pub use api::options::{Durability, Options, Preference};
-pub use api::pending::Pending;
-pub use api::status::GroupExplanation;
+pub use common::error::{
+    CharterError, GroupError, RecoverError, Refusal, TransferError, Unavailable, Unsupported,
+};
+pub use common::event::{Event, Events};
+pub use common::options::{Durability, Options, Preference};
+pub use common::pending::Pending;
+pub use common::status::GroupExplanation;
 pub use machine::{Application, Ctx, StateMachine};
 #[doc(hidden)]
 pub use machine::{
@@ -71,7 +75,7 @@ pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
 pub(crate) use api::handle::Config;
-pub(crate) use api::options::setters;
+pub(crate) use common::options::setters;
 
 #[cfg(feature = "cli")]
 pub(crate) use member::comparison::OTHER_STATE;

@@ -19,7 +19,7 @@ use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
 /// `id, wire ← rt ← transport ← discovery ← tickets ← declare ← {streams, groups}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets.
-const DIRECTION: [(&str, &str); 16] = [
+const DIRECTION: [(&str, &str); 17] = [
     ("wire", ""),
     ("id", "wire"),
     ("metrics", ""),
@@ -27,30 +27,34 @@ const DIRECTION: [(&str, &str); 16] = [
     ("transport", "id wire rt metrics"),
     ("discovery", "id wire rt transport metrics"),
     ("tickets", "id rt discovery"),
-    ("declare", "id wire rt discovery tickets"),
+    ("schema", "wire rt"),
+    ("declare", "id wire rt discovery tickets schema"),
     (
         "streams",
-        "id wire rt transport discovery tickets declare metrics",
+        "id wire rt transport discovery tickets schema declare metrics",
     ),
     (
         "groups",
-        "id wire rt transport discovery tickets declare metrics",
+        "id wire rt transport discovery tickets schema declare metrics",
     ),
     (
         "collections",
-        "id wire rt transport discovery tickets declare groups metrics",
+        "id wire rt transport discovery tickets schema declare groups metrics",
     ),
     ("explain", "id discovery streams groups"),
     (
         "network",
-        "id wire rt transport discovery tickets declare streams groups collections explain metrics",
+        "id wire rt transport discovery tickets schema declare streams groups collections explain metrics",
     ),
     ("sim", "id rt transport network"),
     (
         "cli",
-        "id wire rt transport discovery tickets declare streams groups collections explain network metrics",
+        "id wire rt transport discovery tickets schema declare streams groups collections explain network metrics",
     ),
-    ("__private", "discovery tickets declare groups collections"),
+    (
+        "__private",
+        "discovery tickets schema declare groups collections",
+    ),
 ];
 
 /// Modules that a `proto` may use besides its sibling protos and std.

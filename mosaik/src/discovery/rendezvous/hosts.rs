@@ -59,7 +59,7 @@ pub(crate) struct Config {
 
 /// Spawns the tasks that query the configured hosts and answer questions. The tasks run until this
 /// node leaves.
-pub(crate) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
+pub(in crate::discovery) fn start(shared: &Arc<DiscoveryInner>, config: Option<Config>) {
     let Some(Config {
         key,
         also_answered,

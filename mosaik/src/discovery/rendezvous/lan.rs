@@ -41,7 +41,7 @@ const INTERFACE_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_LAN_PEERS: usize = 1024;
 
 /// Announces this node on the LAN and reports the peers announced there, until dropped.
-pub(crate) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
+pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finder, keys: Keys) {
     loop {
         if let Err(error) = listen(&shared, &finder, &keys).await {
             finder.failed(error);

@@ -16,7 +16,8 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        member::peers::{Header, OpenError, PeerConnection, PeerTable},
+        member::peers::{OpenError, PeerConnection, PeerTable},
+        message::peer::Header,
     },
     id::{GroupId, PeerId},
     rt,

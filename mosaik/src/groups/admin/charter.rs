@@ -9,11 +9,11 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        api::{
+        client::charter_requests::{CharterRequest, RECOVERY},
+        common::{
             error::{CharterError, Refusal},
             options,
         },
-        member::charter_requests::{CharterRequest, RECOVERY},
     },
     id::{GroupId, PeerId},
     rt,

@@ -8,20 +8,23 @@ use tracing::warn;
 
 use super::{
     ask::{self, Unanswered},
-    file::{Export, ExportHeader},
     message::{AdminAction, AdminResponse},
     serve::Operator,
 };
 use crate::{
     groups::{
         Groups,
-        api::{error::Refusal, options},
-        client::remote::End,
+        common::{error::Refusal, options},
         member::{
             local_member::LocalMember, peers::PeerConnection, replica::Replica, stopped::Stopped,
         },
+        message::client::End,
         proto::fencing,
-        snapshot::{format::CHUNK, image::ImageReader},
+        snapshot::{
+            export_file::{Export, ExportHeader},
+            format::CHUNK,
+            image::ImageReader,
+        },
     },
     id::{GroupId, PeerId},
     rt,

@@ -11,20 +11,22 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ask::{self, Unanswered},
-    file::{Export, ExportHeader},
     message::{AdminAction, AdminResponse, ImportFrame, MAX_RESPONSE},
     serve::Operator,
 };
 use crate::{
     groups::{
         Groups,
-        api::{error::Refusal, options},
-        client::{group_inner::CloseReason, remote::End, route::LeaderRoute},
-        leader::result::SubmitError,
+        client::{group_inner::CloseReason, route::LeaderRoute},
+        common::{error::Refusal, options},
         machine::{ImportId, ImportReply, Item, ItemReply, MAX_IMPORT, Step},
         member::{local_member::LocalMember, peers::PeerConnection, replica::Replica},
+        message::{client::End, result::SubmitError},
         proto::fencing,
-        snapshot::format::CHUNK,
+        snapshot::{
+            export_file::{Export, ExportHeader},
+            format::CHUNK,
+        },
     },
     id::{GroupId, PeerId},
     rt::{self, watch},

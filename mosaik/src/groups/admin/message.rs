@@ -6,17 +6,16 @@ use serde::{Deserialize, Serialize};
 use super::{
     ask::Unanswered,
     export::ExportRefused,
-    file::ExportHeader,
     import::{ImportOffer, ImportRefused},
     report::MemberReport,
     upgrade_order::Upgrade,
 };
 use crate::{
     groups::{
-        api::error::{CharterError, RecoverError, Refusal},
-        client::remote::End,
+        common::error::{CharterError, RecoverError, Refusal},
         member::{comparison::Verified, peers::PeerConnection},
-        snapshot::format::CHUNK,
+        message::client::End,
+        snapshot::{export_file::ExportHeader, format::CHUNK},
     },
     id::{GroupId, PeerId},
     wire,

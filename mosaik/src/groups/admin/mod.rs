@@ -12,7 +12,6 @@
 mod ask;
 mod charter;
 mod export;
-mod file;
 mod import;
 mod message;
 mod recover;
@@ -22,10 +21,10 @@ mod serve;
 mod upgrade_order;
 mod verify;
 
+pub use super::snapshot::export_file::{Export, ExportFileError, ExportHeader};
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
 pub use export::{ExportError, ExportRefused, Exporting};
-pub use file::{Export, ExportFileError, ExportHeader};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};

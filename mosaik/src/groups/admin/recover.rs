@@ -7,11 +7,11 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        api::{
+        client::charter_requests::RECOVERY,
+        common::{
             error::{RecoverError, Refusal},
             options,
         },
-        member::charter_requests::RECOVERY,
     },
     id::{GroupId, PeerId},
     rt,

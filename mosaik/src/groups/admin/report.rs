@@ -5,8 +5,10 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::ask::Unanswered;
-use crate::groups::api::status::{CHANGED, REPAIRED, SICK};
-use crate::id::{GroupId, PeerId};
+use crate::{
+    groups::common::status::{CHANGED, REPAIRED, SICK},
+    id::{GroupId, PeerId},
+};
 
 /// The status of a group as its members report it, returned by
 /// [`Groups::report`](crate::Groups::report).

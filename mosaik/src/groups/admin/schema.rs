@@ -15,8 +15,9 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        api::{error::Refusal, options},
-        member::{early_values, peers::Header, schema_status::SchemaStatus},
+        common::{error::Refusal, options},
+        member::{early_values, schema_status::SchemaStatus},
+        message::peer::Header,
         proto::upgrade::Wait,
         schema::{Count, EarlyValues},
     },

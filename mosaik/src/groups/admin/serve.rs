@@ -16,12 +16,12 @@ use super::{
 };
 use crate::{
     groups::{
-        api::{
+        client::charter_requests::CharterRequest,
+        common::{
             error::{CharterError, Refusal},
             status::{GroupStatus, Phase, SICK},
         },
         member::{
-            charter_requests::CharterRequest,
             local_member::LocalMember,
             peers::{PeerConnection, PeerTable},
             replica::Replica,
@@ -353,7 +353,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{groups::api::error::Refusal, id::SecretKey, wire};
+    use crate::{groups::common::error::Refusal, id::SecretKey, wire};
 
     #[test]
     fn report_notes_are_bounded() {

@@ -9,7 +9,8 @@ use super::{
 };
 use crate::{
     groups::{
-        api::{error::Refusal, handle::Groups, options},
+        api::handle::Groups,
+        common::{error::Refusal, options},
         member::local_member::LocalMember,
     },
     id::{GroupId, PeerId},

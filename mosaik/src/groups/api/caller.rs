@@ -12,20 +12,19 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
-use super::{
-    error::{GroupError, Refusal, Unavailable},
-    pending::Pending,
-};
 use crate::{
     groups::{
         client::{
-            group_inner::GroupInner,
-            pending_command::PendingCommand,
-            remote::{Answer, Connected, Unanswered},
-            session::ClientSession,
+            group_inner::GroupInner, pending_command::PendingCommand, session::ClientSession,
+        },
+        common::{
+            error::{GroupError, Refusal, Unavailable},
+            pending::Pending,
         },
         machine::{MAX_COMMANDS, StateMachine, lost_event, number},
+        message::client::{Answer, Unanswered},
         proto::blob::Blob,
+        remote::Connected,
     },
     metrics,
     rt::{self, Elapsed, Instant, PATIENCE},
@@ -310,7 +309,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::{groups::api::status::Phase, id::PeerId, rt::Tasks};
+    use crate::{groups::common::status::Phase, id::PeerId, rt::Tasks};
 
     /// Maximum number of commands in flight.
     const ROOM: usize = 2048;

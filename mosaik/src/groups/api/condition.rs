@@ -10,12 +10,13 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 
-use super::{
-    group::Version,
-    status::{GroupStatus, Phase},
-};
+use super::group::Version;
 use crate::{
-    groups::client::{group_inner::GroupInner, remote::Connected},
+    groups::{
+        client::group_inner::GroupInner,
+        common::status::{GroupStatus, Phase},
+        remote::Connected,
+    },
     id::PeerId,
     rt::Patience,
 };

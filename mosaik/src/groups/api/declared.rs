@@ -2,14 +2,12 @@
 
 use std::marker::PhantomData;
 
-use super::{
-    error::Refusal,
-    handle::{GroupBuilder, Groups},
-};
+use super::handle::{GroupBuilder, Groups};
 use crate::{
     declare::{self, Declaration, GroupDecl},
     groups::{
         Options,
+        common::error::Refusal,
         machine::{Application, Interface, Previous},
     },
 };

@@ -18,7 +18,6 @@ use serde::de::DeserializeOwned;
 
 use super::{
     caller::{Caller, decode_all},
-    error::{GroupError, Unsupported},
     group::{Group, Version},
     group_client::GroupClient,
 };
@@ -26,14 +25,16 @@ use crate::{
     groups::{
         client::{
             pages::{FOLLOW, FOLLOW_FROM, next_page},
-            remote::{Detour, Dialer, Unanswered},
             session::ClientSession,
             with_cursor,
         },
+        common::error::{GroupError, Unsupported},
+        message::client::Unanswered,
         proto::{
             cursor::Cursor,
             journal::{Bookmark, Emitted, Page, each_event},
         },
+        remote::{Detour, Dialer},
     },
     rt,
     schema::{Plan, Schema},

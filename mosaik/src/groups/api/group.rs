@@ -7,16 +7,19 @@ use serde::{Deserialize, Serialize};
 use super::{
     caller::Caller,
     condition::When,
-    error::{GroupError, RecoverError, TransferError, Unavailable},
-    event::Events,
     handle::{self, JoinedGroup},
-    status::GroupExplanation,
 };
 use crate::{
     groups::{
-        client::{group_inner::GroupInner, remote::Dialer, route::LeaderRoute, with_cursor},
+        client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
+        common::{
+            error::{GroupError, RecoverError, TransferError, Unavailable},
+            event::Events,
+            status::GroupExplanation,
+        },
         machine::{Application, Local, StateMachine},
         member::driver::Stop,
+        remote::Dialer,
     },
     id::{GroupId, PeerId},
     rt::{self, Tasks},

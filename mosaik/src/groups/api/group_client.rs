@@ -7,14 +7,14 @@ use bytes::Bytes;
 use super::{
     caller::{Caller, append},
     condition::When,
-    error::GroupError,
-    event::Events,
     group::{Member, Version, members},
     handle,
-    status::GroupExplanation,
 };
 use crate::{
-    groups::machine::StateMachine,
+    groups::{
+        common::{error::GroupError, event::Events, status::GroupExplanation},
+        machine::StateMachine,
+    },
     id::{GroupId, PeerId},
 };
 

@@ -13,21 +13,15 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tracing::{Instrument as _, info_span, warn};
 
-use super::{
-    caller::Caller,
-    disk::{Disk, DiskKeeper, REOPEN},
-    error::{Refusal, Unavailable},
-    group::Group,
-    group_client::GroupClient,
-    options::{Durability, Options, ResolvedOptions, setters},
-    status::{GroupExplanation, Phase},
-};
+use super::{caller::Caller, group::Group, group_client::GroupClient};
 use crate::{
     discovery::Discovery,
     groups::{
-        client::{
-            group_inner::{CloseReason, GroupInner},
-            remote::{Connected, Connector, Dialer, Version, close},
+        client::group_inner::{CloseReason, GroupInner},
+        common::{
+            error::{Refusal, Unavailable},
+            options::{Durability, Options, ResolvedOptions, setters},
+            status::{GroupExplanation, Phase},
         },
         machine::{Application, ErasedMachine, Local, Program, StateMachine, host},
         member::{
@@ -35,13 +29,16 @@ use crate::{
             driver::{Driver, DriverExit, DriverParts, Stop},
             peers::{PeerTable, Sickness},
         },
+        message::client::Version,
         proto::founding::message::Awaited,
         raft::Slots,
+        remote::{Connected, Connector, Dialer, close},
         schema::GroupTypes,
         storage::{
             Failure, Storage,
             aside::{self, SNAPSHOTS},
         },
+        supervisor::disk::{Disk, DiskKeeper, REOPEN},
     },
     id::{GroupId, PeerId},
     rt::{self, Tasks, lock, watch},
@@ -245,8 +242,9 @@ impl Groups {
         let ended = async {
             for group in &joined {
                 let mut status = group.shared.status().subscribe();
-                let ended =
-                    |status: &super::status::GroupStatus| matches!(status.phase, Phase::Ended(_));
+                let ended = |status: &crate::groups::common::status::GroupStatus| {
+                    matches!(status.phase, Phase::Ended(_))
+                };
                 // A driver that is gone has ended too.
                 drop(status.wait_for(ended).await);
             }

@@ -30,7 +30,7 @@ use tracing::{debug, warn};
 use super::{group_inner::GroupInner, pending_command::PendingCommand};
 use crate::{
     groups::{
-        api::error::GroupError,
+        common::error::GroupError,
         leader::batch_loop::{BatchFuture, BatchSource, run_batches},
         machine::{MAX_CALLS_OUTPUT, Outputs},
         proto::blob::Blob,

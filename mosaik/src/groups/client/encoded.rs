@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::groups::{
-    api::error::GroupError,
+    common::error::GroupError,
     machine::Outputs,
     proto::blob::Blob,
     schema::{Role, SchemaTag, Translation, Untranslatable},

@@ -2,18 +2,23 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use super::{remote::ViaMember, route::LeaderRoute, session::ClientSession};
+use super::{
+    charter_requests::{CharterRequests, RECOVERY},
+    route::LeaderRoute,
+    session::ClientSession,
+    via_member::ViaMember,
+};
 use crate::{
     discovery::Discovery,
     groups::{
-        api::{
+        common::{
             error::{GroupError, RecoverError, Refusal, Unavailable, Unsupported},
             event,
             status::{GroupStatus, Phase},
         },
-        leader::{reads::Reads, result::SubmitError},
+        leader::reads::Reads,
         machine::{Program, applied_index::AppliedIndex},
-        member::charter_requests::{CharterRequests, RECOVERY},
+        message::result::SubmitError,
         proto::{founding::message::Awaited, upgrade::Wait},
         schema::Untranslatable,
     },

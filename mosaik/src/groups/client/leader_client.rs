@@ -19,14 +19,14 @@ use tokio::sync::{
 };
 use tracing::debug;
 
-use super::remote::{Answered, GroupStatusUpdate};
 use crate::{
     groups::{
-        leader::{
-            reads::ReadIndexResult,
+        leader::reads::ReadIndexResult,
+        machine::{Batch, Item},
+        message::{
+            client::{Answered, GroupStatusUpdate},
             result::{ResultReceiver, SubmitError, SubmitResult},
         },
-        machine::{Batch, Item},
     },
     rt::{Tasks, lock, watch},
     transport::{CloseCode, Halves, Link, LinkError, LinkReceiver, SendHalf},

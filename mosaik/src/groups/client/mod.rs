@@ -4,13 +4,15 @@
 //! [`leader`](super::leader).
 
 pub(crate) mod call_batcher;
+pub(crate) mod charter_requests;
 mod encoded;
 pub(crate) mod group_inner;
 pub(crate) mod leader_client;
 mod leader_watch;
 pub(crate) mod pages;
 pub(crate) mod pending_command;
-pub(crate) mod remote;
+mod reason;
 pub(crate) mod route;
 pub(crate) mod session;
+pub(crate) mod via_member;
 pub(crate) mod with_cursor;

@@ -20,12 +20,10 @@ use super::{
 };
 use crate::{
     groups::{
-        api::error::{GroupError, Refusal, Unavailable},
-        leader::{
-            proposer::{InFlight, MAX_ITEM},
-            result::{SubmitError, SubmitResult},
-        },
+        common::error::{GroupError, Refusal, Unavailable},
+        leader::proposer::{InFlight, MAX_ITEM},
         machine::{Batch, Item, ItemReply},
+        message::result::{SubmitError, SubmitResult},
         proto::{blob::Blob, founding::charter::CharterId, log_id::LogId},
         schema::Role,
     },
@@ -375,7 +373,7 @@ mod tests {
     use super::*;
     use crate::{
         groups::{
-            client::group_inner::CloseReason, leader::result::ResultReceiver,
+            client::group_inner::CloseReason, message::result::ResultReceiver,
             proto::session::SessionId,
         },
         rt::Tasks,

@@ -6,23 +6,16 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::Mutex;
 
-use super::{
-    leader_client::LeaderClient,
-    leader_watch::LeaderWatch,
-    remote::{Answered, ViaMember},
-};
+use super::{leader_client::LeaderClient, leader_watch::LeaderWatch, via_member::ViaMember};
 use crate::{
     groups::{
-        leader::{
-            proposer::InFlight,
-            reads::ReadIndexResult,
-            result::{SubmitError, SubmitResult},
-        },
+        leader::{proposer::InFlight, reads::ReadIndexResult},
         machine::{Item, local_results::ResultFuture},
-        member::{
-            local_member::LocalMember,
-            peers::{GroupHeader, Header, Kind},
-            replica::Replica,
+        member::{local_member::LocalMember, replica::Replica},
+        message::{
+            client::Answered,
+            peer::{GroupHeader, Header, Kind},
+            result::{SubmitError, SubmitResult},
         },
         proto::{founding::charter::CharterId, session::Request},
         schema::{Selector, Translation},

@@ -22,15 +22,15 @@ use super::{
     call_batcher::CallBatcher,
     encoded::Encoded,
     group_inner::{CloseReason, GroupInner},
-    remote::{Answer, Unanswered, message::Answered},
     route::LeaderRoute,
     with_cursor::{self, WITH_CURSOR},
 };
 use crate::{
     groups::{
-        api::{error::GroupError, status::GroupStatus},
+        common::{error::GroupError, status::GroupStatus},
         leader::proposer::MAX_ITEM,
         machine::{Item, ItemReply},
+        message::client::{Answer, Answered, Unanswered},
         proto::{
             founding::charter::CharterId,
             session::{Request, SessionId, WINDOW},

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
+use super::peer_clocks::Clocks;
 use crate::{
     groups::{
-        member::peers::Clocks,
         proto::{
             clock::{Judge, Offset, Verdict, is_known},
             group_time::{GroupTime, Source, TimeSample},

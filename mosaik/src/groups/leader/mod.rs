@@ -5,9 +5,9 @@
 pub(crate) mod batch_delay;
 pub(crate) mod batch_loop;
 pub(crate) mod clock;
+pub(crate) mod peer_clocks;
 pub(crate) mod proposer;
 pub(crate) mod reads;
 pub(crate) mod request_server;
-pub(crate) mod result;
 pub(crate) mod status_updates;
 pub(crate) mod supported_commands;

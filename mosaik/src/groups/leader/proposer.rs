@@ -27,12 +27,12 @@ use super::{
     batch_loop::{BatchFuture, BatchSource, run_batches},
     clock::Clock,
     request_server::{Responder, Work},
-    result::{ResultReceiver, SubmitError, SubmitResult},
     supported_commands::{Admitted, SupportedCommands},
 };
 use crate::{
     groups::{
         machine::{ENTRY_FORMAT, Entry, Item, ItemReply, local_results::ResultFuture},
+        message::result::{ResultReceiver, SubmitError, SubmitResult},
         proto::log_id::LogId,
         raft::{Applied, Node, Proposal, ProposeError, Role},
     },

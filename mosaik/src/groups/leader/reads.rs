@@ -12,8 +12,10 @@ use std::{
 
 use tokio::sync::{Notify, oneshot};
 
-use super::result::SubmitError;
-use crate::rt::{Tasks, lock};
+use crate::{
+    groups::message::result::SubmitError,
+    rt::{Tasks, lock},
+};
 
 /// Maximum number of queries that wait for a round.
 const MAX_WAITING: usize = 65_536;

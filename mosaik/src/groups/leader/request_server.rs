@@ -11,14 +11,15 @@ use bytes::Bytes;
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-use super::{result::SubmitError, status_updates::StatusUpdates};
+use super::status_updates::StatusUpdates;
 use crate::{
     groups::{
-        client::{
-            leader_client::{Request, Response, WRITE, reset_buffer},
-            remote::{Answer, GroupStatusUpdate, Unanswered},
-        },
+        client::leader_client::{Request, Response, WRITE, reset_buffer},
         machine::{Item, ItemReply},
+        message::{
+            client::{Answer, GroupStatusUpdate, Unanswered},
+            result::SubmitError,
+        },
         proto::log_id::LogId,
     },
     rt,

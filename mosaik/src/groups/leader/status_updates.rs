@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use crate::{
-    groups::{api::status::GroupStatus, client::remote::GroupStatusUpdate},
+    groups::{common::status::GroupStatus, message::client::GroupStatusUpdate},
     rt::watch,
 };
 

@@ -5,10 +5,10 @@ use std::sync::{
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
-use super::result::SubmitError;
 use crate::{
     groups::{
         machine::{CheckError, Item, Machine},
+        message::result::SubmitError,
         proto::versions::Gaps,
     },
     id::PeerId,

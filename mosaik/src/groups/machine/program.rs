@@ -16,7 +16,7 @@ use super::{
 use crate::{
     declare::{TypeCache, once},
     groups::{
-        api::error::Refusal,
+        common::error::Refusal,
         proto::{
             journal::Journal,
             versions::{Announced, MAX_METHODS},

@@ -13,24 +13,24 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica};
 use crate::{
     groups::{
-        api::error::Refusal,
         client::{
             leader_client::{DISOWNED, Request},
             pages::{FOLLOW, FOLLOW_FROM, PageRequest, next_page},
-            remote::message::{
-                Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome,
-            },
             route::LeaderRoute,
             session::ClientSession,
             with_cursor::{WITH_CURSOR, read_settled},
         },
+        common::error::Refusal,
         leader::{
             proposer::{InFlight, MAX_ITEM, ReplyTo, ask},
             request_server::{self, RequestHandler, Responder, Work},
-            result::{SubmitError, SubmitResult},
             status_updates::StatusUpdates,
         },
         machine::{Item, ItemReply, QueryError},
+        message::{
+            client::{Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome},
+            result::{SubmitError, SubmitResult},
+        },
         proto::{cursor::Cursor, journal::Bookmark, log_id::LogId},
         schema::{Selection, Selector},
     },

@@ -9,9 +9,10 @@ use futures::{
 };
 use tracing::warn;
 
-use super::{local_member::LocalMember, peers::Header};
+use super::local_member::LocalMember;
 use crate::{
     groups::{
+        message::peer::Header,
         proto::upgrade::Wait,
         schema::{ADVICE, Count, EarlyCounts},
     },

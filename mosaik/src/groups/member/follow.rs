@@ -15,18 +15,15 @@ use serde::{Deserialize, Serialize};
 use tokio::task::coop::{consume_budget, unconstrained};
 use tracing::debug;
 
-use super::{
-    local_member::LocalMember,
-    peers::{GroupHeader, Kind},
-    replica::Replica,
-};
+use super::{local_member::LocalMember, replica::Replica};
 use crate::{
     groups::{
-        api::{
+        client::group_inner::GroupInner,
+        common::{
             error::Unavailable,
             status::{GroupStatus, Phase},
         },
-        client::group_inner::GroupInner,
+        message::peer::{GroupHeader, Kind},
         proto::{
             compaction::{Compaction, Limits},
             founding::charter::CharterId,

@@ -21,19 +21,16 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::debug;
 
 use super::{
-    client_server::Clients,
-    follow,
-    peers::{Control, GroupHeader, Kind, LastMembership, PeerConnection, Presence, Report},
-    replica::Replica,
-    snapshot_copy,
+    client_server::Clients, follow, peers::PeerConnection, replica::Replica, snapshot_copy,
 };
 use crate::{
     discovery::Entry,
     groups::{
-        api::{error::Refusal, options::ResolvedOptions},
         client::group_inner::GroupInner,
+        common::{error::Refusal, options::ResolvedOptions},
         leader::request_server,
         machine::recorder::Gates,
+        message::peer::{Control, GroupHeader, Kind, LastMembership, Presence, Report},
         proto::{
             absence::Attendance,
             founding::{

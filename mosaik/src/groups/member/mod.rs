@@ -2,7 +2,6 @@
 //!
 //! Start with [`driver`], the one task of a group that carries out the decisions of [`proto`](super::proto).
 
-pub(crate) mod charter_requests;
 pub(crate) mod client_server;
 pub(crate) mod comparison;
 pub(crate) mod driver;

@@ -4,21 +4,22 @@ use std::{fmt, sync::Arc};
 
 use futures::FutureExt as _;
 
-use super::{comparison::Comparison, peers::Clocks};
+use super::comparison::Comparison;
 use crate::{
     groups::{
         leader::{
             clock::Clock,
+            peer_clocks::Clocks,
             proposer::{InFlight, Proposer, ReplyTo, refused},
             reads::{ReadIndexResult, Reads},
             request_server::{RequestHandler, Responder, Work},
-            result::{SubmitError, SubmitResult},
             supported_commands::{Admitted, SupportedCommands},
         },
         machine::{
             Item, ItemReply, Machine, QueryError, RestoreError, UsedCommands,
             applied_index::AppliedIndex,
         },
+        message::result::{SubmitError, SubmitResult},
         proto::{fencing, founding::charter::CharterId, log_id::LogId, session::SessionId},
         raft::{Applied, ChangeError, MachineStatus, Node, ReadError},
         schema::{Count, Switch},

@@ -4,9 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{local_member::LocalMember, peers::Header};
+use super::local_member::LocalMember;
 use crate::{
     groups::{
+        message::peer::Header,
         proto::upgrade::Wait,
         schema::{GroupSchema, SchemaId, SchemaState},
     },

@@ -4,14 +4,14 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 
-use super::{
-    peers::{GroupHeader, Header},
-    replica::Replica,
-};
+use super::replica::Replica;
 use crate::{
-    groups::snapshot::{
-        format::{Header as SnapshotHeader, Snapshot},
-        store::SnapshotStore,
+    groups::{
+        message::peer::{GroupHeader, Header},
+        snapshot::{
+            format::{Header as SnapshotHeader, Snapshot},
+            store::SnapshotStore,
+        },
     },
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError},

@@ -3,6 +3,7 @@
 //! Start with [`mod@format`].
 
 mod events;
+pub(crate) mod export_file;
 pub(crate) mod file;
 pub(crate) mod format;
 pub(crate) mod image;

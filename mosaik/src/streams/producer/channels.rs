@@ -72,7 +72,7 @@ pub(crate) struct Wishes<'a> {
 
 /// The mutable state of a `TopicProducer`.
 #[derive(Debug)]
-pub(super) struct Channels {
+pub(crate) struct Channels {
     pub(crate) ring: Ring,
     topic: Arc<Topic>,
     keys: RingKeys,
@@ -113,7 +113,7 @@ struct Full {
 }
 
 #[derive(Debug)]
-pub(super) struct Channel {
+pub(crate) struct Channel {
     consumer: Identity,
     /// Sequence number of the consumer's first datum, including earlier connections.
     first: u64,

@@ -32,7 +32,7 @@ const MAX_SHARES: usize = 64;
 
 /// The shares of one producer. A member is identified by the id of its channel.
 #[derive(Debug)]
-pub(super) struct Shares {
+pub(crate) struct Shares {
     topic: Arc<Topic>,
     /// The origin of the shares' clock.
     began: Instant,

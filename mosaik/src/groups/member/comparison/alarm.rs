@@ -6,7 +6,7 @@ use tracing::{debug, warn};
 
 use crate::{
     groups::{
-        api::status::CHANGED,
+        common::status::CHANGED,
         machine::{Entry, Machine},
         proto::comparison::{Aspect, Difference},
         storage::{GroupLog, Kind},

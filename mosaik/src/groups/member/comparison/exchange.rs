@@ -10,7 +10,7 @@ use tracing::debug;
 use super::shared::{Comparison, Peer, Stamp};
 use crate::{
     groups::{
-        member::peers::{GroupHeader, Header},
+        message::peer::{GroupHeader, Header},
         proto::comparison::Report,
     },
     id::MemberId,

@@ -10,9 +10,9 @@ use super::{
     split_brain::SplitBrain,
 };
 use crate::groups::{
-    api::error::CharterError,
+    client::charter_requests::{CharterRequest, QueuedRequest},
+    common::error::CharterError,
     machine::Item,
-    member::charter_requests::{CharterRequest, QueuedRequest},
 };
 
 /// How long a charter must lack a quorum before a member may discard its replica. Much longer than

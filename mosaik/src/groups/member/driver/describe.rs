@@ -3,7 +3,7 @@
 use super::run::Driver;
 use crate::{
     groups::{
-        api::{
+        common::{
             error::{Unavailable, peers},
             status::{GroupStatus, Phase},
         },

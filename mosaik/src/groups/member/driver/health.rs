@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::run::Driver;
 use crate::{
     groups::{
-        member::peers::Control,
+        message::peer::Control,
         proto::{
             health::{Facts, Fault, Health, Judgement, Verdict, blame_leader},
             links,

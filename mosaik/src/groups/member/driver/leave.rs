@@ -7,7 +7,7 @@ use tracing::{debug, info, warn};
 use super::run::{Driver, Stop};
 use crate::{
     groups::{
-        member::peers::{Control, LastMembership, LeaveReason},
+        message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
         storage::{self, LogId},
     },

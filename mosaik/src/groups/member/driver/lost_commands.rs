@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     groups::{
-        api::error::Unavailable,
+        common::error::Unavailable,
         member::replica::Replica,
         proto::{founding::charter::CharterId, log_id::LogId},
         raft::Contradiction,

@@ -13,8 +13,9 @@ use tracing::{debug, info};
 use super::{run::Driver, versions::Programs};
 use crate::{
     groups::{
-        api::error::Refusal,
-        member::{local_member::PeerSession, peers::Control},
+        common::error::Refusal,
+        member::local_member::PeerSession,
+        message::peer::Control,
         proto::membership::{
             self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, View,
         },

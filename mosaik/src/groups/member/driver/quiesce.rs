@@ -9,9 +9,10 @@ use super::run::{Driver, Stop};
 use crate::{
     groups::{
         member::{
-            peers::{Awake, Control, PeerTable, WatchGuard},
+            peers::{Awake, PeerTable, WatchGuard},
             replica::Replica,
         },
+        message::peer::Control,
         proto::{
             founding::charter::CharterId,
             quiesce::{self, Event, Facts, Message, Output, Quiesce, Watch, millis},

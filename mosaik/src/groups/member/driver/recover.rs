@@ -34,8 +34,8 @@ use super::{
 };
 use crate::{
     groups::{
-        api::error::RecoverError,
-        member::peers::{Control, Report},
+        common::error::RecoverError,
+        message::peer::{Control, Report},
         proto::{
             fencing,
             founding::{

@@ -19,15 +19,17 @@ use tracing::{info, warn};
 use super::run::{Driver, DriverExit};
 use crate::{
     groups::{
-        api::{error::Unavailable, status::REPAIRED},
+        common::{error::Unavailable, status::REPAIRED},
         member::{
             comparison::{Finding, RepairOrder, forget_digests},
             local_member::PeerSession,
-            peers::{GroupHeader, Kind},
             snapshot_copy,
         },
-        proto::founding::charter::{Charter, CharterId},
-        proto::membership::Preference,
+        message::peer::{GroupHeader, Kind},
+        proto::{
+            founding::charter::{Charter, CharterId},
+            membership::Preference,
+        },
         snapshot::{format::Snapshot, store::SnapshotStore},
         storage::{LogId, OpenError},
     },

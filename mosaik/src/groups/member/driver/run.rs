@@ -26,15 +26,16 @@ use super::{
 };
 use crate::{
     groups::{
-        api::{error::Refusal, options::ResolvedOptions},
         client::group_inner::{CloseReason, GroupInner, RecoveryRequests},
+        common::{error::Refusal, options::ResolvedOptions},
         machine::Machine,
         member::{
             comparison::Turns,
             local_member::{LocalMember, Notice},
-            peers::{Control, LeaveReason, PeerTable},
+            peers::PeerTable,
             schema_status::StoredSchemas,
         },
+        message::peer::{Control, LeaveReason},
         proto::{
             fencing,
             founding::{

@@ -19,9 +19,9 @@ use crate::{
             comparison::{Informers, Review, ReviewParts},
             follow::{self, FollowStatus},
             local_member::LocalMember,
-            peers::{GroupHeader, Kind},
             replica::{self, Replica},
         },
+        message::peer::{GroupHeader, Kind},
         proto::{
             clock::Verdict,
             fencing,

@@ -14,9 +14,9 @@ use tracing::{info, warn};
 use super::run::{Driver, DriverExit};
 use crate::{
     groups::{
-        api::{error::CharterError, status::OtherCharter},
-        leader::result::SubmitResult,
+        common::{error::CharterError, status::OtherCharter},
         machine::Item,
+        message::result::SubmitResult,
         proto::founding::{
             charter::{Charter, CharterId},
             message::Input,

@@ -14,7 +14,7 @@ use tracing::warn;
 use super::run::{Driver, DriverExit, DriverParts};
 use crate::{
     groups::{
-        api::error::Refusal,
+        common::error::Refusal,
         machine::{Entry, Item},
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,

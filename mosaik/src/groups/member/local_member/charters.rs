@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{LocalMember, MemberState};
 use crate::{
     groups::{
-        api::options::ResolvedOptions,
+        common::options::ResolvedOptions,
         proto::founding::{
             charter::{Charter, CharterId},
             message::{Input, Message},

@@ -5,8 +5,9 @@ use tracing::warn;
 use super::{Claimed, LocalMember, MAX_REMEMBERED, MemberState, Notice, PeerSession};
 use crate::{
     groups::{
-        api::error::Refusal,
-        member::peers::{Control, LastMembership, LeaveReason, PeerConnection, Presence, Report},
+        common::error::Refusal,
+        member::peers::PeerConnection,
+        message::peer::{Control, LastMembership, LeaveReason, Presence, Report},
         proto::{
             founding::{
                 charter::CharterId,

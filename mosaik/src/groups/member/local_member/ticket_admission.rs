@@ -10,8 +10,9 @@ use std::time::SystemTime;
 use super::{LocalMember, MemberState, Notice};
 use crate::{
     groups::{
-        api::error::Refusal,
-        member::peers::{Control, PeerConnection, Presence},
+        common::error::Refusal,
+        member::peers::PeerConnection,
+        message::peer::{Control, Presence},
     },
     id::PeerId,
     tickets::{Denial, NotAdmitted},

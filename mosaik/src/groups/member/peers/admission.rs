@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::{
     discovery::{Catalog, Discovery},
-    groups::api::error::Refusal,
+    groups::common::error::Refusal,
     id::{GroupId, PeerId},
     rt::lock,
     tickets::{Authorization, Denial, NotAdmitted, RequiredTickets},

@@ -11,9 +11,13 @@ use std::{
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{Control, admission::Admissions, clocks::Clocks, ping::PingTracker, proof};
+use super::{admission::Admissions, ping::PingTracker};
 use crate::{
-    groups::client::remote,
+    groups::{
+        leader::peer_clocks::Clocks,
+        message::client::{self, End},
+        message::peer::{Control, proof},
+    },
     id::GroupId,
     rt::{self, Instant, lock},
     transport::{CloseCode, Connection},
@@ -112,8 +116,8 @@ impl PeerConnection {
     }
 
     /// The proof with which one end of a client stream shows that it knows `key`.
-    pub(crate) fn proof_as(&self, key: &[u8; 32], end: remote::End, group: GroupId) -> [u8; 32] {
-        remote::proof(key, &self.session, end, group)
+    pub(crate) fn proof_as(&self, key: &[u8; 32], end: End, group: GroupId) -> [u8; 32] {
+        client::proof(key, &self.session, end, group)
     }
 
     pub(super) fn own_proof(&self, key: &[u8; 32], group: GroupId, boot: u64) -> [u8; 32] {

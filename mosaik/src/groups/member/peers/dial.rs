@@ -8,9 +8,10 @@ use std::{
 
 use tracing::debug;
 
-use super::{Header, PeerConnection, PeerTable, serve::MAX_HEADER};
+use super::{PeerConnection, PeerTable, serve::MAX_HEADER};
 use crate::{
     discovery::{Catalog, Entry},
+    groups::message::peer::Header,
     id::PeerId,
     rt::{self, lock},
     transport::{CloseCode, ConnectError, Halves, Link, LinkError},

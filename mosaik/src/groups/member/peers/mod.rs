@@ -9,11 +9,9 @@
 //! and receiver. Traffic for another charter or incarnation is therefore never accepted by mistake.
 
 mod admission;
-mod clocks;
 mod connection;
 mod dial;
 mod idle;
-pub(crate) mod message;
 mod node_heartbeat;
 mod ping;
 mod presences;
@@ -22,12 +20,8 @@ mod sickness;
 mod table;
 mod ticket_expiry;
 
-pub(crate) use clocks::Clocks;
 pub(crate) use connection::PeerConnection;
 pub(crate) use dial::OpenError;
-pub(crate) use message::{
-    Control, GroupHeader, Header, Kind, LastMembership, LeaveReason, Presence, Report, proof,
-};
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
 pub(crate) use sickness::Sickness;
 pub(crate) use table::{PeerTable, WeakPeerTable};

@@ -18,9 +18,9 @@ use std::{
 
 use tokio::sync::Notify;
 
-use super::{Control, PeerTable};
+use super::PeerTable;
 use crate::{
-    groups::{member::local_member::LocalMember, proto::quiesce::millis},
+    groups::{member::local_member::LocalMember, message::peer::Control, proto::quiesce::millis},
     id::{GroupId, PeerId},
     rt::{self, Instant, lock},
 };

@@ -2,8 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Control, Presence};
-use crate::{groups::proto::versions::Announced, id::GroupId};
+use crate::{
+    groups::{
+        message::peer::{Control, Presence},
+        proto::versions::Announced,
+    },
+    id::GroupId,
+};
 
 /// Maximum number of groups remembered per peer. Groups shared with this node are remembered even
 /// beyond the limit.

@@ -5,9 +5,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{Control, Header, PeerConnection, PeerTable};
+use super::{PeerConnection, PeerTable};
 use crate::{
-    groups::admin,
+    groups::{
+        admin,
+        message::peer::{Control, Header},
+    },
     rt,
     transport::{CloseCode, Connection, Halves, Link, LinkError, RecvHalf, SendHalf},
     wire,

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Control;
-use crate::id::GroupId;
+use crate::{groups::message::peer::Control, id::GroupId};
 
 /// Maximum length of a reason, in bytes.
 const MAX_REASON: usize = 512;

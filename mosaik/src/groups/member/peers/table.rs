@@ -11,9 +11,8 @@ use tokio::sync::{Notify, mpsc};
 use tracing::{debug, warn};
 
 use super::{
-    Control, PeerConnection, Presence,
+    PeerConnection,
     admission::Admissions,
-    clocks::{self, Clocks},
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
     presences::Presences,
@@ -23,7 +22,11 @@ use super::{
 };
 use crate::{
     discovery::{Catalog, Discovery, EntryError, GroupInfo},
-    groups::member::{local_member::LocalMember, stopped::Stopped},
+    groups::{
+        leader::peer_clocks::{self, Clocks},
+        member::{local_member::LocalMember, stopped::Stopped},
+        message::peer::{Control, Presence},
+    },
     id::{GroupId, PeerId},
     rt::{self, Tasks, lock, watch},
     transport::{CloseCode, Connection, LinkError, Pool},
@@ -122,7 +125,7 @@ impl PeerTable {
     /// Probes the clocks of all writers periodically, until the network stops.
     async fn probe_clocks(self) {
         loop {
-            rt::sleep(clocks::EVERY).await;
+            rt::sleep(peer_clocks::EVERY).await;
             for conn in self.writers() {
                 conn.send(self.clocks().ask(conn.connection.peer()));
             }

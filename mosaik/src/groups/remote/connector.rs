@@ -7,22 +7,28 @@ use tracing::{debug, info};
 
 use super::{
     member_selection::{Current, Decision, MemberSelection, PATIENCE, ordered},
-    message::{End, GroupStatusUpdate, Hello, ServedSchema, Version, Welcome},
     pinned_charter::PinnedCharter,
-    via_member::{MemberRoute, ViaMember},
 };
 use crate::{
     groups::{
-        api::{
+        client::{
+            group_inner::GroupInner,
+            leader_client::LeaderClient,
+            via_member::{MemberRoute, ViaMember},
+        },
+        common::{
             error::{Refusal, Unavailable, peers},
             status::{GroupStatus, Phase},
         },
-        client::{group_inner::GroupInner, leader_client::LeaderClient},
         machine::applied_index::AppliedIndex,
         member::{
             client_server::{Gateway, MAX_GREETING},
             local_member::LocalMember,
-            peers::{Header, PeerConnection, PeerTable, WeakPeerTable},
+            peers::{PeerConnection, PeerTable, WeakPeerTable},
+        },
+        message::{
+            client::{End, GroupStatusUpdate, Hello, ServedSchema, Version, Welcome},
+            peer::Header,
         },
         proto::{founding::charter::CharterId, membership::quorum},
         schema::Translation,

@@ -5,13 +5,12 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 
-use super::message::Answered;
 use crate::{
     groups::{
         client::leader_client::LeaderClient,
-        leader::result::SubmitResult,
         machine::{Item, applied_index::AppliedIndex},
         member::client_server::Gateway,
+        message::{client::Answered, result::SubmitResult},
         proto::founding::charter::CharterId,
         schema::Translation,
     },
@@ -20,15 +19,15 @@ use crate::{
 
 /// The route to the member that serves a client.
 pub(crate) struct ViaMember {
-    pub(super) charter_id: CharterId,
-    pub(super) member: MemberId,
-    pub(super) route: MemberRoute,
-    pub(super) progress: Arc<AppliedIndex>,
+    pub(crate) charter_id: CharterId,
+    pub(crate) member: MemberId,
+    pub(crate) route: MemberRoute,
+    pub(crate) progress: Arc<AppliedIndex>,
     /// The member closes the route when the schema changes.
     pub(crate) translation: Arc<Translation>,
 }
 
-pub(super) enum MemberRoute {
+pub(crate) enum MemberRoute {
     Local(Arc<Gateway>),
     Peer(LeaderClient),
 }
@@ -43,7 +42,7 @@ impl ViaMember {
     }
 
     /// Whether the member's answers and events may have been wrong.
-    pub(super) fn is_disowned(&self) -> bool {
+    pub(crate) fn is_disowned(&self) -> bool {
         match &self.route {
             MemberRoute::Local(gateway) => gateway.replica().is_disowned(),
             MemberRoute::Peer(forwarding) => forwarding.is_disowned(),

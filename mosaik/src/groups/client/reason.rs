@@ -2,13 +2,15 @@
 
 use tracing::warn;
 
-use super::{
-    error::{GroupError, Unavailable},
-    status::{GroupStatus, Obstacle, Phase},
-};
 use crate::{
     discovery::is_similar,
-    groups::client::group_inner::GroupInner,
+    groups::{
+        client::group_inner::GroupInner,
+        common::{
+            error::{GroupError, Unavailable},
+            status::{GroupStatus, Obstacle, Phase},
+        },
+    },
     id::PeerId,
     rt::{self, Instant},
 };

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::result::SubmitError;
 use crate::{
     groups::{
-        api::error::Refusal,
-        leader::result::SubmitError,
+        common::error::Refusal,
         machine::Program,
         proto::{
             founding::charter::{CharterId, Digest},

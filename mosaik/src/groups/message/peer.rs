@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::clocks;
 use crate::{
     groups::{
-        api::error::Refusal,
+        common::error::Refusal,
         proto::{
             founding::{
                 charter::{Charter, CharterId, Terms},
@@ -45,6 +44,23 @@ pub(crate) enum Header {
     /// A request for the last count of early values. With `after`, the member first applies the entry
     /// at that index, and counts again.
     EarlyValues { group: GroupId, after: Option<u64> },
+}
+
+/// A clock probe or its reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ClockMessage {
+    /// Requests the receiver's wall clock time.
+    Ask {
+        /// The probe's sequence number.
+        question: u64,
+    },
+    /// Reports the sender's wall clock time.
+    Tell {
+        /// The sequence number of the answered probe.
+        question: u64,
+        /// Milliseconds since 1970.
+        now: u64,
+    },
 }
 
 /// The header of a group stream. The receiver refuses the stream unless it is exactly `to` and
@@ -179,7 +195,7 @@ pub(crate) enum Control {
         question: u64,
     },
     /// A clock probe or its reply.
-    Clock(clocks::Message),
+    Clock(ClockMessage),
     /// The sender's health has changed. Needs a receiver that has sent [`Control::GREETING`].
     Health {
         group: GroupId,
@@ -196,7 +212,7 @@ pub(crate) enum Control {
 impl Control {
     /// The first message of a node of version 0.1.2 or later. An earlier version ignores this message,
     /// because no ping has the number 0. It would close the connection after a message that it does not know.
-    pub(super) const GREETING: Self = Self::Echoed { question: 0 };
+    pub(crate) const GREETING: Self = Self::Echoed { question: 0 };
 
     pub(crate) fn group(&self) -> Option<GroupId> {
         match self {

@@ -57,7 +57,7 @@ struct FileHeader {
 
 impl ExportHeader {
     /// The [epoch](fencing) of the exported group.
-    pub(super) fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         let implied = fencing::epoch_of_id(CharterId::from_bytes(self.charter));
         implied.max(self.floor.unwrap_or(0))
     }

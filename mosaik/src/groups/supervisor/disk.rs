@@ -14,13 +14,13 @@ use crate::{
 };
 
 /// Delay before failed storage is reopened, with ±50% jitter.
-pub(super) const REOPEN: Duration = Duration::from_secs(1);
+pub(crate) const REOPEN: Duration = Duration::from_secs(1);
 /// How often the node checks whether an operator has removed the marker.
 const MARKER_CHECK: Duration = Duration::from_secs(1);
 
 /// The state of the disk storage, which is reopened after any failure.
 #[derive(Clone, Debug)]
-pub(super) enum Disk {
+pub(crate) enum Disk {
     /// The storage is being opened, or no group has needed it yet.
     Opening,
     Open(Storage),
@@ -32,23 +32,23 @@ pub(super) enum Disk {
 }
 
 /// Opens the storage, and publishes its state to the groups.
-pub(super) struct DiskKeeper {
-    pub(super) dir: PathBuf,
+pub(crate) struct DiskKeeper {
+    pub(crate) dir: PathBuf,
     /// Whether damaged logs are replaced.
-    pub(super) heals: bool,
-    pub(super) disk: watch::Sender<Disk>,
+    pub(crate) heals: bool,
+    pub(crate) disk: watch::Sender<Disk>,
     /// The marker that forbids founding, while it exists.
-    pub(super) marker: watch::Sender<Option<PathBuf>>,
-    pub(super) tasks: Tasks,
+    pub(crate) marker: watch::Sender<Option<PathBuf>>,
+    pub(crate) tasks: Tasks,
     /// The damage that was found first since the storage was last open.
-    pub(super) damage: Option<OpenError>,
+    pub(crate) damage: Option<OpenError>,
     /// The last error since the storage was last open. A repeated error is not logged.
-    pub(super) refused: Option<OpenError>,
+    pub(crate) refused: Option<OpenError>,
 }
 
 impl DiskKeeper {
     /// Opens the storage and waits until it fails. Returns the error if the logs should be replaced.
-    pub(super) async fn serve(&mut self) -> Option<OpenError> {
+    pub(crate) async fn serve(&mut self) -> Option<OpenError> {
         let storage = match self.open().await {
             Ok(storage) => storage,
             Err(error) => return self.refuse(error),
@@ -72,7 +72,7 @@ impl DiskKeeper {
     }
 
     /// Moves the damaged logs aside. Returns whether that succeeded.
-    pub(super) async fn replace(&self, damage: OpenError) -> bool {
+    pub(crate) async fn replace(&self, damage: OpenError) -> bool {
         let (dir, why) = (self.dir.clone(), self.damage.clone().unwrap_or(damage));
         let damage = why.to_string();
         match rt::blocking(move || aside::move_aside(&dir, &why)).await {

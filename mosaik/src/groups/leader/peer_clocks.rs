@@ -14,17 +14,17 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-
-use super::Control;
 use crate::{
-    groups::proto::clock::{Offset, Reading},
+    groups::{
+        message::peer::{ClockMessage, Control},
+        proto::clock::{Offset, Reading},
+    },
     id::PeerId,
     rt::{self, Instant, lock},
 };
 
 /// The probe interval. A jump of a peer's clock is detected within this time.
-pub(super) const EVERY: Duration = Duration::from_secs(10);
+pub(crate) const EVERY: Duration = Duration::from_secs(10);
 /// A peer that replies within this time is on the same site. Two such peers are at most twice as
 /// far apart.
 const NEAR: Duration = Duration::from_millis(20);
@@ -32,23 +32,6 @@ const NEAR: Duration = Duration::from_millis(20);
 const TRIES: u32 = 32;
 /// Maximum number of tracked peers. The least recently probed peer is evicted first.
 const MAX_PEERS: usize = 4096;
-
-/// A clock probe or its reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Message {
-    /// Requests the receiver's wall clock time.
-    Ask {
-        /// The probe's sequence number.
-        question: u64,
-    },
-    /// Reports the sender's wall clock time.
-    Tell {
-        /// The sequence number of the answered probe.
-        question: u64,
-        /// Milliseconds since 1970.
-        now: u64,
-    },
-}
 
 /// The clock readings of other nodes. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -71,7 +54,7 @@ struct PeerClock {
 
 impl Clocks {
     /// Returns the first probe for a new connection.
-    pub(super) fn meet(&self, peer: PeerId) -> Control {
+    pub(crate) fn meet(&self, peer: PeerId) -> Control {
         let question = self.ask(peer);
         if let Some(known) = lock(&self.known).get_mut(&peer) {
             (known.round_trip, known.tries) = (None, TRIES - 1);
@@ -80,7 +63,7 @@ impl Clocks {
     }
 
     /// Returns a new probe. Replies to earlier probes are ignored from now on.
-    pub(super) fn ask(&self, peer: PeerId) -> Control {
+    pub(crate) fn ask(&self, peer: PeerId) -> Control {
         let mut all = lock(&self.known);
         if all.len() >= MAX_PEERS && !all.contains_key(&peer) {
             let oldest = all.iter().min_by_key(|(_, known)| known.asked);
@@ -99,19 +82,19 @@ impl Clocks {
         });
         known.question += 1;
         known.asked = asked;
-        Control::Clock(Message::Ask {
+        Control::Clock(ClockMessage::Ask {
             question: known.question,
         })
     }
 
     /// Handles a clock message and returns the response, if any.
-    pub(super) fn received(&self, peer: PeerId, message: Message) -> Option<Control> {
+    pub(crate) fn received(&self, peer: PeerId, message: ClockMessage) -> Option<Control> {
         match message {
-            Message::Ask { question } => Some(Control::Clock(Message::Tell {
+            ClockMessage::Ask { question } => Some(Control::Clock(ClockMessage::Tell {
                 question,
                 now: rt::unix_millis(),
             })),
-            Message::Tell { question, now } => {
+            ClockMessage::Tell { question, now } => {
                 let arrived = rt::now();
                 let mut all = lock(&self.known);
                 let known = all.get_mut(&peer)?;
@@ -129,7 +112,7 @@ impl Clocks {
                 }
                 known.tries -= 1;
                 known.asked = arrived;
-                Some(Control::Clock(Message::Ask {
+                Some(Control::Clock(ClockMessage::Ask {
                     question: known.question,
                 }))
             }
@@ -137,7 +120,7 @@ impl Clocks {
     }
 
     /// The shortest round trip measured on the peer's connection.
-    pub(super) fn round_trip(&self, peer: &PeerId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, peer: &PeerId) -> Option<Duration> {
         lock(&self.known).get(peer)?.round_trip
     }
 
@@ -167,7 +150,7 @@ mod tests {
 
     fn question(asked: &Control) -> u64 {
         match asked {
-            Control::Clock(Message::Ask { question }) => *question,
+            Control::Clock(ClockMessage::Ask { question }) => *question,
             other => panic!("no question: {other:?}"),
         }
     }
@@ -182,7 +165,7 @@ mod tests {
     async fn stale_and_duplicate_replies_are_ignored() {
         let clocks = Clocks::default();
         let send = |question, now| {
-            let answer = clocks.received(peer(1), Message::Tell { question, now });
+            let answer = clocks.received(peer(1), ClockMessage::Tell { question, now });
             assert_eq!(answer, None);
         };
         send(1, 9000);
@@ -220,7 +203,7 @@ mod tests {
             for &took in &answers {
                 let question = question(&asked.expect("another question"));
                 tokio::time::advance(Duration::from_millis(took)).await;
-                asked = clocks.received(peer(1), Message::Tell { question, now: 0 });
+                asked = clocks.received(peer(1), ClockMessage::Tell { question, now: 0 });
             }
             assert_eq!(asked, None, "{answers:?}");
             let fastest = Duration::from_millis(fastest);
@@ -232,8 +215,8 @@ mod tests {
     async fn reply_echoes_probe_number() {
         let clocks = Clocks::default();
         let before = rt::unix_millis();
-        let answer = clocks.received(peer(1), Message::Ask { question: 7 });
-        let Some(Control::Clock(Message::Tell { question: 7, now })) = answer else {
+        let answer = clocks.received(peer(1), ClockMessage::Ask { question: 7 });
+        let Some(Control::Clock(ClockMessage::Tell { question: 7, now })) = answer else {
             panic!("no answer: {answer:?}");
         };
         assert!((before..=rt::unix_millis()).contains(&now));

@@ -18,12 +18,8 @@ mod connected;
 mod connector;
 mod detour;
 mod member_selection;
-pub(crate) mod message;
 mod pinned_charter;
-mod via_member;
 
 pub(crate) use connected::{Connected, close};
 pub(crate) use connector::{Connector, Dialer};
 pub(crate) use detour::Detour;
-pub(crate) use message::{Answer, Answered, End, GroupStatusUpdate, Unanswered, Version, proof};
-pub(crate) use via_member::ViaMember;

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Mutex, time::Duration};
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
-    groups::{api::error::CharterError, proto::founding::charter::CharterId},
+    groups::{common::error::CharterError, proto::founding::charter::CharterId},
     rt::{self, lock},
 };
 

@@ -2,10 +2,8 @@
 
 use std::{fmt, path::PathBuf};
 
-use crate::{
-    groups::Pending,
-    id::{MemberId, PeerId},
-};
+use super::pending::Pending;
+use crate::id::{MemberId, PeerId};
 
 /// Why a command or query has no answer. An error that the command itself returns is part of its
 /// answer.

@@ -1,0 +1,7 @@
+//! The public types that all parts of a group use: its options, status, events and errors.
+
+pub(crate) mod error;
+pub(crate) mod event;
+pub(crate) mod options;
+pub(crate) mod pending;
+pub(crate) mod status;
