@@ -74,6 +74,12 @@ mod book {
     mod relays {}
     #[doc = include_str!("../../book/src/troubleshooting.md")]
     mod troubleshooting {}
+    #[doc = include_str!("../../book/src/production.md")]
+    mod production {}
+    #[doc = include_str!("../../book/src/limits.md")]
+    mod limits {}
+    #[doc = include_str!("../../book/src/versions.md")]
+    mod versions {}
     #[doc = include_str!("../../book/src/coming-from-0.4.md")]
     mod coming_from_0_4 {}
 }
