@@ -9,6 +9,7 @@
 )]
 
 mod awake;
+mod backoff;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod disk;
 pub(crate) mod fs;
@@ -34,6 +35,7 @@ use std::{
 use rand::{Rng as _, RngExt as _, TryRng, rngs::SysRng};
 
 pub(crate) use awake::timeout_awake;
+pub(crate) use backoff::Backoff;
 pub(crate) use kernel::kernel_boot_id;
 #[cfg(any(test, feature = "sim"))]
 use machine::Machine;

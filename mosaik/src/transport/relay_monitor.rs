@@ -25,15 +25,16 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for connecting to any other relay. iroh waits as long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest and the longest time from one attempt to the next.
-const BACKOFF: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(5)];
+const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
 /// Watches one relay.
 pub(super) struct Monitor {
     builder: ClientBuilder,
     has_proxy: bool,
     client: Option<Client>,
-    /// The earliest time of the next attempt, and the pause after that attempt.
-    next: (Instant, Duration),
+    /// The earliest time of the next attempt.
+    due: Instant,
+    backoff: rt::Backoff,
 }
 
 impl Monitor {
@@ -53,12 +54,12 @@ impl Monitor {
         if let Some(proxy) = proxy {
             builder = builder.proxy_url(proxy.into());
         }
-        let next = (rt::now(), BACKOFF[0]);
         Some(Self {
             builder,
             has_proxy,
             client: None,
-            next,
+            due: rt::now(),
+            backoff: BACKOFF,
         })
     }
 
@@ -69,11 +70,10 @@ impl Monitor {
             if answers(client).await {
                 return Ok(());
             }
-            (self.client, self.next.1, limit) = (None, BACKOFF[0], ANSWER_TIMEOUT);
+            (self.client, self.backoff, limit) = (None, BACKOFF, ANSWER_TIMEOUT);
         }
-        let (at, pause) = self.next;
-        rt::sleep_until(at).await;
-        self.next = (rt::now() + rt::jitter(pause), (pause * 2).min(BACKOFF[1]));
+        rt::sleep_until(self.due).await;
+        self.due = rt::now() + self.backoff.delay();
         match rt::timeout_awake(limit, Box::pin(self.builder.connect())).await {
             Some(Ok(client)) => self.client = Some(client),
             // A relay that admits only certain keys is alive.

@@ -117,7 +117,7 @@ pub(in crate::discovery) struct Driver {
     /// the back-off after it.
     pub(super) revisited: Option<PeerId>,
     pub(super) revisit_at: Option<rt::Instant>,
-    pub(super) revisit_wait: Duration,
+    pub(super) revisit_backoff: rt::Backoff,
     /// Gossip recipients without a known address. `executing` is set while they are reported to
     /// gossip as disconnected.
     pub(super) unaddressed: BTreeSet<PeerId>,
@@ -182,7 +182,7 @@ impl Driver {
             redialed: BTreeSet::new(),
             revisited: None,
             revisit_at: None,
-            revisit_wait: SYNC_INTERVAL,
+            revisit_backoff: rt::Backoff::new(SYNC_INTERVAL, SYNC_INTERVAL),
             unaddressed: BTreeSet::new(),
             executing: false,
             pace: announcement::Pace::new(rt::now()),

@@ -235,8 +235,7 @@ impl Driver {
         if self.departed || tombstones.lost_len() == 0 {
             return;
         }
-        let wait = self.revisit_wait;
-        self.revisit_wait = (wait * 2).min(SYNC_INTERVAL);
+        let wait = self.revisit_backoff.step();
         let lost = u32::try_from(tombstones.lost_len()).unwrap_or(u32::MAX);
         let factor = (self.live_len() / lost / LIVE_PER_LOST).clamp(1, MAX_REVISIT_FACTOR);
         self.revisit_in(rt::jitter(wait * factor));
@@ -262,8 +261,8 @@ impl Driver {
     /// Resets the retry back-off after a peer is lost.
     pub(super) fn revisit_soon(&mut self) {
         let grown = REVISIT + REVISIT.saturating_mul(self.live_len()) / REVISIT_PEERS;
-        self.revisit_wait = grown.min(SYNC_INTERVAL);
-        self.revisit_in(rt::jitter(self.revisit_wait));
+        self.revisit_backoff = rt::Backoff::new(grown.min(SYNC_INTERVAL), SYNC_INTERVAL);
+        self.revisit_in(rt::jitter(self.revisit_backoff.first));
     }
 
     /// Sets the retry timer, unless it is already due sooner.

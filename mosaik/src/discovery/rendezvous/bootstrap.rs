@@ -9,8 +9,7 @@ use crate::{
     transport::ConnectError,
 };
 
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Dials a bootstrap peer immediately, and again whenever it is neither connected nor in the
 /// catalog.
@@ -26,14 +25,14 @@ pub(crate) fn keep(shared: Arc<DiscoveryInner>, addr: PeerAddr) -> impl Future<O
 async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
     let peer = addr.peer;
     let mut snapshots = shared.snapshots.clone();
-    let mut backoff = FIRST_BACKOFF;
+    let mut backoff = BACKOFF;
     loop {
         update(&shared, &peer, |status| status.dialing = true);
         let outcome = shared.dial(&addr).await;
         update(&shared, &peer, |status| status.dialing = false);
         match outcome {
             Ok(connection) => {
-                backoff = FIRST_BACKOFF;
+                backoff.reset();
                 update(&shared, &peer, reached);
                 connection.closed().await;
             }
@@ -50,8 +49,7 @@ async fn dial(shared: Arc<DiscoveryInner>, addr: PeerAddr) {
                 });
             }
         }
-        rt::sleep(rt::jitter(backoff)).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        rt::sleep(backoff.delay()).await;
         // The peer may have been discovered by another route in the meantime.
         if snapshots.borrow().contains(&peer) {
             update(&shared, &peer, reached);

@@ -35,10 +35,8 @@ use crate::{
 const RESOLVE_LIMIT: Duration = Duration::from_secs(60);
 /// Timeout for the answer of a host.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Delay after the first lookup. The delay doubles with each lookup.
-const FIRST_WAIT: Duration = Duration::from_millis(500);
-/// Maximum delay between lookups. A restarted container has a new address, and often a new key.
-const MAX_WAIT: Duration = Duration::from_secs(30);
+/// The delay between lookups. They never end, because a restarted container has a new address, and often a new key.
+const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// Maximum number of addresses that are queried per name.
 const MAX_ADDRS: usize = 64;
 /// Maximum number of questions that are answered concurrently. Further connections wait.
@@ -81,7 +79,7 @@ pub(in crate::discovery) fn start(shared: &Arc<DiscoveryInner>, config: Option<C
 
 /// Periodically reports the peers at these hosts, until dropped.
 async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
-    let (mut wait, mut is_first) = (FIRST_WAIT, true);
+    let (mut backoff, mut is_first) = (BACKOFF, true);
     loop {
         let lookups = names.iter().map(async |name| {
             let found = find(&key, name).await;
@@ -102,8 +100,7 @@ async fn look_up(finder: Finder, key: Key, names: Vec<String>) {
             None => finder.looked(),
         }
         is_first = false;
-        rt::sleep(rt::jitter(wait)).await;
-        wait = (wait * 2).min(MAX_WAIT);
+        rt::sleep(backoff.delay()).await;
     }
 }
 
@@ -188,7 +185,7 @@ async fn serve(shared: &DiscoveryInner, keys: &Arc<[Key]>, listener: &TcpListene
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::debug!(%error, "failed to accept a peer id request");
-                rt::sleep(FIRST_WAIT).await;
+                rt::sleep(BACKOFF.first).await;
                 continue;
             }
         };

@@ -44,7 +44,8 @@ use crate::{
 const READ_BYTES: usize = 1024 * 1024;
 /// Initial and maximum delay before a snapshot is retried on a full disk, with 50% jitter. Each
 /// attempt briefly uses up all remaining space.
-const DISK_FULL_BACKOFF: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(300)];
+const DISK_FULL_BACKOFF: rt::Backoff =
+    rt::Backoff::new(Duration::from_secs(10), Duration::from_secs(300));
 /// Maximum number of entries that are applied before watchers are notified.
 const PUBLISH_EVERY: u64 = 256;
 /// Maximum number of entries that are applied before they are made visible and answered.
@@ -581,7 +582,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     /// Waits while the disk is full, and forever if the state cannot be encoded. Waiting is safe,
     /// because the log keeps all entries until a snapshot covers them.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Snapshot>> {
-        let [mut pause, longest] = DISK_FULL_BACKOFF;
+        let mut backoff = DISK_FULL_BACKOFF;
         let recorder = self.applied.recorder().clone();
         recorder.until(Gates::allows_snapshot).await;
         loop {
@@ -595,8 +596,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
                     self.applied.set_full(Some(format!(
                         "no room for a snapshot of the state, so the log grows until there is; make some: {error}"
                     )));
-                    rt::sleep(rt::jitter(pause)).await;
-                    pause = pause.saturating_mul(2).min(longest);
+                    rt::sleep(backoff.delay()).await;
                 }
                 Err(SnapshotBuildError::Unencodable(error)) => {
                     let why = format!(

@@ -464,9 +464,8 @@ impl RaftNetworkV2<Types> for Client {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let first = Some(self.shared.timing.heartbeat);
-        let pauses = std::iter::successors(first, |pause| Some(pause.saturating_mul(2)));
-        Some(Backoff::new(pauses.map(|pause| pause.min(MAX_PAUSE))))
+        let mut backoff = rt::Backoff::new(self.shared.timing.heartbeat.min(MAX_PAUSE), MAX_PAUSE);
+        Some(Backoff::new(std::iter::repeat_with(move || backoff.step())))
     }
 }
 

@@ -15,16 +15,14 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use crate::{
     groups::proto::founding::{charter::CharterId, verdict::rank},
     id::PeerId,
-    rt::Instant,
+    rt::{Backoff, Instant},
 };
 
 /// How long a member may have no leader before its client tries another member. This is the
 /// duration of an election.
 pub(super) const PATIENCE: Duration = Duration::from_millis(750);
-/// Initial back-off after a member fails.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum back-off.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// The delay after a member has failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Delay before the next connection attempt starts in parallel.
 const STAGGER: Duration = Duration::from_millis(300);
@@ -55,7 +53,7 @@ pub(crate) struct MemberSelection {
 #[derive(Debug)]
 struct Failure {
     until: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// The member that serves the client now.
@@ -149,10 +147,9 @@ impl MemberSelection {
         jitter: impl FnOnce(Duration) -> Duration,
     ) {
         self.dialing.remove(&peer);
-        let before = self.failures.get(&peer).map(|failure| failure.pause);
-        let pause = before.map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE));
-        let until = now + jitter(pause);
-        self.failures.insert(peer, Failure { until, pause });
+        let mut backoff = self.failures.get(&peer).map_or(BACKOFF, |it| it.backoff);
+        let until = now + jitter(backoff.step());
+        self.failures.insert(peer, Failure { until, backoff });
         self.tried.insert(peer, now);
     }
 
@@ -214,7 +211,7 @@ mod tests {
         let Decision::Wait(Some(until)) = choice.decide(now, &members, None, None) else {
             panic!("{choice:?}");
         };
-        assert!(until > now && until <= now + 2 * FIRST_PAUSE);
+        assert!(until > now && until <= now + 2 * BACKOFF.first);
         let decision = choice.decide(until, &members, None, None);
         assert!(matches!(decision, Decision::Connect(_)), "{decision:?}");
     }
@@ -238,7 +235,7 @@ mod tests {
             at = until;
         }
         assert!(pauses[5] > pauses[0] * 4, "{pauses:?}");
-        assert!(pauses.iter().all(|pause| *pause <= 2 * LONGEST_PAUSE));
+        assert!(pauses.iter().all(|pause| *pause <= 2 * BACKOFF.longest));
         // A client stays with the leader, and does not dial a leader that is not listed.
         let leads = served(2, Some(2), now);
         assert_eq!(
@@ -271,7 +268,7 @@ mod tests {
         // The failed member is retried after `STAGGER`, without waiting for the other attempt to
         // end.
         choice.failed(now + STAGGER, peer(1), |pause| pause);
-        let later = now + STAGGER + FIRST_PAUSE;
+        let later = now + STAGGER + BACKOFF.first;
         let decision = choice.decide(later, &members, None, None);
         assert_eq!(decision, Decision::Wait(Some(now + 2 * STAGGER)));
         choice.connected(later, peer(2));

@@ -9,10 +9,8 @@ const BUSY_WRITES: u32 = 16;
 const BUSY_PERIOD: Duration = Duration::from_secs(2);
 /// A stream that has not been busy for this long gives up its socket.
 pub(super) const IDLE: Duration = Duration::from_secs(30);
-/// The back-off after the first failure.
-const BACKOFF_FIRST: Duration = Duration::from_secs(1);
-/// The longest back-off. A firewall sees one attempt per stream in about this time.
-const BACKOFF_LAST: Duration = Duration::from_secs(300);
+/// The delay after failed offers. A firewall sees about one attempt per stream in the longest delay.
+const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// The write rate of a stream, and the back-off between its offers.
 #[derive(Debug)]
@@ -21,7 +19,7 @@ pub(super) struct OfferSchedule {
     counted_since: Instant,
     busy_at: Instant,
     offer_at: Instant,
-    backoff: Duration,
+    backoff: rt::Backoff,
 }
 
 impl OfferSchedule {
@@ -32,7 +30,7 @@ impl OfferSchedule {
             counted_since: now,
             busy_at: now,
             offer_at: now,
-            backoff: BACKOFF_FIRST,
+            backoff: BACKOFF,
         }
     }
 
@@ -57,16 +55,15 @@ impl OfferSchedule {
 
     /// Delays an offer that could not be made yet.
     pub(super) fn postpone(&mut self) {
-        self.offer_at = rt::now() + rt::jitter(BACKOFF_FIRST);
+        self.offer_at = rt::now() + rt::jitter(BACKOFF.first);
     }
 
     /// Delays the next offer. The delay doubles while failures follow each other closely.
     pub(super) fn back_off(&mut self) {
         let now = rt::now();
-        if now > self.offer_at + BACKOFF_LAST {
-            self.backoff = BACKOFF_FIRST;
+        if now > self.offer_at + BACKOFF.longest {
+            self.backoff.reset();
         }
-        self.offer_at = now + rt::jitter(self.backoff);
-        self.backoff = (self.backoff * 2).min(BACKOFF_LAST);
+        self.offer_at = now + self.backoff.delay();
     }
 }
