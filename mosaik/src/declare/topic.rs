@@ -1,11 +1,12 @@
 //! Topic and group declarations: name, location, schema source and options.
 
-use std::{any::TypeId, fmt, time::Duration};
+use std::{any::TypeId, collections::BTreeMap, fmt, sync::Mutex, time::Duration};
 
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::rules::{KeyOf, Predicates};
 use crate::{
+    rt::lock,
     schema::{Schema, SchemaError},
     tickets::RequiredTickets,
 };
@@ -256,5 +257,45 @@ impl GenericDecl {
 
 /// The topic name of a type that declares none: its Rust type name.
 pub fn default_topic_name<T: ?Sized>() -> &'static str {
-    std::any::type_name::<T>()
+    as_released(std::any::type_name::<T>())
+}
+
+/// Spells the library's own types in a type name with their paths in version 0.1.1, so that the topic keeps its name.
+fn as_released(name: &'static str) -> &'static str {
+    const MOVED: [(&str, &str); 3] = [
+        ("mosaik::schema::", "mosaik::declare::schema::"),
+        ("mosaik::groups::common::", "mosaik::groups::api::"),
+        (
+            "mosaik::groups::snapshot::export_file::",
+            "mosaik::groups::admin::file::",
+        ),
+    ];
+    static NAMES: Mutex<BTreeMap<&str, &str>> = Mutex::new(BTreeMap::new());
+    if !MOVED.iter().any(|(now, _)| name.contains(now)) {
+        return name;
+    }
+    let released = || (MOVED.iter()).fold(name.to_owned(), |it, (now, then)| it.replace(now, then));
+    lock(&NAMES)
+        .entry(name)
+        .or_insert_with(|| released().leak())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{groups, schema::Fingerprint};
+
+    #[test]
+    fn own_types_keep_their_topic_names() {
+        assert_eq!(
+            default_topic_name::<(
+                Fingerprint,
+                groups::Refusal,
+                groups::ExportHeader,
+                groups::Version
+            )>(),
+            "(mosaik::declare::schema::Fingerprint, mosaik::groups::api::error::Refusal, \
+             mosaik::groups::admin::file::ExportHeader, mosaik::groups::api::group::Version)"
+        );
+    }
 }
