@@ -79,6 +79,7 @@ pub mod discovery;
 mod explain;
 pub mod groups;
 mod id;
+mod mesh;
 mod metrics;
 mod network;
 mod rt;

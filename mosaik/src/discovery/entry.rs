@@ -8,18 +8,13 @@ use std::{
 
 #[cfg(test)]
 use super::proto::entry::Body;
-use super::proto::entry::{AccessTicket, GroupInfo, Record, TopicInfo, Version};
+use super::proto::{
+    entry::{AccessTicket, GroupInfo, Record, TopicInfo, Version},
+    offer,
+};
 #[cfg(test)]
 use crate::id::SecretKey;
 use crate::id::{GroupId, PeerAddr, PeerId, TopicId};
-
-/// Starts the name of a consumed topic that stands for a fencing token. The encoding of entries is
-/// fixed, and has no other place for the token.
-const FENCE: &str = "mosaik/fence/";
-/// Likewise for the open jobs of a producer whose last handle was dropped.
-const JOBS: &str = "mosaik/jobs/";
-/// Likewise for a worker. A digest of the topic and the share follows.
-const WORKER: &str = "mosaik/worker/";
 
 /// A peer as its verified, signed entry describes it. Clones are cheap.
 #[derive(Clone)]
@@ -75,11 +70,7 @@ impl Entry {
     pub fn topics(&self) -> impl Iterator<Item = (Role, &TopicInfo)> {
         let body = self.record.body();
         let produces = body.produces.iter().map(|topic| (Role::Producer, topic));
-        let consumes = body.consumes.iter().filter(|topic| {
-            ![FENCE, JOBS, WORKER]
-                .iter()
-                .any(|it| topic.name.starts_with(it))
-        });
+        let consumes = body.consumes.iter().filter(|it| !offer::is_reserved(it));
         produces.chain(consumes.map(|topic| (Role::Consumer, topic)))
     }
 
@@ -95,27 +86,12 @@ impl Entry {
 
     /// The fencing token with which the peer produces the named topic.
     pub fn fence(&self, topic: &str) -> Option<u64> {
-        let carrier = self.consumes(TopicId::from_name(&format!("{FENCE}{topic}")))?;
-        carrier
-            .fingerprint?
-            .first_chunk()
-            .copied()
-            .map(u64::from_le_bytes)
-    }
-
-    /// The consumed topic that announces a fencing token.
-    pub(crate) fn fence_carrier(topic: &str, token: u64) -> TopicInfo {
-        let mut bytes = [0; 32];
-        bytes[..8].copy_from_slice(&token.to_le_bytes());
-        TopicInfo {
-            name: format!("{FENCE}{topic}"),
-            fingerprint: Some(bytes),
-        }
+        offer::fence_token(self.offer(&offer::fence_name(topic))?)
     }
 
     /// Describes the named topic if the peer has open jobs of a closed producer.
     pub(crate) fn open_jobs(&self, topic: &str) -> Option<&TopicInfo> {
-        self.consumes(TopicId::from_name(&format!("{JOBS}{topic}")))
+        self.offer(&offer::jobs_name(topic))
     }
 
     pub(super) fn version(&self) -> Version {
@@ -124,25 +100,11 @@ impl Entry {
 
     /// Whether the peer has a worker in a share of the named topic.
     pub(crate) fn has_worker(&self, topic: &str, share: &str) -> bool {
-        let carrier = Self::worker_carrier(topic, share);
-        self.consumes(TopicId::from_name(&carrier.name)).is_some()
+        self.offer(&offer::worker_name(topic, share)).is_some()
     }
 
-    /// The consumed topic that announces a worker.
-    pub(crate) fn worker_carrier(topic: &str, share: &str) -> TopicInfo {
-        let digest = TopicId::from_name(&format!("{}/{topic}/{share}", topic.len()));
-        TopicInfo {
-            name: format!("{WORKER}{}", digest.short()),
-            fingerprint: None,
-        }
-    }
-
-    /// The consumed topic that announces open jobs.
-    pub(crate) fn jobs_carrier(topic: TopicInfo) -> TopicInfo {
-        TopicInfo {
-            name: format!("{JOBS}{}", topic.name),
-            ..topic
-        }
+    fn offer(&self, name: &str) -> Option<&TopicInfo> {
+        self.consumes(TopicId::from_name(name))
     }
 
     /// The groups that the peer takes part in.

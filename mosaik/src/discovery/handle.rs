@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
-    Catalog, Config, Dial, DialError, DiscoveryStatus, Entry, EntryError, Events, Refusal,
+    Catalog, Config, Dial, DialError, DiscoveryStatus, Entry, EntryError, Events, Offer, Refusal,
     RendezvousStatus, Snapshots, SyncError,
     driver::Driver,
     event::EVENT_BACKLOG,
     local_entry::LocalEntry,
     proto::{
         candidates::Source,
-        entry::{AccessTicket, Body, GroupInfo, SignedEntry, TopicInfo},
+        entry::{AccessTicket, Body, GroupInfo, SignedEntry},
     },
     rendezvous::{self, Finder, bootstrap, hosts, local, remembered},
     shared::{DiscoveryInner, INPUT_BACKLOG, Input, empty_snapshot},
@@ -242,15 +242,18 @@ impl Discovery {
         self.shared.edits.subscribe()
     }
 
-    /// Replaces the topics in the local entry.
+    /// Replaces the offers in the local entry.
     ///
     /// # Errors
     /// Fails if there are too many topics or a name is too long.
-    pub(crate) fn set_topics(
+    pub(crate) fn set_offers<'a>(
         &self,
-        produces: Vec<TopicInfo>,
-        consumes: Vec<TopicInfo>,
+        offers: impl IntoIterator<Item = Offer<'a>>,
     ) -> Result<(), EntryError> {
+        let (mut produces, mut consumes) = (Vec::new(), Vec::new());
+        for offer in offers {
+            offer.encode(&mut produces, &mut consumes);
+        }
         self.edit(|body| {
             body.produces = produces;
             body.consumes = consumes;

@@ -177,9 +177,10 @@ pub(super) async fn fetch(
     version: Version,
     source: PeerAddr,
 ) {
+    let mut backoff = rt::Backoff::new(FETCH_RETRY, Duration::MAX);
     for attempt in 0..FETCH_ATTEMPTS {
         if attempt > 0 {
-            rt::sleep(rt::jitter(FETCH_RETRY * 2u32.pow(attempt - 1))).await;
+            rt::sleep(backoff.delay()).await;
         }
         let ask = async {
             let connection = shared.pool.connect(&source).await?;
@@ -270,8 +271,7 @@ pub(super) async fn farewell(connections: Vec<Connection>, tombstone: Arc<Record
 }
 
 async fn ask(connection: &Connection, question: &Frame) -> Result<Option<Frame>, LinkError> {
-    let mut link = FrameLink::open(connection, MAX_FRAME).await?;
-    link.tx.send(question).await?;
+    let mut link = FrameLink::request(connection, MAX_FRAME, question).await?;
     link.rx.recv().await
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use metrics::counter;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::{
     Refusal, exchange,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     metrics as names, rt,
-    transport::{CloseCode, Connection, LinkError},
+    transport::{Acceptor, CloseCode, Connection, LinkError},
 };
 
 /// Maximum number of streams served concurrently per connection. Further streams wait to be
@@ -26,16 +26,13 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves a connection until it closes, then notifies the driver.
 pub(super) async fn connection(shared: Arc<DiscoveryInner>, connection: Connection) {
-    let permits = Arc::new(Semaphore::new(MAX_SERVED));
+    let acceptor = Acceptor::new(&connection, MAX_SERVED);
     let limiter = shared.rate_limits.of(connection.peer());
-    while let Ok(permit) = permits.clone().acquire_owned().await {
-        let Ok(halves) = connection.accept_bi().await else {
-            break;
-        };
+    while let Some((halves, permit)) = acceptor.next().await {
         limiter.stream().await;
         let (served, on, limiter) = (shared.clone(), connection.clone(), limiter.clone());
         shared.tasks.spawn(async move {
-            let link = FrameLink::new(halves, MAX_FRAME);
+            let link = FrameLink::resume(halves, MAX_FRAME);
             if let Err(error) = stream(&served, &on, link, &limiter).await {
                 broke(&served, &on, &error).await;
             }
@@ -84,13 +81,8 @@ async fn stream(
         }
         None => return Ok(()),
     };
-    let answered = async {
-        link.tx.send(&answer).await?;
-        link.tx.finish().await
-    };
-    rt::timeout(STREAM_TIMEOUT, answered)
-        .await
-        .unwrap_or(Ok(()))
+    let answered = rt::timeout(STREAM_TIMEOUT, link.tx.reply(&answer)).await;
+    answered.unwrap_or(Ok(()))
 }
 
 async fn gossip(

@@ -217,7 +217,7 @@ async fn topics_and_tickets_are_carried() {
         data: b"secret"[..].into(),
     };
     a.discovery
-        .set_topics(vec![topic("out")], vec![topic("in")])
+        .set_offers([Offer::Produces(topic("out")), Offer::Consumes(topic("in"))])
         .unwrap();
     a.discovery.add_ticket(ticket.clone()).unwrap();
     let carried = |c: &Catalog| {

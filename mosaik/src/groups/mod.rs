@@ -41,10 +41,9 @@ mod storage;
 mod supervisor;
 
 pub use admin::{
-    CharterOrderError, Export, ExportError, ExportFileError, ExportHeader, ExportRefused,
-    Exporting, GroupReport, ImportError, ImportRefused, ImportStep, Importing, MemberReport,
-    MemberRole, Part, Place, RecoverAtError, RepairError, ReportError, SchemaReport, Unanswered,
-    Upgrade, UpgradeError, Verification,
+    CharterOrderError, ExportError, ExportRefused, Exporting, GroupReport, ImportError,
+    ImportRefused, ImportStep, Importing, MemberReport, MemberRole, Part, Place, RecoverAtError,
+    RepairError, ReportError, SchemaReport, Unanswered, Upgrade, UpgradeError, Verification,
 };
 #[doc(hidden)]
 pub use api::call::{Batch, BatchOfAtMostTwelve};
@@ -68,14 +67,15 @@ pub use machine::{
 };
 pub use proto::cursor::Cursor;
 pub use schema::EarlyValues;
+pub use snapshot::export_file::{Export, ExportFileError, ExportHeader};
 
 // The released names.
 #[doc(hidden)]
 pub use admin::{ExportRefused as NoExport, ImportRefused as NoImport};
 
 pub(crate) use api::caller::{append, append_arguments, decode_all};
-pub(crate) use api::handle::Config;
 pub(crate) use common::options::setters;
+pub(crate) use supervisor::node::Config;
 
 #[cfg(feature = "cli")]
 pub(crate) use member::comparison::OTHER_STATE;

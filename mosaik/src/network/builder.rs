@@ -19,6 +19,7 @@ use crate::{
     discovery::{self, Discovery, EntryError},
     groups::{self, Groups},
     id::{NetworkId, ParseAddrError, PeerAddr, SecretKey},
+    mesh::Mesh,
     rt::{self, Tasks},
     streams::Streams,
     tickets::AccessTicket,
@@ -413,20 +414,10 @@ impl Builder {
             (discovery_pool.clone(), discovery_connections),
             tasks.clone(),
         )?;
-        let streams = Streams::start(
-            streams_pool.clone(),
-            streams_connections,
-            TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port)),
-            discovery.clone(),
-            tasks.clone(),
-        );
-        let groups = Groups::start(
-            groups_config,
-            groups_pool.clone(),
-            groups_connections,
-            discovery.clone(),
-            tasks.clone(),
-        );
+        let mesh = |pool: &Pool| Mesh::start(pool.clone(), discovery.clone(), tasks.clone());
+        let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
+        let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
+        let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);
         Ok(Network::start(NodeParts {
             id: self.network,
             is_public,

@@ -42,8 +42,10 @@ pub(super) async fn ask(
             schema: topic_producer.topic().schema.clone(),
         });
     }
-    let addr = streams.addr_of(&peer).ok_or(DescribeError::UnknownPeer)?;
-    let connection = streams.pool().connect(&addr).await?;
+    if !streams.mesh().is_live(&peer) {
+        return Err(DescribeError::UnknownPeer);
+    }
+    let connection = streams.mesh().connect(&peer).await?;
     request(&connection, ConsumerMessage::Describe { topic }).await
 }
 
@@ -66,9 +68,7 @@ async fn request(
     request: ConsumerMessage,
 ) -> Result<Description, DescribeError> {
     let ask = async {
-        let mut link =
-            Link::<ConsumerMessage, ProducerMessage>::open(connection, MAX_MESSAGE).await?;
-        link.tx.send(&request).await?;
+        let mut link = Link::request(connection, MAX_MESSAGE, &request).await?;
         let answer = link.rx.recv().await?;
         if let Err(error) = link.tx.finish().await {
             debug!(%error, "the producer has answered and closed its side");

@@ -1,13 +1,7 @@
 //! Background tasks that serve connections, announce topics, and start a session for each pair of
 //! consumer and producer.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::pending,
-    pin::pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -19,13 +13,14 @@ use super::{
     topic::{MAX_TOPICS, Topic},
 };
 use crate::{
-    discovery::{DepartReason, Entry, EntryError, Event, TopicInfo},
+    discovery::{DepartReason, Entry, EntryError, Event, Offer, TopicInfo},
     id::PeerId,
+    mesh::PeerTasks,
     rt::{self, Tasks},
     transport::Connection,
 };
 
-/// How often expired slots, closed producers and unused pool entries are cleaned up.
+/// How often expired slots and closed producers are cleaned up.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a resumed consumer waits for a saved producer to appear in the catalog.
@@ -34,16 +29,17 @@ const GONE_AFTER: Duration = Duration::from_secs(3);
 const ALONE_FOR: Duration = Duration::from_secs(30);
 
 /// Starts the tasks that run as long as the network.
-pub(super) fn start(streams: &Inner, mut connections: mpsc::Receiver<Connection>) {
+pub(super) fn start(streams: &Inner, connections: mpsc::Receiver<Connection>) {
     let serving = streams.clone();
+    (streams.mesh()).serve(connections, move |it| {
+        serve::connection(serving.clone(), it)
+    });
+    let meeting = streams.clone();
     streams.tasks().spawn(async move {
-        while let Some(connection) = connections.recv().await {
-            let task = serve::connection(serving.clone(), connection);
-            serving.tasks().spawn(task);
-        }
+        meeting.mesh().until(|catalog| !catalog.is_empty()).await;
+        meeting.note_peer();
     });
     streams.tasks().spawn(announce(streams.clone()));
-    streams.tasks().spawn(supersede(streams.clone()));
     streams.tasks().spawn(fence_producers(streams.clone()));
     streams.tasks().spawn(sweep(streams.clone()));
 }
@@ -78,24 +74,18 @@ async fn announce(streams: Inner) {
     loop {
         changes.mark_unchanged();
         let (produced, consumed) = (streams.produced(), streams.consumed());
-        // Consumed topics are announced for diagnostics only. An unannounced consumer still finds
-        // its producers.
-        let fences = produced
-            .iter()
-            .filter_map(|topic| Some(Entry::fence_carrier(&topic.name, topic.fence?)));
-        let with_jobs = streams.topics_with_jobs();
-        let carriers = fences.chain(with_jobs.iter().map(info).map(Entry::jobs_carrier));
-        let workers = streams.shares_with_workers();
-        let workers = workers
-            .iter()
-            .map(|(topic, share)| Entry::worker_carrier(topic, share));
-        let consumed = carriers
-            .chain(workers)
-            .chain(consumed.iter().map(info))
-            .take(MAX_TOPICS);
-        let announced = streams
-            .discovery()
-            .set_topics(produced.iter().map(info).collect(), consumed.collect());
+        let (with_jobs, workers) = (streams.topics_with_jobs(), streams.shares_with_workers());
+        let fences = produced.iter().filter_map(|it| {
+            let (topic, token) = (it.name.as_str(), it.fence?);
+            Some(Offer::Fence { topic, token })
+        });
+        // Consumed topics come last, because they are announced for diagnostics only.
+        let others = fences
+            .chain(with_jobs.iter().map(info).map(Offer::OpenJobs))
+            .chain((workers.iter()).map(|(topic, share)| Offer::Worker { topic, share }))
+            .chain(consumed.iter().map(info).map(Offer::Consumes));
+        let offers = produced.iter().map(info).map(Offer::Produces);
+        let announced = (streams.discovery()).set_offers(offers.chain(others.take(MAX_TOPICS)));
         if matches!(announced, Err(EntryError::ShutDown)) {
             return;
         }
@@ -104,29 +94,6 @@ async fn announce(streams: Inner) {
         }
         streams.note_announced(announced.err().map(|error| error.to_string()));
         if changes.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Closes connections to a peer's previous incarnation. Incarnations are unordered and the catalog
-/// may lag behind a connection, so only a change in the catalog identifies a stale incarnation.
-async fn supersede(streams: Inner) {
-    let mut catalog = streams.discovery().snapshots();
-    let mut boots: BTreeMap<PeerId, u64> = BTreeMap::new();
-    loop {
-        let current = catalog.borrow_and_update().clone();
-        boots.retain(|peer, _| current.contains(peer));
-        for entry in current.iter() {
-            let (peer, boot) = (entry.peer(), entry.boot());
-            if let Some(earlier) = boots.insert(peer, boot).filter(|earlier| *earlier != boot) {
-                streams.pool().retire(&peer, earlier);
-            }
-        }
-        if boots.keys().any(|peer| *peer != streams.peer()) {
-            streams.note_peer();
-        }
-        if catalog.changed().await.is_err() {
             return;
         }
     }
@@ -157,36 +124,10 @@ async fn fence_producers(streams: Inner) {
     }
 }
 
-/// The peers that a consumer has sessions with.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Active(Arc<Mutex<BTreeSet<PeerId>>>);
-
-impl Active {
-    /// Registers a session with `peer`. Returns `false` if a session already exists.
-    fn insert(&self, peer: PeerId) -> bool {
-        self.peers().insert(peer)
-    }
-
-    /// Unregisters the session with `peer` unless `wanted` returns true. `wanted` runs under the
-    /// lock, so no new session can start meanwhile. Returns whether the session continues.
-    pub(super) fn keep(&self, peer: PeerId, wanted: impl FnOnce() -> bool) -> bool {
-        let mut peers = self.peers();
-        let keep = wanted();
-        if !keep {
-            peers.remove(&peer);
-        }
-        keep
-    }
-
-    fn peers(&self) -> std::sync::MutexGuard<'_, BTreeSet<PeerId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Starts a session with each discovered producer until the consumer is dropped. Logs a warning if
 /// no producer is found.
 pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, consumer: Tasks) {
-    let active = Active::default();
+    let sessions = PeerTasks::default();
     let mut catalog = streams.discovery().snapshots();
     let mut changes = streams.changes();
     let mut reporting = pin!(streams.warn_without_producer(&receive_queue));
@@ -214,33 +155,25 @@ pub(super) async fn supervise(streams: Inner, receive_queue: Arc<ReceiveQueue>, 
         }
         // The catalog that shows a new producer also shows whether the saved producers live.
         if (producers.iter()).any(|peer| *peer != streams.peer() && receive_queue.is_new(peer)) {
-            receive_queue.report_gone(|peer| !streams.is_live(peer));
+            receive_queue.report_gone(|peer| !streams.mesh().is_live(peer));
         }
-        for peer in producers {
-            if active.insert(peer) {
-                let session = Session {
-                    streams: streams.clone(),
-                    receive_queue: receive_queue.clone(),
-                    peer,
-                    consumer: consumer.clone(),
-                    active: active.clone(),
-                };
-                streams.sessions().spawn(session.run());
-            }
+        for claim in producers
+            .into_iter()
+            .filter_map(|peer| sessions.claim(peer))
+        {
+            let session = Session {
+                streams: streams.clone(),
+                receive_queue: receive_queue.clone(),
+                peer: claim.peer,
+                consumer: consumer.clone(),
+            };
+            streams.sessions().spawn(session.run(claim));
         }
         tokio::select! {
             biased;
             () = consumer.cancelled() => return,
-            result = catalog.changed() => {
-                if result.is_err() {
-                    return;
-                }
-            }
-            result = changes.changed() => {
-                if result.is_err() {
-                    return;
-                }
-            }
+            changed = catalog.changed() => if changed.is_err() { return },
+            Ok(()) = changes.changed() => {}
             () = &mut reporting => {}
             () = &mut watching => {}
         }

@@ -28,11 +28,12 @@ use super::{
     topic::{self, Topic},
 };
 use crate::{
-    discovery::{Discovery, Entry},
-    id::{PeerAddr, PeerId, TopicId},
+    discovery::Discovery,
+    id::{PeerId, TopicId},
+    mesh::Mesh,
     rt::{self, Tasks, watch},
     schema::{Fingerprint, Schema},
-    transport::{CloseCode, Connection, Pool, tcp::TcpCarrier},
+    transport::{CloseCode, Connection, tcp::TcpCarrier},
 };
 
 /// Maximum number of refusals kept for [`Network::explain`](crate::Network::explain).
@@ -45,22 +46,17 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// Starts serving the connections of `pool`.
+    /// Starts serving the connections of `mesh`.
     pub(crate) fn start(
-        pool: Pool,
+        mesh: Mesh,
         connections: mpsc::Receiver<Connection>,
         tcp: TcpCarrier,
-        discovery: Discovery,
-        tasks: Tasks,
     ) -> Self {
         let shared = StreamsShared {
-            me: discovery.me().peer(),
-            pool,
             tcp,
-            discovery,
-            consumers: tasks.child(),
-            sessions: tasks.nested(),
-            tasks,
+            consumers: mesh.tasks.child(),
+            sessions: mesh.tasks.nested(),
+            mesh,
             state: Mutex::default(),
             changes: watch::Sender::new(0),
             has_met_peer: watch::Sender::new(false),
@@ -180,11 +176,8 @@ pub(crate) struct Inner(Arc<StreamsShared>);
 
 #[derive(Debug)]
 struct StreamsShared {
-    me: PeerId,
-    pool: Pool,
+    mesh: Mesh,
     tcp: TcpCarrier,
-    discovery: Discovery,
-    tasks: Tasks,
     /// Cancelled to make all consumers unsubscribe.
     consumers: Tasks,
     /// One task per pair of local consumer and producer.
@@ -250,11 +243,11 @@ impl State {
 
 impl Inner {
     pub(super) fn peer(&self) -> PeerId {
-        self.0.me
+        self.0.mesh.me
     }
 
-    pub(super) fn pool(&self) -> &Pool {
-        &self.0.pool
+    pub(super) fn mesh(&self) -> &Mesh {
+        &self.0.mesh
     }
 
     pub(super) fn tcp(&self) -> &TcpCarrier {
@@ -262,11 +255,11 @@ impl Inner {
     }
 
     pub(super) fn discovery(&self) -> &Discovery {
-        &self.0.discovery
+        &self.0.mesh.discovery
     }
 
     pub(super) fn tasks(&self) -> &Tasks {
-        &self.0.tasks
+        &self.0.mesh.tasks
     }
 
     /// The session tasks, which finish gracefully after their consumer is cancelled.
@@ -409,13 +402,13 @@ impl Inner {
         topics.into_values().collect()
     }
 
-    /// Cleans up expired slots, closed producers and unused pool entries.
+    /// Cleans up expired slots and closed producers.
     pub(super) fn sweep(&self) {
         let topic_producers = {
             let mut state = self.state();
             state.closed_producers.sweep();
             state.former_workers.retain(|topic, workers| {
-                workers.sweep(topic, &self.0.discovery);
+                workers.sweep(topic, &self.0.mesh.discovery);
                 !workers.is_empty()
             });
             let with_jobs = state.closed_producers.with_jobs().count();
@@ -425,10 +418,9 @@ impl Inner {
             state.all_producers()
         };
         for topic_producer in topic_producers {
-            topic_producer.sweep_workers(&self.0.discovery);
+            topic_producer.sweep_workers(&self.0.mesh.discovery);
             topic_producer.sweep();
         }
-        self.0.pool.sweep();
     }
 
     /// Records a refusal for diagnostics.
@@ -451,45 +443,14 @@ impl Inner {
         self.state().unannounced = error;
     }
 
-    /// The address of a live peer.
-    pub(super) fn addr_of(&self, peer: &PeerId) -> Option<PeerAddr> {
-        let catalog = self.0.discovery.catalog();
-        catalog.get(peer).map(|entry| entry.addr().clone())
-    }
-
-    /// The incarnation of a live peer.
-    pub(super) fn boot_of(&self, peer: &PeerId) -> Option<u64> {
-        let catalog = self.0.discovery.catalog();
-        catalog.get(peer).map(|entry| entry.boot())
-    }
-
-    /// Completes once the catalog has an incarnation of the peer other than `boot`.
-    pub(super) async fn rebooted(&self, peer: &PeerId, boot: Option<u64>) {
-        let mut catalog = self.0.discovery.snapshots();
-        let another = |entry: Entry| Some(entry.boot()) != boot;
-        if catalog
-            .wait_for(|catalog| catalog.get(peer).is_some_and(another))
-            .await
-            .is_err()
-        {
-            std::future::pending().await
-        }
-    }
-
-    /// Whether `peer` is this node or is in the catalog.
-    pub(super) fn is_live(&self, peer: &PeerId) -> bool {
-        *peer == self.0.me || self.0.discovery.catalog().contains(peer)
-    }
-
     /// Whether `peer` produces the topic of a consumer, or has open jobs for a worker.
     pub(super) fn offers(&self, peer: &PeerId, consumer: &ReceiveQueue) -> bool {
         let topic = &consumer.topic().id;
-        if *peer == self.0.me {
+        if *peer == self.0.mesh.me {
             return self.topic_producer(topic).is_some()
                 || consumer.desk().is_some() && self.closed_with_jobs(topic).is_some();
         }
-        let catalog = self.0.discovery.catalog();
-        (catalog.get(peer)).is_some_and(|entry| consumer.offer_in(&entry).is_some())
+        (self.0.mesh.entry(peer)).is_some_and(|entry| consumer.offer_in(&entry).is_some())
     }
 
     /// The schema fingerprint that `peer` announces for the topic of a consumer.
@@ -498,8 +459,7 @@ impl Inner {
         peer: &PeerId,
         consumer: &ReceiveQueue,
     ) -> Option<Fingerprint> {
-        let catalog = self.0.discovery.catalog();
-        let fingerprint = consumer.offer_in(&catalog.get(peer)?)?.fingerprint;
+        let fingerprint = consumer.offer_in(&self.0.mesh.entry(peer)?)?.fingerprint;
         fingerprint.map(Fingerprint::from_bytes)
     }
 
@@ -612,7 +572,7 @@ impl Inner {
 
     pub(super) fn refused_guard(&self, topic: Topic, reason: String) -> Arc<ProducerGuard> {
         warn!(topic = topic.name, reason, "producer refused");
-        self.note_refusal(self.0.me, &topic.name, &reason);
+        self.note_refusal(self.0.mesh.me, &topic.name, &reason);
         self.unregistered(topic, Some(reason))
     }
 
@@ -644,14 +604,14 @@ impl Inner {
                 topic = receive_queue.topic().name,
                 reason, "consumer refused"
             );
-            self.note_refusal(self.0.me, &receive_queue.topic().name, reason);
+            self.note_refusal(self.0.mesh.me, &receive_queue.topic().name, reason);
             receive_queue.close();
         } else if closed {
             receive_queue.close();
         } else {
             self.changed();
             let supervising = driver::supervise(self.clone(), receive_queue.clone(), tasks.clone());
-            self.0.tasks.spawn(supervising);
+            self.0.mesh.tasks.spawn(supervising);
         }
         Subscription {
             receive_queue,

@@ -39,7 +39,6 @@
 //! - `producer` and `consumer` are the two sides, and `driver` starts their tasks.
 //! - `handle` holds the producers and consumers of a node. `consumed` counts the bytes that the application has read.
 
-mod admission;
 mod builder;
 mod condition;
 mod consumed;

@@ -44,7 +44,10 @@ impl Inner {
         if let Some(reason) = self.unannounced() {
             return Some(unannounced(name, &reason));
         }
-        if let Some(refused) = self.refusal_on(name).filter(|r| self.is_live(&r.peer)) {
+        if let Some(refused) = self
+            .refusal_on(name)
+            .filter(|r| self.mesh().is_live(&r.peer))
+        {
             let (peer, reason) = (refused.peer.short(), refused.reason);
             return Some(format!(
                 "the consumer of `{name}` on {peer} was refused: {reason}"

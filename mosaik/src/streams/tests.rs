@@ -17,6 +17,7 @@ use super::{
 use crate::{
     discovery::{self, Discovery, TopicInfo},
     id::{NetworkId, SecretKey, TopicId},
+    mesh::Mesh,
     rt::{self, Tasks},
     transport::{
         Alpn, CarrierConfig, CloseCode, Config, Connection, Endpoint, Identity, Link, Pool, Reach,
@@ -92,13 +93,12 @@ impl Bare {
 
     async fn good_on(carrier: CarrierConfig, peers: &[&Self]) -> (Self, Streams) {
         let (bare, connections) = Self::start_on(carrier, peers).await;
-        let streams = Streams::start(
+        let mesh = Mesh::start(
             bare.pool.clone(),
-            connections,
-            TcpCarrier::new(&bare.endpoint, Some(0)),
             bare.discovery.clone(),
             bare.tasks.clone(),
         );
+        let streams = Streams::start(mesh, connections, TcpCarrier::new(&bare.endpoint, Some(0)));
         (bare, streams)
     }
 
@@ -116,7 +116,9 @@ impl Bare {
             name: TOPIC.into(),
             fingerprint: None,
         };
-        bare.discovery.set_topics(vec![topic], vec![]).unwrap();
+        bare.discovery
+            .set_offers([discovery::Offer::Produces(topic)])
+            .unwrap();
         let tasks = bare.tasks.clone();
         bare.tasks.spawn(async move {
             while let Some(connection) = connections.recv().await {

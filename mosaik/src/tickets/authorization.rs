@@ -1,22 +1,9 @@
 //! Tracks whether a peer's tickets authorize it, and until when.
 
-use std::{
-    future::pending,
-    time::{Duration, SystemTime},
-};
+use std::time::SystemTime;
 
 use super::{Denial, RequiredTickets, required::next_revision_check, until};
-use crate::{
-    discovery::{Discovery, Entry},
-    id::PeerId,
-    rt,
-};
-
-/// How long to wait for a requesting peer to appear in the catalog.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bounds on the delay before rechecking tickets, because the wall clock may be adjusted.
-const MAX_RECHECK_DELAY: Duration = Duration::from_secs(30);
-const MIN_RECHECK_DELAY: Duration = Duration::from_millis(10);
+use crate::discovery::Entry;
 
 /// The result of a successful check of a peer's tickets.
 #[derive(Clone, Debug)]
@@ -41,18 +28,8 @@ pub(crate) enum NotAdmitted {
 }
 
 impl Authorization {
-    /// Checks the tickets in the peer's current catalog entry.
-    pub(crate) fn of(
-        peer: &PeerId,
-        required: &RequiredTickets,
-        discovery: &Discovery,
-    ) -> Result<Self, NotAdmitted> {
-        let entry = discovery.catalog().get(peer);
-        let entry = entry.ok_or(NotAdmitted::Unknown)?;
-        Self::check(entry, required).map_err(NotAdmitted::Denied)
-    }
-
-    pub(super) fn check(entry: Entry, required: &RequiredTickets) -> Result<Self, Denial> {
+    /// Checks the tickets in an entry.
+    pub(crate) fn check(entry: Entry, required: &RequiredTickets) -> Result<Self, Denial> {
         let revision = required.revision();
         let until = required.check_now(&entry)?;
         Ok(Self {
@@ -61,29 +38,6 @@ impl Authorization {
             until,
             revision,
         })
-    }
-
-    /// Like `of`, but waits up to `CATALOG_TIMEOUT` for the peer to appear in the catalog.
-    pub(crate) async fn soon(
-        peer: &PeerId,
-        required: &RequiredTickets,
-        discovery: &Discovery,
-    ) -> Result<Self, NotAdmitted> {
-        let mut catalogs = discovery.snapshots();
-        let known = async {
-            loop {
-                catalogs.mark_unchanged();
-                match Self::of(peer, required, discovery) {
-                    Err(NotAdmitted::Unknown) => {}
-                    known => return known,
-                }
-                if catalogs.changed().await.is_err() {
-                    return Err(NotAdmitted::Unknown);
-                }
-            }
-        };
-        let known = rt::timeout(CATALOG_TIMEOUT, known).await;
-        known.unwrap_or(Err(NotAdmitted::Unknown))
     }
 
     /// The time of the next `review`: the expiry, or earlier if keys can be replaced. `None` if only
@@ -103,35 +57,5 @@ impl Authorization {
             *self = Self::check(entry.clone(), &self.required)?;
         }
         Ok(())
-    }
-
-    /// Waits until the peer no longer has valid tickets.
-    pub(crate) async fn lost(mut self, discovery: Discovery) -> Denial {
-        let mut catalogs = discovery.snapshots();
-        loop {
-            let entry = catalogs.borrow_and_update().get(&self.entry.peer());
-            if let Err(denial) = self.review(entry.as_ref()) {
-                return denial;
-            }
-            tokio::select! {
-                biased;
-                changed = catalogs.changed() => {
-                    if changed.is_err() {
-                        // The node is shutting down.
-                        return pending().await;
-                    }
-                }
-                () = sleep_until_recheck(self.until()) => {}
-            }
-        }
-    }
-}
-
-/// Sleeps until tickets should be rechecked. `then` is the next time that a ticket expires or
-/// becomes valid.
-pub(crate) async fn sleep_until_recheck(then: Option<SystemTime>) {
-    match then {
-        Some(then) => rt::sleep(until(then).clamp(MIN_RECHECK_DELAY, MAX_RECHECK_DELAY)).await,
-        None => pending().await,
     }
 }

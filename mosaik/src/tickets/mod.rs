@@ -43,7 +43,7 @@ mod required;
 
 use std::time::SystemTime;
 
-pub(crate) use authorization::{Authorization, NotAdmitted, sleep_until_recheck};
+pub(crate) use authorization::{Authorization, NotAdmitted};
 pub use jwt::{Algorithm, Jwt, JwtError, JwtIssuer, JwtKeySet};
 pub use required::RequiredTickets;
 pub(crate) use required::{Denial, until};

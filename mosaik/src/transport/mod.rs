@@ -27,6 +27,7 @@ mod pool;
 mod ration;
 mod reach;
 mod relay_monitor;
+mod request;
 mod routes;
 pub(crate) mod tcp;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub(crate) use endpoint::{Alpn, CarrierConfig, Config, Endpoint, Incoming, NotAd
 pub(crate) use link::{Halves, Link, LinkError, LinkReceiver, LinkSender};
 pub(crate) use pool::Pool;
 pub(crate) use reach::{Reach, parse_authorities, parse_relay};
+pub(crate) use request::{Acceptor, refuse, within};
 
 use std::time::Duration;
 

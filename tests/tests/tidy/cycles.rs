@@ -24,7 +24,10 @@ pub(crate) fn largest_cycle(files: &BTreeMap<ItemPath, Vec<Token>>) -> Vec<Strin
     cycles.max_by_key(Vec::len).unwrap_or_default()
 }
 
-fn import_graph(files: &BTreeMap<ItemPath, Vec<Token>>) -> BTreeMap<ItemPath, Vec<ItemPath>> {
+/// The files that each file imports.
+pub(crate) fn import_graph(
+    files: &BTreeMap<ItemPath, Vec<Token>>,
+) -> BTreeMap<ItemPath, Vec<ItemPath>> {
     let mut imports = Vec::new();
     let mut origins = BTreeMap::new();
     for (file, tokens) in files {

@@ -17,9 +17,9 @@ use std::{
 use scanner::{Target, code, functions, paths, shipped, tokens, use_tree};
 
 /// The modules of `mosaik/src` that each module may use. Higher layers may use lower layers:
-/// `id, wire ← rt ← transport ← discovery ← tickets ← declare ← {streams, groups}`,
+/// `id, wire ← rt ← transport ← discovery ← tickets, schema ← declare ← mesh ← {streams, groups}`,
 /// `groups ← collections`, and `network` on top. `id` uses `wire` to encode tickets.
-const DIRECTION: [(&str, &str); 17] = [
+const DIRECTION: [(&str, &str); 18] = [
     ("wire", ""),
     ("id", "wire"),
     ("metrics", ""),
@@ -29,13 +29,14 @@ const DIRECTION: [(&str, &str); 17] = [
     ("tickets", "id rt discovery"),
     ("schema", "wire rt"),
     ("declare", "id wire rt discovery tickets schema"),
+    ("mesh", "id wire rt transport discovery tickets declare"),
     (
         "streams",
-        "id wire rt transport discovery tickets schema declare metrics",
+        "id wire rt transport discovery tickets schema declare mesh metrics",
     ),
     (
         "groups",
-        "id wire rt transport discovery tickets schema declare metrics",
+        "id wire rt transport discovery tickets schema declare mesh metrics",
     ),
     (
         "collections",
@@ -44,7 +45,7 @@ const DIRECTION: [(&str, &str); 17] = [
     ("explain", "id discovery streams groups"),
     (
         "network",
-        "id wire rt transport discovery tickets schema declare streams groups collections explain metrics",
+        "id wire rt transport discovery tickets schema declare mesh streams groups collections explain metrics",
     ),
     ("sim", "id rt transport network"),
     (
@@ -56,6 +57,24 @@ const DIRECTION: [(&str, &str); 17] = [
         "discovery tickets schema declare groups collections",
     ),
 ];
+
+/// The folders of `groups`, from the top down. A folder may use those of its own row and of the rows below.
+const GROUP_LAYERS: [&str; 12] = [
+    "api admin",
+    "supervisor",
+    "remote",
+    "member",
+    "client",
+    "leader",
+    "message",
+    "raft",
+    "machine snapshot",
+    "common",
+    "storage schema",
+    "proto",
+];
+/// A route may end in the member of its own node, so these files of `groups/client` use `member`.
+const ROUTES: [&str; 2] = ["route", "via_member"];
 
 /// Modules that a `proto` may use besides its sibling protos and std.
 const PROTO_MODULES: [&str; 2] = ["id", "wire"];
@@ -148,6 +167,33 @@ fn modules_use_only_lower_layers() {
 }
 
 #[test]
+fn folders_of_groups_use_only_lower_folders() {
+    let row = |path: &[String]| {
+        let [top, folder, ..] = path else { return None };
+        let has = |row: &&str| top == "groups" && row.split(' ').any(|it| it == folder);
+        GROUP_LAYERS.iter().position(has)
+    };
+    let mut wrong = Violations::new("see the folders of `groups` in ARCHITECTURE.md");
+    for (file, used) in cycles::import_graph(&shipped_files()) {
+        let path = root().join("mosaik/src").join(file.join("/"));
+        if file.len() < 2 || file[0] != "groups" || file.iter().any(|it| it == "tests") {
+            continue;
+        }
+        let own = row(&file).unwrap_or_else(|| panic!("{file:?} is not in `GROUP_LAYERS`"));
+        let is_route = file[1] == "client" && ROUTES.contains(&file[file.len() - 1].as_str());
+        for used in used
+            .iter()
+            .filter(|used| row(used).is_some_and(|it| it < own))
+        {
+            if !(is_route && used[1] == "member") {
+                wrong.add(&path, 1, &format!("uses `{}`", used.join("::")));
+            }
+        }
+    }
+    wrong.check();
+}
+
+#[test]
 fn handle_method_names_are_reserved() {
     let reserved = read(&root().join("mosaik-macros/src/group/method.rs"));
     let mut wrong = Violations::new("add the name to `RESERVED` in mosaik-macros");
@@ -213,9 +259,7 @@ fn protos_have_no_io_or_clock() {
 
 #[test]
 fn largest_import_cycle_does_not_grow() {
-    let files = rust_files(&["mosaik/src"]).into_iter();
-    let files = files.map(|file| (module_path(&file), shipped(&read(&file))));
-    let cycle = cycles::largest_cycle(&files.collect());
+    let cycle = cycles::largest_cycle(&shipped_files());
     assert_eq!(
         cycle.len(),
         LARGEST_CYCLE,
@@ -418,6 +462,14 @@ fn root() -> PathBuf {
 fn read(path: &Path) -> String {
     fs::read_to_string(path)
         .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+}
+
+/// The tokens of each module of `mosaik/src`, without its tests.
+fn shipped_files() -> BTreeMap<Vec<String>, Vec<scanner::Token>> {
+    let files = rust_files(&["mosaik/src"]).into_iter();
+    files
+        .map(|file| (module_path(&file), shipped(&read(&file))))
+        .collect()
 }
 
 /// The `.rs` files in `folders`, excluding `EXEMPT`.

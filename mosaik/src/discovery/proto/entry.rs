@@ -17,6 +17,7 @@ pub(crate) use super::info::MAX_NAME;
 pub use super::info::{GroupInfo, TopicInfo};
 use super::{
     info::Lists,
+    offer::take_page_references,
     pages::{self, MAX_GROUPS, MAX_LISTED, MAX_PAGES, MAX_TOPICS, Page, PageId},
 };
 use crate::{
@@ -337,7 +338,7 @@ impl Record {
         if !body.addr.peer.verify(&message, &signed.signature()) {
             return Err(EntryError::BadSignature);
         }
-        let references = pages::take_references(&mut body.produces);
+        let references = take_page_references(&mut body.produces);
         if references.len() > MAX_PAGES {
             return Err(EntryError::TooMany {
                 what: "pages",
@@ -386,7 +387,7 @@ impl Record {
         let missing = self.references.len() - pages.len();
         pages.extend(others.into_iter().take(missing));
         let mut lists = body.take_lists();
-        pages::take_references(&mut lists.produces);
+        take_page_references(&mut lists.produces);
         pages.iter().for_each(|page| lists.add(page));
         if missing > 0 {
             lists.dedup();

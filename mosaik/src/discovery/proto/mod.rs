@@ -20,6 +20,7 @@ pub(crate) mod dht;
 pub(crate) mod entry;
 pub(crate) mod info;
 pub(crate) mod liveness;
+pub(crate) mod offer;
 pub(crate) mod pages;
 pub(crate) mod ranges;
 pub(crate) mod rival;

@@ -2,18 +2,20 @@
 //!
 //! An entry is one signed message of at most 64 KiB. The overflow goes on pages, which are fetched
 //! separately. The entry references each page by its digest, so the signature covers the pages too.
-//! A reference is encoded as a nameless topic whose fingerprint is the digest. Releases without
-//! pages treat it as an unused topic, and still read the rest of the entry.
+//! Releases without pages ignore the [references](super::offer), and still read the rest of the entry.
 //!
 //! Page boundaries depend only on the topic names. Adding a topic therefore changes one or two
 //! pages, and the other pages need not be fetched again.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::info::{GroupInfo, Lists, MAX_NAME, TopicInfo};
+use super::{
+    info::{GroupInfo, Lists, MAX_NAME, TopicInfo},
+    offer::page_reference,
+};
 use crate::{
     id::{TopicId, digest},
     wire,
@@ -126,10 +128,7 @@ pub(crate) fn split(lists: &Lists, room: usize) -> Result<Option<SplitLists>, wi
         let (mut kept, rest) = keep(lists, room, references);
         let pages = pages(rest)?;
         if pages.len() <= references {
-            kept.produces.extend(pages.iter().map(|page| TopicInfo {
-                name: String::new(),
-                fingerprint: Some(page.id),
-            }));
+            (kept.produces).extend(pages.iter().map(|page| page_reference(page.id)));
             return Ok(Some((kept, pages)));
         }
     }
@@ -177,15 +176,6 @@ fn pages(items: Vec<Item>) -> Result<Vec<Arc<Page>>, wire::EncodeError> {
         pages.push(Page::new(page)?);
     }
     Ok(pages)
-}
-
-/// Removes the page references from an entry's produced topics and returns them.
-pub(crate) fn take_references(produces: &mut Vec<TopicInfo>) -> BTreeSet<PageId> {
-    let listed = std::mem::take(produces).into_iter();
-    let (references, topics): (Vec<_>, _) = listed.partition(|topic| topic.name.is_empty());
-    *produces = topics;
-    let references = references.into_iter();
-    references.filter_map(|topic| topic.fingerprint).collect()
 }
 
 impl Lists {

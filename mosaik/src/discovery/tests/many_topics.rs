@@ -31,7 +31,9 @@ async fn thousands_of_topics_are_known_to_all() {
         let nodes = network(&carrier, 3).await;
         let id = nodes[0].id();
         for listed in [topics(0..3000), topics(1..3002), topics(5..6)] {
-            let set = nodes[0].discovery.set_topics(listed.clone(), vec![]);
+            let set = nodes[0]
+                .discovery
+                .set_offers(listed.iter().cloned().map(Offer::Produces));
             set.unwrap();
             for node in &nodes[1..] {
                 until_produced(node, id, &listed).await;
@@ -48,7 +50,7 @@ async fn newcomer_learns_topics_of_unreachable_producer() {
     let (id, listed) = (nodes[0].id(), topics(0..3000));
     nodes[0]
         .discovery
-        .set_topics(listed.clone(), vec![])
+        .set_offers(listed.iter().cloned().map(Offer::Produces))
         .unwrap();
     until_produced(&nodes[1], id, &listed).await;
     let newcomer = node(&carrier, quiet()).await;

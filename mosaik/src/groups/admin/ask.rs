@@ -1,9 +1,11 @@
 //! The operator's side of report requests and admin requests.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::future::join_all;
-use serde::Serialize;
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, join_all},
+};
 
 use super::{
     message::{
@@ -16,12 +18,16 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        member::peers::{OpenError, PeerConnection, PeerTable},
+        common::{error::Refusal, options},
+        member::{
+            local_member::LocalMember,
+            peers::{PeerConnection, PeerTable},
+        },
         message::peer::Header,
     },
     id::{GroupId, PeerId},
     rt,
-    transport::{CloseCode, Link, LinkError},
+    transport::{CloseCode, Link, LinkError, within},
 };
 
 /// Time limit for a node's response, including the time to connect.
@@ -61,23 +67,19 @@ pub enum Unanswered {
 }
 
 impl Unanswered {
-    pub(super) fn link(error: &LinkError) -> Self {
+    pub(super) fn link(error: LinkError) -> Self {
         match error {
             LinkError::Stream(CloseCode::NotFound | CloseCode::Malformed)
             | LinkError::Truncated => Self::NoPart,
+            LinkError::TIMED_OUT => Self::TimedOut,
             LinkError::Decode(error) => Self::Malformed(error.to_string()),
             error => Self::Unreachable(error.to_string()),
         }
     }
-}
 
-impl From<OpenError> for Unanswered {
-    fn from(error: OpenError) -> Self {
-        match error {
-            OpenError::Unknown => Self::Unknown,
-            OpenError::Connect(error) => Self::Unreachable(error.to_string()),
-            OpenError::Link(error) => Self::link(&error),
-        }
+    /// The response does not belong to the request.
+    pub(super) fn unexpected() -> Self {
+        Self::Malformed("it answers something else".into())
     }
 }
 
@@ -93,85 +95,133 @@ impl Groups {
     /// # Errors
     /// If no node is known to take part in the group.
     pub async fn report(&self, name: impl Into<String>) -> Result<GroupReport, ReportError> {
-        let name = name.into();
-        let id = GroupId::from_name(&name);
-        let peer_table = self.peer_table();
-        let catalog = peer_table.catalog();
-        let mut found: Vec<_> = catalog
-            .iter()
-            .filter_map(|entry| {
-                let info = entry.group(id)?;
-                Some((info.charter.is_none(), entry.peer(), info.writer))
-            })
-            .collect();
-        // Nodes that hold the state come first.
-        found.sort_unstable();
-        let asking = found
-            .iter()
-            .enumerate()
-            .map(async |(n, (_, peer, writer))| {
-                let answer = match n < MAX_ASKED {
-                    true => ask(peer_table, *peer, id).await,
-                    false => Err(Unanswered::NotAsked),
-                };
-                Part {
-                    peer: *peer,
-                    writer: *writer,
-                    answer,
-                }
-            });
-        let mut parts = join_all(asking).await;
-        parts.extend(
-            serve::own_report(peer_table, &id).map(|(writer, report)| Part {
-                peer: report.peer,
-                writer,
-                answer: Ok(report.printable()),
-            }),
-        );
-        parts.sort_by_key(|part| part.peer);
-        if parts.is_empty() {
-            return Err(ReportError::NotFound { name });
+        report(self.peer_table(), name.into()).await
+    }
+
+    /// This node's member of the group, if this node is `peer`.
+    pub(super) fn own_member(&self, group: GroupId, peer: PeerId) -> Option<Arc<LocalMember>> {
+        let member = self.peer_table().local_member(&group);
+        member.filter(|member| member.me().peer == peer)
+    }
+
+    /// Has a member execute a request that has one response. The member may be this node's own.
+    pub(super) async fn send_order(
+        &self,
+        (group, peer): (GroupId, PeerId),
+        what: AdminAction,
+        key: Option<&str>,
+        time_limit: Duration,
+    ) -> Result<AdminResponse, Unanswered> {
+        let key = options::derived(key);
+        match self.own_member(group, peer) {
+            Some(member) if *member.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
+            Some(member) => Ok(serve::execute(&member, what).await),
+            None => {
+                let asked = ask(
+                    self.peer_table(),
+                    peer,
+                    time_limit + TIMEOUT,
+                    async |conn| {
+                        open_order(&conn, what, &key, group)
+                            .await?
+                            .rx
+                            .answer()
+                            .await
+                    },
+                );
+                asked.await
+            }
         }
-        Ok(GroupReport { name, id, parts })
     }
 }
 
-async fn ask(
+/// Whether the named group has a leader with a quorum.
+pub(in crate::groups) fn is_led(peer_table: &PeerTable, name: String) -> BoxFuture<'_, bool> {
+    let report = report(peer_table, name);
+    Box::pin(report.map(|it| it.is_ok_and(|report| report.has_leader_with_quorum())))
+}
+
+async fn report(peer_table: &PeerTable, name: String) -> Result<GroupReport, ReportError> {
+    let id = GroupId::from_name(&name);
+    let catalog = peer_table.catalog();
+    let mut found: Vec<_> = catalog
+        .iter()
+        .filter_map(|entry| {
+            let info = entry.group(id)?;
+            Some((info.charter.is_none(), entry.peer(), info.writer))
+        })
+        .collect();
+    // Nodes that hold the state come first.
+    found.sort_unstable();
+    let asking = found
+        .iter()
+        .enumerate()
+        .map(async |(n, (_, peer, writer))| {
+            let answer = match n < MAX_ASKED {
+                true => report_of(peer_table, *peer, id).await,
+                false => Err(Unanswered::NotAsked),
+            };
+            Part {
+                peer: *peer,
+                writer: *writer,
+                answer,
+            }
+        });
+    let mut parts = join_all(asking).await;
+    parts.extend(
+        serve::own_report(peer_table, &id).map(|(writer, report)| Part {
+            peer: report.peer,
+            writer,
+            answer: Ok(report.printable()),
+        }),
+    );
+    parts.sort_by_key(|part| part.peer);
+    if parts.is_empty() {
+        return Err(ReportError::NotFound { name });
+    }
+    Ok(GroupReport { name, id, parts })
+}
+
+async fn report_of(
     peer_table: &PeerTable,
     peer: PeerId,
     group: GroupId,
 ) -> Result<MemberReport, Unanswered> {
-    let asking = async {
-        let (_connection, halves) = peer_table.open_to(peer, &Header::Report { group }).await?;
+    let asked = ask(peer_table, peer, TIMEOUT, async |conn| {
+        let halves = Header::Report { group }.open(&conn.connection).await?;
         let mut link = Link::<(), ReportResponse>::resume(halves, MAX_REPORT);
-        let reported = link.rx.recv().await;
-        let reported = reported.map_err(|error| Unanswered::link(&error))?;
-        let report = reported.ok_or(Unanswered::NoPart)?.read()?;
-        if report.peer == peer {
-            Ok(report)
-        } else {
-            Err(Unanswered::Malformed("it says that it is another".into()))
-        }
-    };
-    let asked = rt::timeout(TIMEOUT, asking).await;
-    asked.unwrap_or(Err(Unanswered::TimedOut))
+        link.rx.answer().await
+    });
+    let report = Some(asked.await?.read()?).filter(|report| report.peer == peer);
+    report.ok_or_else(|| Unanswered::Malformed("it says that it is another".into()))
+}
+
+/// Connects to a peer and runs `steps`, both within the time limit.
+pub(super) async fn ask<T, F: Future<Output = Result<T, LinkError>>>(
+    peer_table: &PeerTable,
+    peer: PeerId,
+    time_limit: Duration,
+    steps: impl FnOnce(PeerConnection) -> F,
+) -> Result<T, Unanswered> {
+    peer_table.mesh().entry(&peer).ok_or(Unanswered::Unknown)?;
+    let asked = rt::timeout(time_limit, async {
+        let conn = peer_table.connect(peer).await;
+        let conn = conn.map_err(|error| Unanswered::Unreachable(error.to_string()))?;
+        steps(conn.clone()).await.map_err(Unanswered::link)
+    });
+    asked.await.unwrap_or(Err(Unanswered::TimedOut))
 }
 
 /// Receives the next response, or fails after the given timeout.
-pub(super) async fn answer<S: Serialize>(
+pub(super) async fn answer<S>(
     link: &mut Link<S, AdminResponse>,
     time_limit: Duration,
 ) -> Result<AdminResponse, Unanswered> {
-    let answer = rt::timeout(time_limit, link.rx.recv()).await;
-    let answer = answer.map_err(|_| Unanswered::TimedOut)?;
-    let answer = answer.map_err(|error| Unanswered::link(&error))?;
-    answer.ok_or(Unanswered::NoPart)
+    (within(time_limit, link.rx.answer()).await).map_err(Unanswered::link)
 }
 
-/// Sends an admin request to a node.
-///
-/// Returns the connection, which is needed to verify the node's key proof, and the link for the
-/// responses.
+/// Sends an admin request that has several responses. Also returns the connection, which verifies the node's key
+/// proof.
 pub(super) async fn order(
     peer_table: &PeerTable,
     peer: PeerId,
@@ -179,13 +229,22 @@ pub(super) async fn order(
     key: &[u8; 32],
     group: GroupId,
 ) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
-    let (peer_connection, halves) = peer_table.open_to(peer, &Header::Order { group }).await?;
+    let sent = ask(peer_table, peer, TIMEOUT, async |conn| {
+        let link = open_order(&conn, what, key, group).await?;
+        Ok((conn, link))
+    });
+    sent.await
+}
+
+async fn open_order(
+    conn: &PeerConnection,
+    what: AdminAction,
+    key: &[u8; 32],
+    group: GroupId,
+) -> Result<Link<(), AdminResponse>, LinkError> {
+    let halves = Header::Order { group }.open(&conn.connection).await?;
     let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
-    let order = AdminRequest::new(what, &peer_connection, key, group);
-    let sent = link.tx.send(&order).await;
-    sent.map_err(|error| Unanswered::link(&error))?;
-    Ok((
-        peer_connection,
-        Link::resume(link.into_halves(), MAX_RESPONSE),
-    ))
+    let proof = conn.proof_as(key, what.end(), group);
+    link.tx.send(&AdminRequest { what, proof }).await?;
+    Ok(link.cast(MAX_RESPONSE))
 }

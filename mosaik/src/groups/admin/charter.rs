@@ -1,22 +1,17 @@
 //! Admin requests that end one of a group's charters, or resume an ended charter.
 
 use super::{
-    ask::{self, Unanswered},
+    ask::Unanswered,
     message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, MemberRole, ReportError},
-    serve,
 };
 use crate::{
     groups::{
         Groups,
         client::charter_requests::{CharterRequest, RECOVERY},
-        common::{
-            error::{CharterError, Refusal},
-            options,
-        },
+        common::error::{CharterError, Refusal},
     },
-    id::{GroupId, PeerId},
-    rt,
+    id::PeerId,
 };
 
 /// Why a request to end or resume a charter failed.
@@ -113,14 +108,19 @@ impl Groups {
         charter: [u8; 16],
         key: Option<&str>,
     ) -> Result<(), CharterOrderError> {
-        let report = self.report(name.as_str()).await?;
+        let report = self.report(name).await?;
         let recipients = recipients(order, members(&report, charter));
         if recipients.is_empty() {
             return Err(CharterOrderError::NoMember);
         }
-        let (group, key) = (GroupId::from_name(&name), options::derived(key));
+        let what = match order {
+            CharterRequest::End => AdminAction::EndCharter(charter),
+            CharterRequest::Resume => AdminAction::ResumeCharter(charter),
+        };
         for peer in recipients.into_iter().map(|view| view.peer) {
-            let answer = self.request_at(group, peer, order, charter, &key).await;
+            let answer = self
+                .send_order((report.id, peer), what, key, RECOVERY)
+                .await;
             match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
                 AdminResponse::Charter(Ok(())) => {}
                 AdminResponse::Charter(Err(why)) => {
@@ -131,43 +131,12 @@ impl Groups {
                 }
                 AdminResponse::Busy => return Err(CharterOrderError::Busy(peer)),
                 _ => {
-                    let why = Unanswered::Malformed("it answers something else".into());
+                    let why = Unanswered::unexpected();
                     return Err(CharterOrderError::Unanswered { peer, why });
                 }
             }
         }
         Ok(())
-    }
-
-    async fn request_at(
-        &self,
-        group: GroupId,
-        at: PeerId,
-        order: CharterRequest,
-        charter: [u8; 16],
-        key: &[u8; 32],
-    ) -> Result<AdminResponse, Unanswered> {
-        let peer_table = self.peer_table();
-        if let Some(local_member) = peer_table
-            .local_member(&group)
-            .filter(|local_member| local_member.me().peer == at)
-        {
-            if local_member.key() != key {
-                return Ok(AdminResponse::Refused(Refusal::Key));
-            }
-            let outcome = serve::decide(&local_member, order, charter).await;
-            return Ok(AdminResponse::Charter(outcome));
-        }
-        let what = match order {
-            CharterRequest::End => AdminAction::EndCharter(charter),
-            CharterRequest::Resume => AdminAction::ResumeCharter(charter),
-        };
-        let asking = async {
-            let (_connection, mut link) = ask::order(peer_table, at, what, key, group).await?;
-            ask::answer(&mut link, RECOVERY + ask::TIMEOUT).await
-        };
-        let asked = rt::timeout(RECOVERY + ask::TIMEOUT, asking).await;
-        asked.unwrap_or(Err(Unanswered::TimedOut))
     }
 }
 

@@ -129,10 +129,7 @@ impl Groups {
         };
         let group = GroupId::from_name(&name);
         let (peer_table, key) = (self.peer_table(), options::derived(key));
-        if let Some(local_member) = peer_table
-            .local_member(&group)
-            .filter(|local_member| local_member.me().peer == at)
-        {
+        if let Some(local_member) = self.own_member(group, at) {
             if *local_member.key() != key {
                 return Err(ExportError::Refused(Refusal::Key));
             }
@@ -163,10 +160,7 @@ impl Groups {
         key: &[u8; 32],
     ) -> Result<Exporting, ExportError> {
         let (peer_table, group) = (self.peer_table(), GroupId::from_name(&name));
-        let order = |what| {
-            let ordered = rt::timeout(ask::TIMEOUT, ask::order(peer_table, at, what, key, group));
-            async { ordered.await.unwrap_or(Err(Unanswered::TimedOut)) }
-        };
+        let order = |what| ask::order(peer_table, at, what, key, group);
         let (mut peer_connection, mut link) = order(AdminAction::ExportWithFloor).await?;
         let mut answer = first_answer(&mut link).await;
         if let Err(Unanswered::NoPart) = answer {
@@ -195,7 +189,7 @@ impl Groups {
             AdminResponse::NoExport(why) => Err(why.into()),
             AdminResponse::Refused(why) => Err(ExportError::Refused(why)),
             AdminResponse::Busy => Err(ExportError::Busy),
-            _ => Err(Unanswered::Malformed("it answers something else".into()).into()),
+            _ => Err(Unanswered::unexpected().into()),
         }
     }
 

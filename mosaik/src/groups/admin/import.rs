@@ -30,7 +30,7 @@ use crate::{
     },
     id::{GroupId, PeerId},
     rt::{self, watch},
-    transport::{CloseCode, Link, LinkError},
+    transport::{CloseCode, Link, LinkError, within},
 };
 
 /// Time limit for either side of an import to make progress.
@@ -202,10 +202,7 @@ impl Groups {
         let announced = ImportOffer::of(&export, replace);
         let state = Bytes::from(export.state);
         let (peer_table, key) = (self.peer_table(), options::derived(key));
-        if let Some(local_member) = peer_table
-            .local_member(&group)
-            .filter(|local_member| local_member.me().peer == at)
-        {
+        if let Some(local_member) = self.own_member(group, at) {
             if *local_member.key() != key {
                 return Err(ImportError::Refused(Refusal::Key));
             }
@@ -214,9 +211,8 @@ impl Groups {
             return Ok(Importing::new(at, ImportRoute::Local(Box::new(steps))));
         }
         let ordered = ask::order(peer_table, at, AdminAction::Import, &key, group);
-        let ordered = rt::timeout(ask::TIMEOUT, ordered).await;
-        let (peer_connection, link) = ordered.unwrap_or(Err(Unanswered::TimedOut))?;
-        let mut link = Link::<ImportFrame, AdminResponse>::resume(link.into_halves(), MAX_RESPONSE);
+        let (peer_connection, link) = ordered.await?;
+        let mut link = link.cast::<ImportFrame, AdminResponse>(MAX_RESPONSE);
         match ask::answer(&mut link, ask::TIMEOUT).await? {
             AdminResponse::Importing { proof } => {
                 if proof != peer_connection.proof_as(&key, End::Importer, group) {
@@ -231,9 +227,7 @@ impl Groups {
             }
             link.tx.send(&ImportFrame::Announced(announced)).await
         };
-        let sent = rt::timeout(STALL_TIMEOUT, announcing).await;
-        let sent = sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)));
-        sent.map_err(|error| Unanswered::link(&error))?;
+        (within(STALL_TIMEOUT, announcing).await).map_err(Unanswered::link)?;
         match ask::answer(&mut link, LEADER_TIMEOUT + ask::TIMEOUT).await? {
             AdminResponse::Replicated(_) => {}
             answer => return Err(refusal(answer)),
@@ -274,7 +268,7 @@ fn refusal(answer: AdminResponse) -> ImportError {
         AdminResponse::Refused(why) => ImportError::Refused(why),
         AdminResponse::Busy => ImportError::Busy,
         AdminResponse::NoImport(why) => why.into(),
-        _ => Unanswered::Malformed("it answers something else".into()).into(),
+        _ => Unanswered::unexpected().into(),
     }
 }
 

@@ -13,11 +13,11 @@ use super::{
 use crate::{
     groups::{
         common::error::{CharterError, RecoverError, Refusal},
-        member::{comparison::Verified, peers::PeerConnection},
+        member::comparison::Verified,
         message::client::End,
         snapshot::{export_file::ExportHeader, format::CHUNK},
     },
-    id::{GroupId, PeerId},
+    id::PeerId,
     wire,
 };
 
@@ -145,18 +145,6 @@ pub(super) enum ImportFrame {
     End,
     /// The floor of the header in the `Announced` that follows, if it has one.
     Floor(u64),
-}
-
-impl AdminRequest {
-    pub(super) fn new(
-        what: AdminAction,
-        peer_connection: &PeerConnection,
-        key: &[u8; 32],
-        group: GroupId,
-    ) -> Self {
-        let proof = peer_connection.proof_as(key, what.end(), group);
-        Self { what, proof }
-    }
 }
 
 #[cfg(test)]

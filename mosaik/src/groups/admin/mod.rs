@@ -6,7 +6,7 @@
 //!
 //! - `report` defines the reports of members, and [`ask`] collects them.
 //! - [`recover`] asks a member to recover from a lost quorum.
-//! - [`export`] and [`import`] transfer a state, and `file` stores it in a file.
+//! - [`export`] and [`import`] transfer a state.
 //! - [`serve`] is the member's side of all these requests.
 
 mod ask;
@@ -21,15 +21,15 @@ mod serve;
 mod upgrade_order;
 mod verify;
 
-pub use super::snapshot::export_file::{Export, ExportFileError, ExportHeader};
 pub use ask::Unanswered;
 pub use charter::CharterOrderError;
 pub use export::{ExportError, ExportRefused, Exporting};
 pub use import::{ImportError, ImportRefused, ImportStep, Importing};
 pub use recover::RecoverAtError;
 pub use report::{GroupReport, MemberReport, MemberRole, Part, Place, ReportError};
-pub(super) use serve::{own_report, send_report, serve_request, serve_stopped};
-
 pub use schema::{SchemaReport, UpgradeError};
 pub use upgrade_order::Upgrade;
 pub use verify::{RepairError, Verification};
+
+pub(super) use ask::is_led;
+pub(super) use serve::serve;

@@ -1,20 +1,16 @@
 //! The admin request that makes a member recover from a lost quorum.
 
 use super::{
-    ask::{self, Unanswered},
+    ask::Unanswered,
     message::{AdminAction, AdminResponse},
 };
 use crate::{
     groups::{
         Groups,
         client::charter_requests::RECOVERY,
-        common::{
-            error::{RecoverError, Refusal},
-            options,
-        },
+        common::error::{RecoverError, Refusal},
     },
     id::{GroupId, PeerId},
-    rt,
 };
 
 /// Why a request to recover failed.
@@ -54,29 +50,12 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), RecoverAtError> {
         let group = GroupId::from_name(&name.into());
-        let (peer_table, key) = (self.peer_table(), options::derived(key));
-        if let Some(local_member) = peer_table
-            .local_member(&group)
-            .filter(|local_member| local_member.me().peer == at)
-        {
-            if *local_member.key() != key {
-                return Err(RecoverAtError::Refused(Refusal::Key));
-            }
-            return Ok(local_member.shared().recover().await?);
-        }
-        let asking = async {
-            let (_connection, mut link) =
-                ask::order(peer_table, at, AdminAction::Recover, &key, group).await?;
-            let answer = link.rx.recv().await;
-            answer.map_err(|error| Unanswered::link(&error))
-        };
-        let asked = rt::timeout(RECOVERY + ask::TIMEOUT, asking).await;
-        match asked.unwrap_or(Err(Unanswered::TimedOut))? {
-            Some(AdminResponse::Recovered(recovered)) => Ok(recovered?),
-            Some(AdminResponse::Refused(why)) => Err(RecoverAtError::Refused(why)),
-            Some(AdminResponse::Busy) => Err(RecoverAtError::Busy),
-            Some(_) => Err(Unanswered::Malformed("it answers something else".into()).into()),
-            None => Err(Unanswered::NoPart.into()),
+        let asked = self.send_order((group, at), AdminAction::Recover, key, RECOVERY);
+        match asked.await? {
+            AdminResponse::Recovered(recovered) => Ok(recovered?),
+            AdminResponse::Refused(why) => Err(RecoverAtError::Refused(why)),
+            AdminResponse::Busy => Err(RecoverAtError::Busy),
+            _ => Err(Unanswered::unexpected().into()),
         }
     }
 }

@@ -15,9 +15,8 @@ use super::{
 use crate::{
     groups::{
         Groups,
-        common::{error::Refusal, options},
-        member::{early_values, schema_status::SchemaStatus},
-        message::peer::Header,
+        common::error::Refusal,
+        member::{early_values, peers::PeerConnection, schema_status::SchemaStatus},
         proto::upgrade::Wait,
         schema::{Count, EarlyValues},
     },
@@ -159,17 +158,13 @@ impl Groups {
         peer: PeerId,
         after: Option<u64>,
     ) -> Result<Count, Unanswered> {
-        let local = self.peer_table().local_member(&group);
-        let asked = rt::timeout(ask::TIMEOUT, async {
-            if let Some(local) = local.filter(|local| local.me().peer == peer) {
-                return Ok(local.early_values(after).await);
-            }
-            let header = Header::EarlyValues { group, after };
-            let (_connection, halves) = self.peer_table().open_to(peer, &header).await?;
-            let count = early_values::receive(halves).await;
-            count.map_err(|error| Unanswered::link(&error))
-        });
-        asked.await.unwrap_or(Err(Unanswered::TimedOut))
+        if let Some(member) = self.own_member(group, peer) {
+            let count = rt::timeout(ask::TIMEOUT, member.early_values(after)).await;
+            return count.or(Err(Unanswered::TimedOut));
+        }
+        let steps =
+            async |conn: PeerConnection| early_values::ask(&conn.connection, group, after).await;
+        ask::ask(self.peer_table(), peer, ask::TIMEOUT, steps).await
     }
 
     async fn schema_status(
@@ -178,20 +173,11 @@ impl Groups {
         peer: PeerId,
         is_full: bool,
     ) -> Result<SchemaStatus, Unanswered> {
-        let local = self.peer_table().local_member(&group);
-        if let Some(local) = local.filter(|local| local.me().peer == peer) {
-            return Ok(local.schema_status(is_full));
+        if let Some(member) = self.own_member(group, peer) {
+            return Ok(member.schema_status(is_full));
         }
-        let asked = rt::timeout(ask::TIMEOUT, async {
-            let (_connection, halves) = self
-                .peer_table()
-                .open_to(peer, &Header::Schema { group, is_full })
-                .await?;
-            SchemaStatus::receive(halves)
-                .await
-                .map_err(|error| Unanswered::link(&error))
-        });
-        asked.await.unwrap_or(Err(Unanswered::TimedOut))
+        let steps = |conn: PeerConnection| SchemaStatus::fetch(conn.connection, group, is_full);
+        ask::ask(self.peer_table(), peer, ask::TIMEOUT, steps).await
     }
 
     /// Switches the named group to the newer types of its members, or holds that switch back. Returns
@@ -234,30 +220,13 @@ impl Groups {
             Upgrade::Now => self.early_values(&report, true).await,
             Upgrade::Hold | Upgrade::Release => Vec::new(),
         };
-        let key = options::derived(key);
-        let local = self.peer_table().local_member(&report.id);
-        let response = match local.filter(|local| local.me().peer == leader) {
-            Some(local) if *local.key() != key => AdminResponse::Refused(Refusal::Key),
-            Some(local) => AdminResponse::Upgraded(order.execute(&local).await),
-            None => {
-                let sent = ask::order(
-                    self.peer_table(),
-                    leader,
-                    AdminAction::Upgrade(order),
-                    &key,
-                    report.id,
-                );
-                let (_connection, mut link) = rt::timeout(ask::TIMEOUT, sent)
-                    .await
-                    .map_err(|_| Unanswered::TimedOut)??;
-                ask::answer(&mut link, ORDER_TIMEOUT + ask::TIMEOUT).await?
-            }
-        };
-        match response {
+        let what = AdminAction::Upgrade(order);
+        let asked = self.send_order((report.id, leader), what, key, ORDER_TIMEOUT + ask::TIMEOUT);
+        match asked.await? {
             AdminResponse::Upgraded(result) => Ok((result.map_err(UpgradeError::Failed)?, early)),
             AdminResponse::Refused(why) => Err(UpgradeError::Refused(why)),
             AdminResponse::Busy => Err(UpgradeError::Failed("it is busy; try again".into())),
-            _ => Err(Unanswered::Malformed("it answers something else".into()).into()),
+            _ => Err(Unanswered::unexpected().into()),
         }
     }
 }

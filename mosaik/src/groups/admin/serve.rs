@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
@@ -18,7 +19,7 @@ use crate::{
     groups::{
         client::charter_requests::CharterRequest,
         common::{
-            error::{CharterError, Refusal},
+            error::Refusal,
             status::{GroupStatus, Phase, SICK},
         },
         member::{
@@ -27,12 +28,12 @@ use crate::{
             replica::Replica,
             stopped::Stopped,
         },
+        message::peer::Header,
         proto::founding::charter::CharterId,
     },
     id::{GroupId, MemberId},
-    rt,
     tickets::{NotAdmitted, RequiredTickets},
-    transport::{CloseCode, Halves, Link, LinkError},
+    transport::{CloseCode, Halves, Link, LinkError, refuse, within},
 };
 
 /// Maximum number of members in a report.
@@ -59,36 +60,51 @@ impl<R: DeserializeOwned> Operator<R> {
     }
 
     pub(super) async fn next_frame(&mut self, time_limit: Duration) -> Result<R, LinkError> {
-        let frame = rt::timeout(time_limit, self.link.rx.recv()).await;
-        let frame = frame.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-        frame.ok_or(LinkError::Truncated)
+        within(time_limit, self.link.rx.answer()).await
     }
 
     pub(super) async fn respond(&mut self, answer: &AdminResponse) -> Result<(), LinkError> {
-        let sent = rt::timeout(STALL_TIMEOUT, self.link.tx.send(answer)).await;
-        sent.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
+        within(STALL_TIMEOUT, self.link.tx.send(answer)).await
     }
 
     /// Finishes the stream and waits until the operator has received everything.
     pub(super) async fn finish(self) -> Result<(), LinkError> {
-        let finished = rt::timeout(STALL_TIMEOUT, self.link.tx.finish()).await;
-        finished.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
+        within(STALL_TIMEOUT, self.link.tx.finish()).await
     }
 }
 
-/// Serves a report request. Any node that was admitted to the network may ask.
-pub(in crate::groups) async fn send_report(
-    report: &MemberReport,
+/// Serves a stream of an operator. Any node that was admitted to the network may ask for a report.
+pub(in crate::groups) fn serve<'a>(
+    peer_table: &'a PeerTable,
+    conn: Option<&'a PeerConnection>,
+    header: Header,
     halves: Halves,
-) -> Result<(), LinkError> {
-    let report = ReportResponse::new(report)?;
-    let mut link = Link::<ReportResponse, ()>::resume(halves, MAX_REPORT);
-    link.tx.send(&report).await?;
-    link.tx.finish().await
+) -> BoxFuture<'a, Result<(), LinkError>> {
+    Box::pin(async move {
+        match (header, conn) {
+            (Header::Report { group }, _)
+                if let Some((_, report)) = own_report(peer_table, &group) =>
+            {
+                let link = Link::<_, ()>::resume(halves, MAX_REPORT);
+                link.tx.reply(&ReportResponse::new(&report)?).await
+            }
+            (Header::Order { group }, Some(conn))
+                if let Some(member) = peer_table.local_member(&group) =>
+            {
+                serve_request(&member, conn, halves).await
+            }
+            (Header::Order { group }, Some(conn))
+                if let Some(stopped) = peer_table.stopped(&group) =>
+            {
+                serve_stopped(&stopped, conn, halves).await
+            }
+            _ => refuse(halves, CloseCode::NotFound),
+        }
+    })
 }
 
 /// Executes an admin request if the operator proves that it knows the group's key.
-pub(in crate::groups) async fn serve_request(
+async fn serve_request(
     local_member: &Arc<LocalMember>,
     conn: &PeerConnection,
     halves: Halves,
@@ -98,23 +114,10 @@ pub(in crate::groups) async fn serve_request(
     let answer = if let Some(refusal) = refusal(&order, conn, local_member.group(), rules).await {
         refusal
     } else if let Ok(_permit) = local_member.admin_permits().try_acquire() {
+        if order.what == AdminAction::Recover {
+            warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
+        }
         match order.what {
-            AdminAction::Recover => {
-                warn!(peer = %conn.connection.peer().short(), "an operator asks to recover");
-                AdminResponse::Recovered(local_member.shared().recover().await)
-            }
-            AdminAction::EndCharter(charter) => {
-                AdminResponse::Charter(decide(local_member, CharterRequest::End, charter).await)
-            }
-            AdminAction::ResumeCharter(charter) => {
-                AdminResponse::Charter(decide(local_member, CharterRequest::Resume, charter).await)
-            }
-            AdminAction::Upgrade(order) => {
-                AdminResponse::Upgraded(order.execute(local_member).await)
-            }
-            AdminAction::Verify | AdminAction::Repair(_) => {
-                Box::pin(verify::execute(local_member, order.what)).await
-            }
             AdminAction::Export | AdminAction::ExportWithFloor => {
                 let (operator, with_floor) =
                     (Operator::resume(halves), order.what != AdminAction::Export);
@@ -123,17 +126,43 @@ pub(in crate::groups) async fn serve_request(
             AdminAction::Import => {
                 return import::receive(local_member, conn, Operator::resume(halves)).await;
             }
+            what => execute(local_member, what).await,
         }
     } else {
         AdminResponse::Busy
     };
-    let mut operator = Operator::<()>::resume(halves);
-    operator.respond(&answer).await?;
-    operator.finish().await
+    reply(halves, &answer).await
+}
+
+/// Executes a request that has one response.
+pub(super) async fn execute(local_member: &LocalMember, what: AdminAction) -> AdminResponse {
+    let requests = local_member.shared().charter_requests();
+    let decide = |request, charter| requests.give(request, CharterId::from_bytes(charter));
+    match what {
+        AdminAction::Recover => AdminResponse::Recovered(local_member.shared().recover().await),
+        AdminAction::EndCharter(id) => {
+            AdminResponse::Charter(decide(CharterRequest::End, id).await)
+        }
+        AdminAction::ResumeCharter(id) => {
+            AdminResponse::Charter(decide(CharterRequest::Resume, id).await)
+        }
+        AdminAction::Upgrade(order) => AdminResponse::Upgraded(order.execute(local_member).await),
+        AdminAction::Verify | AdminAction::Repair(_) => {
+            Box::pin(verify::execute(local_member, what)).await
+        }
+        AdminAction::Export | AdminAction::ExportWithFloor | AdminAction::Import => {
+            unreachable!("a transfer has many responses")
+        }
+    }
+}
+
+async fn reply(halves: Halves, answer: &AdminResponse) -> Result<(), LinkError> {
+    let link = Link::<_, ()>::resume(halves, MAX_RESPONSE);
+    within(STALL_TIMEOUT, link.tx.reply(answer)).await
 }
 
 /// Serves an admin request for a stopped member, which can only be exported.
-pub(in crate::groups) async fn serve_stopped(
+async fn serve_stopped(
     stopped: &Stopped,
     conn: &PeerConnection,
     halves: Halves,
@@ -152,16 +181,13 @@ pub(in crate::groups) async fn serve_stopped(
     } else {
         AdminResponse::Busy
     };
-    let mut operator = Operator::<()>::resume(halves);
-    operator.respond(&answer).await?;
-    operator.finish().await
+    reply(halves, &answer).await
 }
 
 async fn receive(halves: Halves) -> Result<(AdminRequest, Halves), LinkError> {
     let mut link = Link::<AdminResponse, AdminRequest>::resume(halves, MAX_REQUEST);
-    let order = rt::timeout(REQUEST_TIMEOUT, link.rx.recv()).await;
-    let order = order.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-    Ok((order.ok_or(LinkError::Truncated)?, link.into_halves()))
+    let order = within(REQUEST_TIMEOUT, link.rx.answer()).await?;
+    Ok((order, link.into_halves()))
 }
 
 /// Returns the answer for an operator that lacks the group's key or its tickets.
@@ -182,21 +208,8 @@ async fn refusal(
     }
 }
 
-/// Executes a request to end or resume a charter.
-pub(super) async fn decide(
-    local_member: &LocalMember,
-    order: CharterRequest,
-    charter: [u8; 16],
-) -> Result<(), CharterError> {
-    let requests = local_member.shared().charter_requests();
-    requests.give(order, CharterId::from_bytes(charter)).await
-}
-
 /// Returns whether this node may vote in a group, and its report. Returns `None` if it takes no part.
-pub(in crate::groups) fn own_report(
-    peer_table: &PeerTable,
-    group: &GroupId,
-) -> Option<(bool, MemberReport)> {
+pub(super) fn own_report(peer_table: &PeerTable, group: &GroupId) -> Option<(bool, MemberReport)> {
     if let Some(local_member) = peer_table.local_member(group) {
         return Some((local_member.writer(), of(&local_member)));
     }

@@ -3,18 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    ask::{self, Unanswered},
     message::{AdminAction, AdminResponse},
     report::{MemberRole, ReportError},
 };
 use crate::{
-    groups::{
-        api::handle::Groups,
-        common::{error::Refusal, options},
-        member::local_member::LocalMember,
-    },
+    groups::{api::handle::Groups, common::error::Refusal, member::local_member::LocalMember},
     id::{GroupId, PeerId},
-    rt,
 };
 
 /// Time limit for one member to compare the states, or to copy a state.
@@ -88,7 +82,7 @@ impl Groups {
             peer: best.peer,
             why,
         };
-        let ordered = self.send_order(report.id, best.peer, AdminAction::Verify, key);
+        let ordered = self.order_member(report.id, best.peer, AdminAction::Verify, key);
         let AdminResponse::Verified(verified) = ordered.await? else {
             return Err(failed("it answers something else".into()));
         };
@@ -131,7 +125,7 @@ impl Groups {
         let others = members.iter().filter(|it| it.charter == Some(charter));
         let others: Vec<_> = others.map(|it| it.peer).filter(|it| *it != from).collect();
         for peer in [from].into_iter().chain(others.clone()) {
-            let ordered = self.send_order(report.id, peer, AdminAction::Repair(from), key);
+            let ordered = self.order_member(report.id, peer, AdminAction::Repair(from), key);
             let result = match ordered.await? {
                 AdminResponse::Repaired(result) => result,
                 _ => Err("it answers something else".into()),
@@ -141,28 +135,17 @@ impl Groups {
         Ok(others)
     }
 
-    async fn send_order(
+    async fn order_member(
         &self,
         group: GroupId,
         peer: PeerId,
         what: AdminAction,
         key: Option<&str>,
     ) -> Result<AdminResponse, RepairError> {
-        let key = options::derived(key);
-        let local = self.peer_table().local_member(&group);
-        let response = match local.filter(|local| local.me().peer == peer) {
-            Some(local) if *local.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
-            Some(local) => Ok(execute(&local, what).await),
-            None => {
-                let sent = ask::order(self.peer_table(), peer, what, &key, group);
-                let sent = rt::timeout(ask::TIMEOUT, sent).await;
-                match sent.unwrap_or(Err(Unanswered::TimedOut)) {
-                    Ok((_connection, mut link)) => ask::answer(&mut link, ORDER_TIMEOUT).await,
-                    Err(why) => Err(why),
-                }
-            }
-        };
-        let why = match response {
+        let why = match self
+            .send_order((group, peer), what, key, ORDER_TIMEOUT)
+            .await
+        {
             Ok(AdminResponse::Refused(why)) => return Err(RepairError::Refused(why)),
             Ok(AdminResponse::Busy) => "it is busy; try again".into(),
             Ok(response) => return Ok(response),

@@ -4,11 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    caller::Caller,
-    condition::When,
-    handle::{self, JoinedGroup},
-};
+use super::{caller::Caller, condition::When, handle};
 use crate::{
     groups::{
         client::{group_inner::GroupInner, route::LeaderRoute, with_cursor},
@@ -20,6 +16,7 @@ use crate::{
         machine::{Application, Local, StateMachine},
         member::driver::Stop,
         remote::Dialer,
+        supervisor::node::JoinedGroup,
     },
     id::{GroupId, PeerId},
     rt::{self, Tasks},

@@ -9,26 +9,24 @@ use tokio::sync::Mutex;
 use super::{leader_client::LeaderClient, leader_watch::LeaderWatch, via_member::ViaMember};
 use crate::{
     groups::{
-        leader::{proposer::InFlight, reads::ReadIndexResult},
+        leader::proposer::InFlight,
         machine::{Item, local_results::ResultFuture},
         member::{local_member::LocalMember, replica::Replica},
         message::{
             client::Answered,
-            peer::{GroupHeader, Header, Kind},
-            result::{SubmitError, SubmitResult},
+            peer::{GroupHeader, Kind},
+            result::{ReadIndexResult, SubmitError, SubmitResult},
         },
         proto::{founding::charter::CharterId, session::Request},
         schema::{Selector, Translation},
     },
     id::MemberId,
     rt::{self, Tasks, watch},
-    transport::{Halves, Link, LinkError},
+    transport::LinkError,
 };
 
 /// How long opening a stream to the leader may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Largest header, in bytes.
-const MAX_HEADER: usize = 1024;
 
 /// The route to the leader. Clones share it.
 #[derive(Clone)]
@@ -232,17 +230,6 @@ impl PeerRoute {
         // Members do not get status updates on this stream.
         let (receiver, _) = watch::channel(None);
         Ok(LeaderClient::start(halves, receiver, &self.tasks))
-    }
-}
-
-impl LocalMember {
-    /// Opens a stream of the group to a member that has a peer session with this node.
-    pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
-        let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
-        let connection = &peer_session.conn.connection;
-        let mut link = Link::<Header, ()>::open(connection, MAX_HEADER).await?;
-        link.tx.send(&Header::Group(header)).await?;
-        Ok(link.into_halves())
     }
 }
 

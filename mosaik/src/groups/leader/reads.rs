@@ -13,15 +13,12 @@ use std::{
 use tokio::sync::{Notify, oneshot};
 
 use crate::{
-    groups::message::result::SubmitError,
+    groups::message::result::{ReadIndexResult, SubmitError},
     rt::{Tasks, lock},
 };
 
 /// Maximum number of queries that wait for a round.
 const MAX_WAITING: usize = 65_536;
-
-/// The read index that a round found, or the reason why the round failed.
-pub(crate) type ReadIndexResult = Result<Option<u64>, SubmitError>;
 
 /// Gathers queries into rounds. Clones share it.
 #[derive(Clone, Debug)]

@@ -14,14 +14,15 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 use super::status_updates::StatusUpdates;
 use crate::{
     groups::{
-        client::leader_client::{Request, Response, WRITE, reset_buffer},
         machine::{Item, ItemReply},
         message::{
             client::{Answer, GroupStatusUpdate, Unanswered},
+            request::{Request, Response},
             result::SubmitError,
         },
         proto::log_id::LogId,
     },
+    mesh::requests::{WRITE, reset_buffer},
     rt,
     transport::{Halves, Link, LinkError, LinkReceiver, SendHalf},
     wire,

@@ -14,7 +14,7 @@ use super::{local_member::LocalMember, peers::PeerConnection, replica::Replica};
 use crate::{
     groups::{
         client::{
-            leader_client::{DISOWNED, Request},
+            leader_client::DISOWNED,
             pages::{FOLLOW, FOLLOW_FROM, PageRequest, next_page},
             route::LeaderRoute,
             session::ClientSession,
@@ -29,6 +29,7 @@ use crate::{
         machine::{Item, ItemReply, QueryError},
         message::{
             client::{Answer, Answered, End, Hello, ServedSchema, Unanswered, Version, Welcome},
+            request::Request,
             result::{SubmitError, SubmitResult},
         },
         proto::{cursor::Cursor, journal::Bookmark, log_id::LogId},
@@ -37,7 +38,7 @@ use crate::{
     id::PeerId,
     rt,
     tickets::NotAdmitted,
-    transport::{CloseCode, Halves, Link, LinkError},
+    transport::{Halves, Link, LinkError, within},
     wire,
 };
 
@@ -313,17 +314,13 @@ impl LocalMember {
         translates: bool,
     ) -> Result<(), LinkError> {
         let mut link = Link::<Welcome, Hello>::resume(halves, MAX_GREETING);
-        let hello = rt::timeout(HELLO_TIMEOUT, link.rx.recv()).await;
-        let hello = hello.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-        let hello = hello.ok_or(LinkError::Truncated)?;
+        let hello = within(HELLO_TIMEOUT, link.rx.answer()).await?;
         let place = self.clients().place();
         let gateway = Gateway::open(&self, conn.connection.peer());
         let compared = gateway.as_ref().filter(|_| !translates);
         let refusal = self.refuse(&conn, &hello, compared).await;
         let (Some(_place), Some(gateway), None) = (place, gateway, &refusal) else {
-            let answer = refusal.unwrap_or(Welcome::NotNow);
-            link.tx.send(&answer).await?;
-            return link.tx.finish().await;
+            return link.tx.reply(&refusal.unwrap_or(Welcome::NotNow)).await;
         };
         let (standings, gateway) = (
             gateway.standings(conn.has_greeted.clone()),
@@ -336,11 +333,11 @@ impl LocalMember {
             proof: conn.proof_as(self.key(), End::Member, self.group()),
         };
         link.tx.send(&welcome).await?;
-        let mut link = Link::<ServedSchema, ()>::resume(link.into_halves(), wire::MAX_FRAME);
+        let mut link = link.cast::<ServedSchema, ()>(wire::MAX_FRAME);
         if translates {
             link.tx.send(&gateway.schema()).await?;
         }
-        let Link { tx, mut rx } = Link::<(), Request>::resume(link.into_halves(), wire::MAX_FRAME);
+        let Link { tx, mut rx } = link.cast::<(), Request>(wire::MAX_FRAME);
         let mut tx = tx.into_half();
         let served = request_server::serve_borrowed(&gateway, &mut tx, &mut rx, Some(standings));
         let ended = gateway.while_served(served).await;

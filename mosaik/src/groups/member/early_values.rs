@@ -19,7 +19,7 @@ use crate::{
     id::GroupId,
     rt,
     schema::Losses,
-    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    transport::{Connection, Halves, Link, LinkError, within},
     wire,
 };
 
@@ -85,15 +85,10 @@ impl LocalMember {
         after: Option<u64>,
         halves: Halves,
     ) -> Result<(), LinkError> {
-        let mut link = Link::<Count, ()>::resume(halves, wire::MAX_FRAME);
+        let link = Link::<Count, ()>::resume(halves, wire::MAX_FRAME);
         let count = rt::timeout(NEW_TIMEOUT, self.early_values(after)).await;
         let count = count.unwrap_or_else(|_| Err("it is too far behind, or too slow".into()));
-        let sent = rt::timeout(LAST_TIMEOUT, async {
-            link.tx.send(&count).await?;
-            link.tx.finish().await
-        });
-        sent.await
-            .map_err(|_| LinkError::Stream(CloseCode::TimedOut))?
+        within(LAST_TIMEOUT, link.tx.reply(&count)).await
     }
 
     pub(super) fn may_have_early_values(&self) -> bool {
@@ -145,25 +140,22 @@ impl LocalMember {
 
 async fn fetch(connection: Connection, group: GroupId, after: Option<u64>) -> Count {
     let limit = after.map_or(LAST_TIMEOUT, |_| NEW_TIMEOUT);
-    let fetched = rt::timeout(limit, async {
-        let mut link = Link::<Header, ()>::open(&connection, wire::MAX_FRAME).await?;
-        link.tx.send(&Header::EarlyValues { group, after }).await?;
-        receive(link.into_halves()).await
-    });
-    match fetched.await {
+    match rt::timeout(limit, ask(&connection, group, after)).await {
         Ok(Ok(count)) => count,
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err("it does not answer".into()),
     }
 }
 
-/// Reads the response to a `Header::EarlyValues`.
-pub(crate) async fn receive(halves: Halves) -> Result<Count, LinkError> {
-    let mut link = Link::<(), Count>::resume(halves, wire::MAX_FRAME);
-    match link.rx.recv().await {
-        Ok(Some(count)) => Ok(count),
+/// Asks a member for its count. `after` is as in [`LocalMember::early_values`].
+pub(crate) async fn ask(
+    connection: &Connection,
+    group: GroupId,
+    after: Option<u64>,
+) -> Result<Count, LinkError> {
+    match (Header::EarlyValues { group, after }).ask(connection).await {
         // Version 0.1.1 does not know the header, and drops the stream. Such a member cannot count.
-        Ok(None) | Err(LinkError::Truncated) => Ok(Ok(Losses::new())),
-        Err(error) => Err(error),
+        Err(LinkError::Truncated) => Ok(Ok(Losses::new())),
+        count => count,
     }
 }

@@ -35,7 +35,7 @@ use crate::{
     },
     id::{MemberId, PeerId},
     rt::{self, Instant, watch},
-    transport::{CloseCode, Halves, Link, LinkError},
+    transport::{CloseCode, Halves, Link, LinkError, within},
     wire,
 };
 
@@ -413,7 +413,7 @@ impl Stay {
                 set_trouble(reported, Some("the entries of its source arrive slowly"));
                 receive(link).await
             }
-            Err(_) => Err(LinkError::Stream(CloseCode::TimedOut)),
+            Err(_) => Err(LinkError::TIMED_OUT),
         }
     }
 }
@@ -487,9 +487,7 @@ async fn follow(
 }
 
 async fn receive(link: &mut Link<(), Frame>) -> Result<Frame, LinkError> {
-    let frame = rt::timeout(SILENCE, link.rx.recv()).await;
-    let frame = frame.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-    frame.ok_or(LinkError::Truncated)
+    within(SILENCE, link.rx.answer()).await
 }
 
 /// Awaits `work`. If that takes long, the follower is offline until it asks for the next frame.

@@ -30,7 +30,7 @@ use crate::{
         common::{error::Refusal, options::ResolvedOptions},
         leader::request_server,
         machine::recorder::Gates,
-        message::peer::{Control, GroupHeader, Kind, LastMembership, Presence, Report},
+        message::peer::{Control, GroupHeader, Header, Kind, LastMembership, Presence, Report},
         proto::{
             absence::Attendance,
             founding::{
@@ -384,6 +384,14 @@ impl LocalMember {
 
     pub(crate) fn clients(&self) -> &Clients {
         &self.clients
+    }
+
+    /// Opens a stream of the group to a member that has a peer session with this node.
+    pub(crate) async fn open(&self, header: GroupHeader) -> Result<Halves, LinkError> {
+        let peer_session = self.peer_session(&header.to).ok_or(LinkError::Truncated)?;
+        Header::Group(header)
+            .open(&peer_session.conn.connection)
+            .await
     }
 
     pub(crate) fn admin_permits(&self) -> &Semaphore {

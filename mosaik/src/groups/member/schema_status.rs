@@ -12,8 +12,7 @@ use crate::{
         schema::{GroupSchema, SchemaId, SchemaState},
     },
     id::GroupId,
-    rt,
-    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    transport::{Connection, Halves, Link, LinkError, within},
     wire,
 };
 
@@ -52,20 +51,7 @@ impl SchemaStatus {
         group: GroupId,
         is_full: bool,
     ) -> Result<Self, LinkError> {
-        let fetched = rt::timeout(TIMEOUT, async {
-            let mut link = Link::<Header, ()>::open(&connection, wire::MAX_FRAME).await?;
-            link.tx.send(&Header::Schema { group, is_full }).await?;
-            Self::receive(link.into_halves()).await
-        });
-        fetched
-            .await
-            .map_err(|_| LinkError::Stream(CloseCode::TimedOut))?
-    }
-
-    /// Reads the response to a `Header::Schema`.
-    pub(crate) async fn receive(halves: Halves) -> Result<Self, LinkError> {
-        let mut link = Link::<(), Self>::resume(halves, wire::MAX_FRAME);
-        link.rx.recv().await?.ok_or(LinkError::Truncated)
+        within(TIMEOUT, Header::Schema { group, is_full }.ask(&connection)).await
     }
 }
 
@@ -93,12 +79,7 @@ impl LocalMember {
         is_full: bool,
         halves: Halves,
     ) -> Result<(), LinkError> {
-        let mut link = Link::<SchemaStatus, ()>::resume(halves, wire::MAX_FRAME);
-        let sent = rt::timeout(TIMEOUT, async {
-            link.tx.send(&self.schema_status(is_full)).await?;
-            link.tx.finish().await
-        });
-        sent.await
-            .map_err(|_| LinkError::Stream(CloseCode::TimedOut))?
+        let link = Link::<SchemaStatus, ()>::resume(halves, wire::MAX_FRAME);
+        within(TIMEOUT, link.tx.reply(&self.schema_status(is_full))).await
     }
 }

@@ -14,7 +14,7 @@ use crate::{
         },
     },
     rt,
-    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    transport::{CloseCode, Connection, Halves, Link, LinkError, within},
     wire::MAX_FRAME,
 };
 
@@ -30,20 +30,18 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Sends a snapshot that covers the entry at `least`, and writes a new snapshot first if needed.
 pub(super) async fn serve(replica: &Replica, least: u64, halves: Halves) -> Result<(), LinkError> {
-    let timed_out = |_| LinkError::Stream(CloseCode::TimedOut);
     let snapshot = rt::timeout(WRITING, covering(replica, least)).await;
-    let snapshot = snapshot.map_err(timed_out)?;
+    let snapshot = snapshot.or(Err(LinkError::TIMED_OUT))?;
     let snapshot = snapshot.ok_or(LinkError::Stream(CloseCode::NotFound))?;
     let mut link = Link::<SnapshotHeader, ()>::resume(halves, MAX_FRAME);
     link.tx.send(snapshot.header()).await?;
-    let mut link = Link::<Bytes, ()>::resume(link.into_halves(), MAX_FRAME);
+    let mut link = link.cast::<Bytes, ()>(MAX_FRAME);
     for number in 0..snapshot.header().chunks {
         let Ok(Some(chunk)) = snapshot.chunk(number).await else {
             replica.store().report_damage();
             return Err(LinkError::Stream(CloseCode::NotFound));
         };
-        let sent = rt::timeout(STALL, link.tx.send(&chunk)).await;
-        sent.map_err(timed_out)??;
+        within(STALL, link.tx.send(&chunk)).await?;
     }
     link.tx.finish().await
 }
@@ -75,13 +73,12 @@ pub(super) async fn fetch(
     store: &SnapshotStore,
 ) -> io::Result<Snapshot> {
     let broken = |error: LinkError| io::Error::other(error.to_string());
-    let link = Link::<Header, SnapshotHeader>::open(connection, MAX_FRAME).await;
-    let mut link = link.map_err(broken)?;
-    link.tx.send(&Header::Group(header)).await.map_err(broken)?;
+    let halves = Header::Group(header).open(connection).await;
+    let mut link = Link::<(), SnapshotHeader>::resume(halves.map_err(broken)?, MAX_FRAME);
     let header = rt::timeout(WRITING + STALL, link.rx.recv()).await;
     let header = header.map_err(|_| io::ErrorKind::TimedOut)?;
     let header = header.map_err(broken)?.ok_or(io::ErrorKind::NotFound)?;
-    let mut link = Link::<(), Bytes>::resume(link.into_halves(), MAX_FRAME);
+    let mut link = link.cast::<(), Bytes>(MAX_FRAME);
     let chunks = header.chunks;
     let mut receiving = store.receive(header).await?;
     for _ in 0..chunks {

@@ -4,4 +4,5 @@
 
 pub(crate) mod client;
 pub(crate) mod peer;
+pub(crate) mod request;
 pub(crate) mod result;

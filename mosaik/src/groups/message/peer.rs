@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     groups::{
@@ -22,7 +22,12 @@ use crate::{
         raft::Purpose,
     },
     id::{GroupId, MemberId},
+    transport::{Connection, Halves, Link, LinkError},
+    wire,
 };
+
+/// Largest header of a stream, in bytes.
+pub(crate) const MAX_HEADER: usize = 1024;
 
 /// The first frame of a stream: what the stream is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +49,23 @@ pub(crate) enum Header {
     /// A request for the last count of early values. With `after`, the member first applies the entry
     /// at that index, and counts again.
     EarlyValues { group: GroupId, after: Option<u64> },
+}
+
+impl Header {
+    /// Opens a stream with this header.
+    pub(crate) async fn open(&self, connection: &Connection) -> Result<Halves, LinkError> {
+        let link = Link::<Self, ()>::request(connection, MAX_HEADER, self).await?;
+        Ok(link.into_halves())
+    }
+
+    /// Opens a stream with this header, and reads its first frame.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        connection: &Connection,
+    ) -> Result<T, LinkError> {
+        let mut link = Link::<Self, T>::request(connection, wire::MAX_FRAME, self).await?;
+        link.rx.answer().await
+    }
 }
 
 /// A clock probe or its reply.

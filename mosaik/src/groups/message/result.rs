@@ -33,3 +33,6 @@ pub(crate) enum SubmitError {
 pub(crate) type SubmitResult = Result<(LogId, ItemReply), SubmitError>;
 
 pub(crate) type ResultReceiver = oneshot::Receiver<SubmitResult>;
+
+/// The read index that a round found, or the reason why the round failed.
+pub(crate) type ReadIndexResult = Result<Option<u64>, SubmitError>;

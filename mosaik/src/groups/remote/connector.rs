@@ -494,12 +494,8 @@ impl Connector {
             return Ok((halves, self.identity()));
         };
         let mut link = Link::<(), ServedSchema>::resume(halves, wire::MAX_FRAME);
-        let schema = link
-            .rx
-            .recv()
-            .await
-            .map_err(|error| Unserved::away(&error))?;
-        let schema = schema.ok_or_else(|| Unserved::away(&"it sends no schema"))?;
+        let schema = link.rx.answer().await;
+        let schema = schema.map_err(|error| Unserved::away(&error))?;
         Ok((link.into_halves(), self.translation(&schema, refusal)?))
     }
 
@@ -510,8 +506,10 @@ impl Connector {
             Some(_) => Header::TranslatingClient { group },
             None => Header::Client { group },
         };
-        let opened = self.peer_table.open_to(peer, &header).await;
-        let (peer_connection, halves) = opened.map_err(|error| Unserved::away(&error))?;
+        let connected = self.peer_table.connect(peer).await;
+        let peer_connection = connected.map_err(|error| Unserved::away(&error))?;
+        let halves = header.open(&peer_connection.connection).await;
+        let halves = halves.map_err(|error| Unserved::away(&error))?;
         let admitted = peer_connection
             .admissions
             .admit(group, &self.dialer.tickets);

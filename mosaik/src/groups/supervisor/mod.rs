@@ -1,3 +1,5 @@
 //! Starts the members and clients of a node, and restarts them after a failure of the storage.
 
-pub(crate) mod disk;
+mod disk;
+pub(crate) mod member_task;
+pub(crate) mod node;

@@ -13,13 +13,12 @@ use super::{
 };
 use crate::{
     id::PeerId,
+    mesh::{Admission, Claim},
     metrics,
     rt::{self, Tasks},
     schema::Lengths,
     streams::{
-        admission::Admission,
         describe::{self, DescribeError},
-        driver::Active,
         handle::Inner,
         info::ChannelState,
         producer::{
@@ -51,10 +50,8 @@ const MAX_RECEIPTS: usize = 512;
 const READ_SIZE: usize = 128 * 1024;
 /// The read buffer may grow once its spare capacity falls below this number of bytes.
 const READ_MIN: usize = 32 * 1024;
-/// Initial back-off between subscription attempts.
-const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-/// Maximum back-off between subscription attempts.
-const BACKOFF_LAST: Duration = Duration::from_secs(5);
+/// The delay between attempts to subscribe.
+const BACKOFF: rt::Backoff = rt::Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
 /// The task that keeps one consumer subscribed to one producer.
 #[derive(Clone, Debug)]
@@ -64,7 +61,6 @@ pub(crate) struct Session {
     pub(crate) peer: PeerId,
     /// Cancelled when the consumer is dropped.
     pub(crate) consumer: Tasks,
-    pub(crate) active: Active,
 }
 
 /// How an attempt ended.
@@ -114,12 +110,12 @@ impl AttemptEnd {
 
 impl Session {
     /// Subscribes, and resubscribes with back-off, until the producer or the consumer is gone.
-    pub(crate) async fn run(self) {
-        let mut backoff = BACKOFF_FIRST;
+    pub(crate) async fn run(self, claim: Claim) {
+        let (mesh, mut backoff) = (self.streams.mesh(), BACKOFF);
         let mut last_logged = None;
         let mut negotiation = Negotiation::default();
         loop {
-            let boot = self.streams.boot_of(&self.peer);
+            let boot = mesh.entry(&self.peer).map(|entry| entry.boot());
             let mut ended = self.attempt(&mut negotiation).await;
             if let AttemptEnd::Refused(CloseCode::SchemaMismatch, refusal) = &mut ended {
                 negotiation.explain(refusal);
@@ -140,19 +136,19 @@ impl Session {
                 self.receive_queue.mark_complete(self.peer);
             }
             if was_connected {
-                backoff = BACKOFF_FIRST;
+                backoff.reset();
             }
             let wanted = || {
                 let (streams, peer) = (&self.streams, &self.peer);
                 let wanted = streams.offers(peer, &self.receive_queue)
-                    || (streams.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
+                    || (mesh.is_live(peer) && self.receive_queue.may_have_missed_from(*peer));
                 if !wanted {
                     // Do this under the lock, before a new session with the peer can start.
                     self.receive_queue.end(self.peer);
                 }
                 wanted
             };
-            if !self.active.keep(self.peer, wanted) {
+            if !claim.keep_if(wanted) {
                 return;
             }
             if ended.is_cut() {
@@ -168,11 +164,9 @@ impl Session {
             tokio::select! {
                 biased;
                 () = self.consumer.cancelled() => break,
-                () = self.streams.rebooted(&self.peer, boot) => backoff = BACKOFF_FIRST,
-                () = self.streams.entry_changed(&self.peer), if ended.is_for_admission() || awaits_producer => {
-                    backoff = BACKOFF_FIRST;
-                }
-                () = rt::sleep(rt::jitter(backoff)) => backoff = (backoff * 2).min(BACKOFF_LAST),
+                () = mesh.rebooted(&self.peer, boot) => backoff.reset(),
+                () = mesh.entry_changed(&self.peer), if ended.is_for_admission() || awaits_producer => backoff.reset(),
+                () = rt::sleep(backoff.delay()) => {}
             }
         }
         self.receive_queue.end(self.peer);
@@ -212,23 +206,18 @@ impl Session {
         if self.peer == self.streams.peer() {
             return self.local(negotiation).await;
         }
-        let Some(addr) = self.streams.addr_of(&self.peer) else {
-            return AttemptEnd::Unreachable(ConnectError::NoAddress);
-        };
+        let mesh = self.streams.mesh();
         let connection = tokio::select! {
             biased;
             () = self.consumer.cancelled() => return AttemptEnd::Dropped,
-            connected = self.streams.pool().connect(&addr) => match connected {
+            connected = mesh.connect(&self.peer) => match connected {
                 Ok(connection) => connection,
                 Err(error) => return AttemptEnd::Unreachable(error),
             },
         };
         let topic = self.receive_queue.topic();
-        let admission = match self
-            .streams
-            .admit(&connection, topic, &topic.options.consumer_requires)
-            .await
-        {
+        let (tickets, predicates) = (&topic.options.tickets, &topic.options.consumer_requires);
+        let admission = match mesh.admit(&connection, tickets, predicates).await {
             Ok(admission) => admission,
             Err((code, reason)) => return AttemptEnd::Refused(code, reason),
         };
@@ -504,8 +493,7 @@ async fn exchange(
     message: ConsumerMessage,
 ) -> Result<(ProducerLink, Option<ProducerMessage>), AttemptEnd> {
     let ask = async {
-        let mut link = ProducerLink::open(connection, MAX_MESSAGE).await?;
-        link.tx.send(&message).await?;
+        let mut link = ProducerLink::request(connection, MAX_MESSAGE, &message).await?;
         let answer = link.rx.recv().await?;
         Ok::<_, LinkError>((link, answer))
     };
@@ -532,7 +520,7 @@ struct ActiveSubscription<'a> {
 impl ActiveSubscription<'_> {
     async fn run(mut self, connection: &Connection, admission: Option<Admission>) -> AttemptEnd {
         let streams = self.session.streams.clone();
-        let mut lost = pin!(streams.lost(admission));
+        let mut lost = pin!(streams.mesh().lost(admission));
         let mut dropped = pin!(self.session.consumer.cancelled());
         loop {
             match self.split() {
@@ -656,10 +644,8 @@ impl ActiveSubscription<'_> {
         self.intake.drop_jobs();
         let goodbye = async {
             self.send_receipts().await?;
-            self.tx
-                .send(&ConsumerMessage::Ack(self.flow.next_ack()))
-                .await?;
-            self.tx.finish().await
+            let last = ConsumerMessage::Ack(self.flow.next_ack());
+            self.tx.reply(&last).await
         };
         match rt::timeout(LEAVE_TIMEOUT, goodbye).await {
             Ok(Ok(())) => {}

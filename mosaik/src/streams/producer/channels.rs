@@ -125,7 +125,7 @@ pub(crate) struct Channel {
     consumed: u64,
     /// The live count of consumed bytes. Only set for a local consumer.
     consumed_bytes: Option<Arc<ConsumedBytes>>,
-    pub(crate) state: SubscriberState,
+    pub(super) state: SubscriberState,
     reader: Reader,
     /// Whether neither writers nor `flush` depend on the consumer.
     is_passive: bool,

@@ -5,13 +5,13 @@
 //! yield (medians of 7 alternating runs).
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
 use super::{
@@ -22,10 +22,10 @@ use super::{
 };
 use crate::{
     id::TopicId,
+    mesh::{Admission, Denied},
     metrics, rt,
     schema::{Lengths, Schema},
     streams::{
-        admission::{Admission, Denied},
         handle::Inner,
         proto::{
             credit::Sending,
@@ -36,7 +36,9 @@ use crate::{
             },
         },
     },
-    transport::{CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp},
+    transport::{
+        Acceptor, CloseCode, Closed, Connection, Link, LinkError, LinkReceiver, tcp, within,
+    },
 };
 
 /// Timeout for the first message on a new stream.
@@ -78,23 +80,15 @@ impl Checks {
 
 /// Serves the streams that a peer opens on `connection`.
 pub(crate) async fn connection(streams: Inner, connection: Connection) {
-    let requests = Arc::new(Semaphore::new(MAX_REQUESTS));
-    while let Ok(permit) = requests.clone().acquire_owned().await {
-        match connection.accept_bi().await {
-            Ok(halves) => {
-                let (inner, connection) = (streams.clone(), connection.clone());
-                streams.tasks().spawn(async move {
-                    let link = Link::new(halves, MAX_MESSAGE);
-                    if let Err(error) = stream(&inner, &connection, link, permit).await {
-                        debug!(peer = %connection.peer().short(), %error, "subscription ended");
-                    }
-                });
+    let acceptor = Acceptor::new(&connection, MAX_REQUESTS);
+    while let Some((halves, permit)) = acceptor.next().await {
+        let (inner, connection) = (streams.clone(), connection.clone());
+        streams.tasks().spawn(async move {
+            let link = Link::resume(halves, MAX_MESSAGE);
+            if let Err(error) = stream(&inner, &connection, link, permit).await {
+                debug!(peer = %connection.peer().short(), %error, "subscription ended");
             }
-            Err(error) => {
-                debug!(peer = %connection.peer().short(), %error, "connection ended");
-                return;
-            }
-        }
+        });
     }
 }
 
@@ -183,14 +177,8 @@ async fn refuse(link: ConsumerLink, code: CloseCode, text: &str) -> Result<(), L
 }
 
 /// Sends a single response and finishes the stream. Times out if the peer does not read it.
-async fn answer(mut link: ConsumerLink, message: &ProducerMessage) -> Result<(), LinkError> {
-    let send_and_finish = async {
-        link.tx.send(message).await?;
-        link.tx.finish().await
-    };
-    rt::timeout(END_TIMEOUT, send_and_finish)
-        .await
-        .unwrap_or(Err(LinkError::Truncated))
+async fn answer(link: ConsumerLink, message: &ProducerMessage) -> Result<(), LinkError> {
+    within(END_TIMEOUT, link.tx.reply(message)).await
 }
 
 /// Checks the consumer's schema and admission. A refusal is also logged and recorded for `explain()`.
@@ -214,9 +202,8 @@ async fn admit(
     let compared = topic.compare(schema.as_ref());
     let admitted = match compared.and_then(|()| topic.compare_lengths(lengths.as_ref())) {
         Ok(()) => {
-            streams
-                .admit(connection, topic, &topic.options.producer_requires)
-                .await
+            let (tickets, predicates) = (&topic.options.tickets, &topic.options.producer_requires);
+            streams.mesh().admit(connection, tickets, predicates).await
         }
         Err(difference) => Err((CloseCode::SchemaMismatch, difference)),
     };
@@ -283,7 +270,7 @@ async fn subscribed(
                 .unwrap_or(Err(error)),
         },
         acked = acks(&slot, &sending, connection, &mut link.rx, false) => acked,
-        (code, denial) = streams.lost(admission) => {
+        (code, denial) = streams.mesh().lost(admission) => {
             warn!(peer = %peer.short(), topic = topic_producer.topic().name, %denial, "a consumer is cut off");
             half.reset(code);
             link.rx.stop(code);

@@ -15,7 +15,7 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Tasks},
-    transport::{CloseCode, Connection, Halves, Link, LinkError},
+    transport::{Connection, Halves, Link, LinkError, within},
 };
 
 /// Largest report, in bytes.
@@ -70,8 +70,7 @@ async fn inform(comparison: Arc<Comparison>, header: GroupHeader, connection: Co
             if own.1.points.is_empty() && own.1.wanted.is_none() {
                 break;
             }
-            let asked = Box::pin(rt::timeout(TIMEOUT, ask(&connection, &header, &own))).await;
-            let theirs = asked.unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)));
+            let theirs = Box::pin(within(TIMEOUT, ask(&connection, &header, &own))).await;
             let theirs = theirs.inspect_err(|error| debug!(%error, "no digests received"));
             let has_failed = theirs.is_err();
             comparison.received(header.to, theirs.ok());
@@ -91,27 +90,22 @@ async fn ask(
     header: &GroupHeader,
     own: &(Stamp, Report),
 ) -> Result<(Stamp, Report), LinkError> {
-    let mut link = Link::<Header, ()>::open(connection, MAX_REPORT).await?;
-    link.tx.send(&Header::Group(header.clone())).await?;
-    let mut link = Link::<(Stamp, Report), (Stamp, Report)>::resume(link.into_halves(), MAX_REPORT);
+    let halves = Header::Group(header.clone()).open(connection).await?;
+    let mut link = Link::resume(halves, MAX_REPORT);
     link.tx.send(own).await?;
-    link.rx.recv().await?.ok_or(LinkError::Truncated)
+    link.rx.answer().await
 }
 
 impl Comparison {
     /// Serves a stream on which a peer sends its report.
     pub(crate) async fn serve(&self, from: MemberId, halves: Halves) -> Result<(), LinkError> {
         let mut link = Link::<(Stamp, Report), (Stamp, Report)>::resume(halves, MAX_REPORT);
-        let served = rt::timeout(TIMEOUT, async {
-            let theirs = link.rx.recv().await?.ok_or(LinkError::Truncated)?;
-            self.received(from, Some(theirs));
+        let served = within(TIMEOUT, async {
+            self.received(from, Some(link.rx.answer().await?));
             let own = self.report.borrow().clone();
-            link.tx.send(&own).await?;
-            link.tx.finish().await
+            link.tx.reply(&own).await
         });
-        served
-            .await
-            .unwrap_or(Err(LinkError::Stream(CloseCode::TimedOut)))
+        served.await
     }
 
     /// Records a peer's report, or a failed exchange.

@@ -12,9 +12,11 @@ use std::{
 use super::run::DriverParts;
 use crate::{
     groups::{
-        admin::ExportHeader,
         proto::{fencing, founding::charter::CharterId},
-        snapshot::image::{Image, ImageReader},
+        snapshot::{
+            export_file::ExportHeader,
+            image::{Image, ImageReader},
+        },
     },
     rt::{
         self,

@@ -13,9 +13,10 @@ use std::{
 use tokio::sync::Notify;
 
 use crate::{
-    discovery::{Catalog, Discovery},
+    discovery::Catalog,
     groups::common::error::Refusal,
     id::{GroupId, PeerId},
+    mesh::Mesh,
     rt::lock,
     tickets::{Authorization, Denial, NotAdmitted, RequiredTickets},
 };
@@ -24,17 +25,17 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Admissions {
     peer: PeerId,
-    discovery: Discovery,
+    mesh: Mesh,
     news: Arc<Notify>,
     held: Mutex<BTreeMap<GroupId, Authorization>>,
 }
 
 impl Admissions {
     /// Creates an empty set. `news` is notified of each new authorization.
-    pub(super) fn new(peer: PeerId, discovery: Discovery, news: Arc<Notify>) -> Self {
+    pub(super) fn new(peer: PeerId, mesh: Mesh, news: Arc<Notify>) -> Self {
         Self {
             peer,
-            discovery,
+            mesh,
             news,
             held: Mutex::default(),
         }
@@ -50,10 +51,7 @@ impl Admissions {
         if required.is_empty() {
             return Ok(());
         }
-        self.hold(
-            group,
-            Authorization::of(&self.peer, required, &self.discovery)?,
-        );
+        self.hold(group, self.mesh.authorize(&self.peer, required)?);
         Ok(())
     }
 
@@ -64,7 +62,7 @@ impl Admissions {
         required: &RequiredTickets,
     ) -> Result<(), NotAdmitted> {
         if !required.is_empty() {
-            let right = Authorization::soon(&self.peer, required, &self.discovery).await?;
+            let right = self.mesh.authorize_soon(&self.peer, required).await?;
             self.hold(group, right);
         }
         Ok(())

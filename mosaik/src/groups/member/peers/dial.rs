@@ -1,20 +1,16 @@
 //! Dials every peer that shares a group with this node, and other peers on demand.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::time::Duration;
 
 use tracing::debug;
 
-use super::{PeerConnection, PeerTable, serve::MAX_HEADER};
+use super::{PeerConnection, PeerTable};
 use crate::{
-    discovery::{Catalog, Entry},
-    groups::message::peer::Header,
+    discovery::Entry,
     id::PeerId,
-    rt::{self, lock},
-    transport::{CloseCode, ConnectError, Halves, Link, LinkError},
+    mesh::{Claim, PeerTasks},
+    rt,
+    transport::{CloseCode, ConnectError},
 };
 
 /// The delay before redialing a peer, with ±50% jitter.
@@ -22,67 +18,33 @@ const REDIAL: Duration = Duration::from_millis(500);
 
 /// Maintains a connection to every wanted peer until the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
-    let dialing = Arc::new(Mutex::new(BTreeSet::new()));
-    let mut catalog = peer_table.discovery().snapshots();
-    let mut groups = peer_table.group_changes();
+    let dialers = PeerTasks::default();
+    let (mut catalogs, mut groups) = (peer_table.catalogs(), peer_table.group_changes());
     loop {
         groups.mark_unchanged();
-        let wanted: Vec<PeerId> = {
-            let catalog = catalog.borrow_and_update();
-            let entries = catalog.iter();
-            let wanted = entries.filter(|entry| is_wanted(&peer_table, entry));
-            wanted.map(|entry| entry.peer()).collect()
-        };
-        for peer in wanted {
-            if lock(&dialing).insert(peer) {
-                let (peer_table, dialing) = (peer_table.clone(), dialing.clone());
-                let tasks = peer_table.tasks().clone();
-                tasks.spawn(keep(peer_table, peer, dialing));
-            }
+        let catalog = catalogs.borrow_and_update().clone();
+        let wanted = catalog.iter().filter(|entry| is_wanted(&peer_table, entry));
+        for claim in wanted.filter_map(|entry| dialers.claim(entry.peer())) {
+            peer_table.tasks().spawn(keep(peer_table.clone(), claim));
         }
         tokio::select! {
             biased;
-            changed = catalog.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-            changed = groups.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
+            changed = catalogs.changed() => if changed.is_err() { return },
+            Ok(()) = groups.changed() => {}
         }
     }
 }
 
 /// Whether a peer takes part in a group of this node.
 fn is_wanted(peer_table: &PeerTable, entry: &Entry) -> bool {
-    let local_members = peer_table.local_members();
-    local_members
-        .iter()
-        .any(|local_member| local_member.wants(entry))
+    peer_table.local_members().iter().any(|it| it.wants(entry))
 }
 
 /// Maintains a connection to a peer while a group needs it.
-async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<PeerId>>>) {
-    let catalog = peer_table.discovery().snapshots();
-    let entry = |catalog: &Catalog| {
-        catalog
-            .get(&peer)
-            .filter(|entry| is_wanted(&peer_table, entry))
-    };
-    loop {
-        let found = entry(&catalog.borrow());
-        let Some(found) = found else {
-            lock(&dialing).remove(&peer);
-            // The peer may have become wanted between the lookup and the removal.
-            if entry(&catalog.borrow()).is_some() && lock(&dialing).insert(peer) {
-                continue;
-            }
-            return;
-        };
-        match peer_table.pool().connect(found.addr()).await {
+async fn keep(peer_table: PeerTable, claim: Claim) {
+    let (mesh, peer) = (peer_table.mesh(), claim.peer);
+    while claim.keep_if(|| (mesh.entry(&peer)).is_some_and(|it| is_wanted(&peer_table, &it))) {
+        match mesh.connect(&peer).await {
             Ok(connection) => {
                 let closed = connection.closed().await;
                 debug!(peer = %peer.short(), %closed, "peer connection closed");
@@ -100,33 +62,11 @@ async fn keep(peer_table: PeerTable, peer: PeerId, dialing: Arc<Mutex<BTreeSet<P
     }
 }
 
-/// Why no stream to a peer could be opened.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum OpenError {
-    /// The peer is not in the catalog.
-    #[error("no such peer is known")]
-    Unknown,
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    /// The connection broke.
-    #[error(transparent)]
-    Link(#[from] LinkError),
-}
-
 impl PeerTable {
-    /// Opens a stream to any peer, connecting first if necessary. The peer need not share a group
-    /// with this node. The returned `PeerConnection` computes key proofs and keeps the connection
-    /// open.
-    pub(crate) async fn open_to(
-        &self,
-        peer: PeerId,
-        header: &Header,
-    ) -> Result<(PeerConnection, Halves), OpenError> {
-        let entry = self.catalog().get(&peer).ok_or(OpenError::Unknown)?;
-        let connection = self.pool().connect(entry.addr()).await?;
-        let conn = self.wait_for_control_stream(&connection).await?.in_use();
-        let mut link = Link::<Header, ()>::open(&connection, MAX_HEADER).await?;
-        link.tx.send(header).await?;
-        Ok((conn, link.into_halves()))
+    /// Connects to any live peer, which need not share a group with this node. The returned handle computes key
+    /// proofs and keeps the connection open.
+    pub(crate) async fn connect(&self, peer: PeerId) -> Result<PeerConnection, ConnectError> {
+        let connection = self.mesh().connect(&peer).await?;
+        Ok(self.wait_for_control_stream(&connection).await?.in_use())
     }
 }

@@ -21,7 +21,6 @@ mod table;
 mod ticket_expiry;
 
 pub(crate) use connection::PeerConnection;
-pub(crate) use dial::OpenError;
 pub(crate) use node_heartbeat::{Awake, WatchGuard};
 pub(crate) use sickness::Sickness;
 pub(crate) use table::{PeerTable, WeakPeerTable};

@@ -2,80 +2,76 @@
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use futures::future::BoxFuture;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tracing::debug;
 
 use super::{PeerConnection, PeerTable};
 use crate::{
-    groups::{
-        admin,
-        message::peer::{Control, Header},
+    groups::message::peer::{Control, Header, MAX_HEADER},
+    transport::{
+        Acceptor, CloseCode, Connection, Halves, Link, LinkError, SendHalf, refuse, within,
     },
-    rt,
-    transport::{CloseCode, Connection, Halves, Link, LinkError, RecvHalf, SendHalf},
     wire,
 };
 
-/// Largest header of a stream, in bytes.
-pub(super) const MAX_HEADER: usize = 1024;
 /// Largest control message, in bytes.
 const MAX_CONTROL: usize = 64 * 1024;
 /// Maximum number of control messages per write.
 const MAX_BATCH: usize = 1024;
+/// Maximum number of streams per connection that await their header. Further streams wait to be accepted.
+const MAX_AWAITED: usize = 1024;
 /// How long a peer may take to send a stream's header.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves both dialed and accepted connections until the network stops.
-pub(super) async fn run(peer_table: PeerTable, mut connections: mpsc::Receiver<Connection>) {
-    while let Some(connection) = connections.recv().await {
-        let (tasks, peer_table) = (peer_table.tasks().clone(), peer_table.clone());
-        tasks.spawn(async move {
-            let peer = connection.peer();
-            let ended = serve(&peer_table, &connection).await;
-            if let Err(error) = ended {
-                debug!(peer = %peer.short(), %error, "peer connection ended");
-            }
-            peer_table.closed(&connection);
-        });
+/// Serves a stream with the header `Report` or `Order`. The connection is `None` if it has been replaced.
+pub(crate) type ServeOperator = for<'a> fn(
+    &'a PeerTable,
+    Option<&'a PeerConnection>,
+    Header,
+    Halves,
+) -> BoxFuture<'a, Result<(), LinkError>>;
+
+/// Serves a dialed or accepted connection until it ends.
+pub(super) async fn run(peer_table: PeerTable, connection: Connection, operator: ServeOperator) {
+    if let Err(error) = serve(&peer_table, &connection, operator).await {
+        debug!(peer = %connection.peer().short(), %error, "peer connection ended");
     }
+    peer_table.closed(&connection);
 }
 
-async fn serve(peer_table: &PeerTable, connection: &Connection) -> Result<(), LinkError> {
-    if connection.dialed() {
-        let mut link = Link::<Header, Control>::open(connection, MAX_CONTROL).await?;
-        link.tx.send(&Header::Control).await?;
-        let halves = link.into_halves();
-        start_control(peer_table, connection, halves);
-    }
-    let mut controlled = connection.dialed();
-    loop {
-        let (send, recv) = connection.accept_bi().await?;
-        if !controlled {
-            // The control stream must come first, because all other streams depend on it.
-            let (header, halves) = header(send, recv).await?;
-            if header != Header::Control {
-                connection.close(CloseCode::Malformed, "the first stream is not for control");
-                return Ok(());
-            }
-            start_control(peer_table, connection, halves);
-            controlled = true;
-            continue;
-        }
-        let (peer_table, connection) = (peer_table.clone(), connection.clone());
-        let tasks = peer_table.tasks().clone();
-        tasks.spawn(async move {
-            if let Err(error) = stream(&peer_table, &connection, send, recv).await {
+async fn serve(
+    peer_table: &PeerTable,
+    connection: &Connection,
+    operator: ServeOperator,
+) -> Result<(), LinkError> {
+    let acceptor = Acceptor::new(connection, MAX_AWAITED);
+    // The control stream must come first, because all other streams depend on it.
+    let control = match connection.dialed() {
+        true => (Header::Control, Header::Control.open(connection).await?),
+        false => header(acceptor.next().await.ok_or(LinkError::Truncated)?).await?,
+    };
+    let (Header::Control, halves) = control else {
+        connection.close(CloseCode::Malformed, "the first stream is not for control");
+        return Ok(());
+    };
+    start_control(peer_table, connection, halves);
+    while let Some(accepted) = acceptor.next().await {
+        let (table, connection) = (peer_table.clone(), connection.clone());
+        peer_table.tasks().spawn(async move {
+            if let Err(error) = stream(&table, &connection, accepted, operator).await {
                 debug!(peer = %connection.peer().short(), %error, "a stream of a group ended");
             }
         });
     }
+    Ok(())
 }
 
-async fn header(send: SendHalf, recv: RecvHalf) -> Result<(Header, Halves), LinkError> {
-    let mut link = Link::<(), Header>::new((send, recv), MAX_HEADER);
-    let header = rt::timeout(HEADER_TIMEOUT, link.rx.recv()).await;
-    let header = header.map_err(|_| LinkError::Stream(CloseCode::TimedOut))??;
-    let header = header.ok_or(LinkError::Truncated)?;
+async fn header(
+    (halves, _permit): (Halves, OwnedSemaphorePermit),
+) -> Result<(Header, Halves), LinkError> {
+    let mut link = Link::<(), Header>::resume(halves, MAX_HEADER);
+    let header = within(HEADER_TIMEOUT, link.rx.answer()).await?;
     Ok((header, link.into_halves()))
 }
 
@@ -83,66 +79,39 @@ async fn header(send: SendHalf, recv: RecvHalf) -> Result<(Header, Halves), Link
 async fn stream(
     peer_table: &PeerTable,
     connection: &Connection,
-    send: SendHalf,
-    recv: RecvHalf,
+    accepted: (Halves, OwnedSemaphorePermit),
+    operator: ServeOperator,
 ) -> Result<(), LinkError> {
-    let (header, mut halves) = header(send, recv).await?;
-    let refuse = |halves: &mut Halves, code| {
-        halves.0.reset(code);
-        halves.1.0.stop(code);
-    };
-    let group = match &header {
-        Header::Group(header) => header.group,
-        Header::Client { group }
-        | Header::Report { group }
-        | Header::Order { group }
-        | Header::TranslatingClient { group }
-        | Header::EarlyValues { group, .. }
-        | Header::Schema { group, .. } => *group,
-        Header::Control => {
-            refuse(&mut halves, CloseCode::Malformed);
-            return Ok(());
-        }
-    };
+    let (header, halves) = header(accepted).await?;
     // Keeps the connection open while this stream is served.
     let conn = peer_table.conn(connection).map(PeerConnection::in_use);
-    if let Header::Report { .. } = header
-        && let Some(report) = admin::own_report(peer_table, &group)
-    {
-        return admin::send_report(&report.1, halves).await;
-    }
-    if let Some(local_member) = peer_table.local_member(&group) {
-        match header {
-            Header::Group(header)
-                if header.from.peer == connection.peer()
-                    && local_member.has_session(&header.from, connection) =>
-            {
-                return local_member.serve(header, halves).await;
-            }
-            Header::Client { .. } if let Some(conn) = conn.clone() => {
-                return Box::pin(local_member.serve_client(conn, halves, false)).await;
-            }
-            Header::TranslatingClient { .. } if let Some(conn) = conn.clone() => {
-                return Box::pin(local_member.serve_client(conn, halves, true)).await;
-            }
-            Header::Schema { is_full, .. } => {
-                return local_member.serve_schema(is_full, halves).await;
-            }
-            Header::EarlyValues { after, .. } => {
-                return local_member.serve_early_values(after, halves).await;
-            }
-            Header::Order { .. } if let Some(conn) = conn.clone() => {
-                return Box::pin(admin::serve_request(&local_member, &conn, halves)).await;
-            }
-            _ => {}
+    let member = |group| peer_table.local_member(&group);
+    match header {
+        Header::Group(header)
+            if let Some(member) = member(header.group)
+                && header.from.peer == connection.peer()
+                && member.has_session(&header.from, connection) =>
+        {
+            member.serve(header, halves).await
         }
-    } else if let (Header::Order { .. }, Some(conn)) = (header, &conn)
-        && let Some(stopped) = peer_table.stopped(&group)
-    {
-        return Box::pin(admin::serve_stopped(&stopped, conn, halves)).await;
+        Header::Client { group } | Header::TranslatingClient { group }
+            if let (Some(member), Some(conn)) = (member(group), conn.clone()) =>
+        {
+            let translates = header != Header::Client { group };
+            Box::pin(member.serve_client(conn, halves, translates)).await
+        }
+        Header::Schema { group, is_full } if let Some(member) = member(group) => {
+            member.serve_schema(is_full, halves).await
+        }
+        Header::EarlyValues { group, after } if let Some(member) = member(group) => {
+            member.serve_early_values(after, halves).await
+        }
+        Header::Report { .. } | Header::Order { .. } => {
+            operator(peer_table, conn.as_ref(), header, halves).await
+        }
+        Header::Control => refuse(halves, CloseCode::Malformed),
+        _ => refuse(halves, CloseCode::NotFound),
     }
-    refuse(&mut halves, CloseCode::NotFound);
-    Ok(())
 }
 
 /// Starts to send and receive control messages.

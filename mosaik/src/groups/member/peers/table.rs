@@ -16,7 +16,7 @@ use super::{
     dial, idle,
     node_heartbeat::{self, Awake, NodeHeartbeats, WatchGuard},
     presences::Presences,
-    serve,
+    serve::{self, ServeOperator},
     sickness::{Sickness, Sicknesses},
     ticket_expiry,
 };
@@ -28,8 +28,9 @@ use crate::{
         message::peer::{Control, Presence},
     },
     id::{GroupId, PeerId},
+    mesh::Mesh,
     rt::{self, Tasks, lock, watch},
-    transport::{CloseCode, Connection, LinkError, Pool},
+    transport::{CloseCode, Connection, LinkError},
 };
 
 /// The capacity of a peer's control message queue. If the queue fills up, the peer is disconnected.
@@ -56,9 +57,7 @@ impl WeakPeerTable {
 
 #[derive(Debug)]
 struct Inner {
-    pool: Pool,
-    discovery: Discovery,
-    tasks: Tasks,
+    mesh: Mesh,
     state: Mutex<State>,
     /// Counts changes of the groups of this node.
     groups: watch::Sender<u64>,
@@ -92,15 +91,13 @@ struct Link {
 impl PeerTable {
     /// Starts serving `connections` and dialing the peers that share a group.
     pub(crate) fn start(
-        pool: Pool,
+        mesh: Mesh,
         connections: mpsc::Receiver<Connection>,
-        discovery: Discovery,
-        tasks: Tasks,
+        serve_operator: ServeOperator,
     ) -> Self {
+        let tasks = &mesh.tasks;
         let inner = Inner {
-            pool,
-            discovery,
-            tasks: tasks.clone(),
+            mesh: mesh.clone(),
             state: Mutex::default(),
             groups: watch::Sender::new(0),
             opened: watch::Sender::new(0),
@@ -112,7 +109,10 @@ impl PeerTable {
         let peer_table = Self {
             inner: Arc::new(inner),
         };
-        tasks.spawn(serve::run(peer_table.clone(), connections));
+        let serving = peer_table.clone();
+        mesh.serve(connections, move |it| {
+            serve::run(serving.clone(), it, serve_operator)
+        });
         tasks.spawn(dial::run(peer_table.clone()));
         tasks.spawn(node_heartbeat::run(peer_table.clone()));
         tasks.spawn(peer_table.clone().probe_clocks());
@@ -150,16 +150,16 @@ impl PeerTable {
         WeakPeerTable(Arc::downgrade(&self.inner))
     }
 
-    pub(super) fn pool(&self) -> &Pool {
-        &self.inner.pool
+    pub(crate) fn mesh(&self) -> &Mesh {
+        &self.inner.mesh
     }
 
     pub(in crate::groups) fn discovery(&self) -> &Discovery {
-        &self.inner.discovery
+        &self.inner.mesh.discovery
     }
 
     pub(super) fn tasks(&self) -> &Tasks {
-        &self.inner.tasks
+        &self.inner.mesh.tasks
     }
 
     pub(super) fn beats(&self) -> &NodeHeartbeats {
@@ -353,17 +353,17 @@ impl PeerTable {
 
     /// The other live peers.
     pub(crate) fn catalog(&self) -> Catalog {
-        self.inner.discovery.catalog()
+        self.inner.mesh.discovery.catalog()
     }
 
     /// Subscribes to catalog changes.
     pub(crate) fn catalogs(&self) -> watch::Receiver<Catalog> {
-        self.inner.discovery.snapshots()
+        self.inner.mesh.discovery.snapshots()
     }
 
     /// Whether every discovery source has completed its first lookup or timed out.
     pub(crate) fn has_looked_up(&self) -> bool {
-        self.inner.discovery.has_looked()
+        self.inner.mesh.discovery.has_looked()
     }
 
     /// Schedules a catalog update with this node's groups and charters. Changes in quick succession
@@ -399,7 +399,7 @@ impl PeerTable {
             charter: None,
         }));
         drop(state);
-        match self.inner.discovery.set_groups(groups) {
+        match self.inner.mesh.discovery.set_groups(groups) {
             Ok(()) | Err(EntryError::ShutDown) => {}
             Err(error) => warn!(%error, "groups cannot be announced"),
         }
@@ -422,8 +422,8 @@ impl PeerTable {
     ) -> (PeerConnection, mpsc::Receiver<Control>) {
         let (control, messages) = mpsc::channel(BACKLOG);
         let inner = &self.inner;
-        let (discovery, news) = (inner.discovery.clone(), inner.admissions.clone());
-        let admissions = Admissions::new(connection.peer(), discovery, news);
+        let (mesh, news) = (inner.mesh.clone(), inner.admissions.clone());
+        let admissions = Admissions::new(connection.peer(), mesh, news);
         let conn = PeerConnection::new(
             connection,
             session,

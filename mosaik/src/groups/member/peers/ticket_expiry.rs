@@ -1,30 +1,20 @@
 //! Rechecks the tickets of peers when a ticket expires or the catalog changes.
 
-use std::time::SystemTime;
+use std::{convert::Infallible, time::SystemTime};
 
 use tracing::warn;
 
 use super::PeerTable;
-use crate::{discovery::Catalog, tickets::sleep_until_recheck, transport::CloseCode};
+use crate::{discovery::Catalog, transport::CloseCode};
 
 /// Disconnects peers whose tickets expire, and admits peers whose tickets become valid. Runs until
 /// the network stops.
 pub(super) async fn run(peer_table: PeerTable) {
-    let mut catalogs = peer_table.catalogs();
-    loop {
-        let catalog = catalogs.borrow_and_update().clone();
-        let next = review(&peer_table, &catalog);
-        tokio::select! {
-            biased;
-            changed = catalogs.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-            () = peer_table.admitted() => {}
-            () = sleep_until_recheck(next) => {}
-        }
-    }
+    let review = || Ok::<_, Infallible>(review(&peer_table, &peer_table.catalog()));
+    (peer_table
+        .mesh()
+        .watch_tickets(review, || peer_table.admitted()))
+    .await;
 }
 
 fn review(peer_table: &PeerTable, catalog: &Catalog) -> Option<SystemTime> {

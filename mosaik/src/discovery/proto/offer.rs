@@ -1,0 +1,92 @@
+//! The offers of a node, and their encoding in its entry.
+//!
+//! The encoding of an entry is fixed, and has lists only for topics and groups. So every other offer travels as a
+//! consumed topic with a reserved name. Older versions take it for a topic that nobody produces. A reference to a
+//! [page](super::pages) travels as a produced topic without a name.
+
+use std::collections::BTreeSet;
+
+use super::{info::TopicInfo, pages::PageId};
+use crate::id::TopicId;
+
+const FENCE: &str = "mosaik/fence/";
+const JOBS: &str = "mosaik/jobs/";
+const WORKER: &str = "mosaik/worker/";
+
+/// Something that a node announces in its entry.
+#[derive(Clone, Debug)]
+pub(crate) enum Offer<'a> {
+    Produces(TopicInfo),
+    Consumes(TopicInfo),
+    /// The fencing token with which the node produces a topic.
+    Fence {
+        topic: &'a str,
+        token: u64,
+    },
+    /// The open jobs of a producer whose last handle was dropped.
+    OpenJobs(TopicInfo),
+    Worker {
+        topic: &'a str,
+        share: &'a str,
+    },
+}
+
+impl Offer<'_> {
+    /// Adds the offer to the lists of an entry.
+    pub(crate) fn encode(self, produces: &mut Vec<TopicInfo>, consumes: &mut Vec<TopicInfo>) {
+        let (name, fingerprint) = match self {
+            Self::Produces(topic) => return produces.push(topic),
+            Self::Consumes(topic) => return consumes.push(topic),
+            Self::Fence { topic, token } => {
+                let mut bytes = [0; 32];
+                bytes[..8].copy_from_slice(&token.to_le_bytes());
+                (fence_name(topic), Some(bytes))
+            }
+            Self::OpenJobs(topic) => (jobs_name(&topic.name), topic.fingerprint),
+            Self::Worker { topic, share } => (worker_name(topic, share), None),
+        };
+        consumes.push(TopicInfo { name, fingerprint });
+    }
+}
+
+pub(crate) fn fence_name(topic: &str) -> String {
+    format!("{FENCE}{topic}")
+}
+
+/// The token of an encoded `Offer::Fence`.
+pub(crate) fn fence_token(fence: &TopicInfo) -> Option<u64> {
+    fence
+        .fingerprint?
+        .first_chunk()
+        .copied()
+        .map(u64::from_le_bytes)
+}
+
+pub(crate) fn jobs_name(topic: &str) -> String {
+    format!("{JOBS}{topic}")
+}
+
+pub(crate) fn worker_name(topic: &str, share: &str) -> String {
+    let digest = TopicId::from_name(&format!("{}/{topic}/{share}", topic.len()));
+    format!("{WORKER}{}", digest.short())
+}
+
+/// Whether a consumed topic stands for another offer.
+pub(crate) fn is_reserved(topic: &TopicInfo) -> bool {
+    [FENCE, JOBS, WORKER]
+        .iter()
+        .any(|it| topic.name.starts_with(it))
+}
+
+pub(super) fn page_reference(page: PageId) -> TopicInfo {
+    TopicInfo {
+        name: String::new(),
+        fingerprint: Some(page),
+    }
+}
+
+/// Removes the page references from an entry's produced topics and returns them.
+pub(crate) fn take_page_references(produces: &mut Vec<TopicInfo>) -> BTreeSet<PageId> {
+    let references = produces.extract_if(.., |topic| topic.name.is_empty());
+    references.filter_map(|topic| topic.fingerprint).collect()
+}

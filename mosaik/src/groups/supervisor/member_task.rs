@@ -1,0 +1,219 @@
+//! The task that runs the driver of one member, and restarts it after a storage failure.
+
+use std::sync::Arc;
+
+use tracing::{Instrument as _, info_span, warn};
+
+use super::{disk::REOPEN, node::Node};
+use crate::{
+    groups::{
+        client::group_inner::{CloseReason, GroupInner},
+        common::{error::Unavailable, options::ResolvedOptions},
+        member::{
+            driver::{Driver, DriverExit, DriverParts, MakeMachine, Stop},
+            peers::Sickness,
+        },
+        storage::{Failure, Storage, aside::SNAPSHOTS},
+    },
+    rt::{self, lock, watch},
+    tickets::Denial,
+};
+
+/// The parts that outlive each driver of a member.
+pub(crate) struct MemberTask {
+    pub(crate) node: Arc<Node>,
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) resolved: ResolvedOptions,
+    pub(crate) writer: bool,
+    pub(crate) hosted: MakeMachine,
+    pub(crate) separate: MakeMachine,
+    pub(crate) stop: watch::Sender<Stop>,
+}
+
+impl MemberTask {
+    /// Spawns the driver. This function is not generic, so that user crates do not have to compile
+    /// the driver for each application.
+    pub(crate) fn start(self, name: &str) {
+        let span = info_span!("group", name);
+        let tasks = self.node.tasks.clone();
+        tasks.spawn(self.run().instrument(span));
+    }
+
+    async fn run(self) {
+        let mut stop = self.stop.subscribe();
+        loop {
+            let storage = tokio::select! {
+                biased;
+                storage = self.storage() => Some(storage),
+                // A group that never opened has no peers to notify. `self` owns the sender, so the
+                // channel stays open.
+                _ = stop.wait_for(|stop| *stop != Stop::No) => None,
+            };
+            let (ending, failure) = match storage {
+                Some(Some(storage)) => {
+                    let ending = Box::pin(self.drive(storage.clone())).await;
+                    let failure = storage.failure().borrow().clone();
+                    (blamed(ending, failure.as_ref()), failure)
+                }
+                Some(None) => return,
+                None => (DriverExit::Asked, None),
+            };
+            let (text, ended) = match ending {
+                DriverExit::Asked => ("left".to_owned(), Some(CloseReason::Closed)),
+                DriverExit::Halted(why) => (why.clone(), Some(CloseReason::Stopped(why))),
+                DriverExit::Refused(why) => (why.to_string(), Some(CloseReason::Refused(why))),
+                DriverExit::Storage(why) => (why, None),
+            };
+            let Some(ended) = ended else {
+                warn!(why = text, "the group waits for its storage");
+                let full = self.full(failure.as_ref(), &text);
+                let is_full = full.is_some();
+                self.wait_for_storage(full, is_full, &text);
+                rt::sleep(rt::jitter(REOPEN)).await;
+                continue;
+            };
+            let is_stopped = matches!(ended, CloseReason::Stopped(_));
+            self.set_sickness(is_stopped.then(|| format!("stopped: {text}")), true);
+            match &ended {
+                CloseReason::Stopped(why) => warn!(why, "the replica stopped for good"),
+                CloseReason::Refused(why) => warn!(%why, "the group is refused"),
+                CloseReason::Superseded | CloseReason::Closed => {}
+            }
+            // Remove the group first: a caller that sees the status end may rejoin immediately, and
+            // finds the old handle closed.
+            lock(&self.node.state).joined.remove(&self.shared.id());
+            self.shared.close(ended, text);
+            return;
+        }
+    }
+
+    /// Waits for the tickets that the group requires, and then for its storage. The group's status names what is
+    /// missing. Without its tickets, the peers would refuse the node, and the node would found a separate group.
+    async fn storage(&self) -> Option<Storage> {
+        let denied =
+            |Denial { class, why, .. }| self.shared.wait_for(Unavailable::Ticket { class, why });
+        let mesh = self.node.peer_table.mesh();
+        mesh.own_tickets(&self.resolved.options.tickets, denied)
+            .await;
+        self.shared.status().send_modify(|status| {
+            if matches!(status.unavailable, Some(Unavailable::Ticket { .. })) {
+                status.unavailable = None;
+            }
+        });
+        if !self.resolved.durable {
+            return Some(self.node.volatile.clone());
+        }
+        let failed = |dir, why: String, is_full| {
+            let text = why.clone();
+            self.wait_for_storage(Some(Unavailable::Storage { dir, why }), is_full, &text);
+        };
+        self.node.disk(failed).await
+    }
+
+    /// Publishes a failure of the storage, to the handles and to the peers. With an `error`, calls fail at once.
+    fn wait_for_storage(&self, error: Option<Unavailable>, is_full: bool, text: &str) {
+        let kind = if is_full {
+            "disk full"
+        } else {
+            "storage failed"
+        };
+        let why = format!("{kind}: {text}");
+        let mut status = self.shared.status().borrow().clone();
+        status.wait_for_storage(error.unwrap_or_else(|| Unavailable::NoProgress(why.clone())));
+        self.shared.set_status(status);
+        self.set_sickness(Some(why), false);
+    }
+
+    fn set_sickness(&self, why: Option<String>, is_final: bool) {
+        let sickness = why.map(|why| Sickness {
+            name: self.shared.name().into(),
+            writer: self.writer,
+            durable: self.resolved.durable,
+            boot: self.shared.status().borrow().me.map(|me| me.boot),
+            is_final,
+            why,
+        });
+        let peer_table = &self.node.peer_table;
+        peer_table.set_sickness(self.shared.id(), sickness);
+    }
+
+    /// The error that calls return immediately while the disk is full. After other failures, calls
+    /// wait until the storage is reopened.
+    fn full(&self, failure: Option<&Failure>, why: &str) -> Option<Unavailable> {
+        let dir = self.node.config.dir.clone()?;
+        let is_full = failure.is_some_and(Failure::is_disk_full);
+        let why = why.to_owned();
+        is_full.then_some(Unavailable::Storage { dir, why })
+    }
+
+    async fn drive(&self, storage: Storage) -> DriverExit {
+        let node = &self.node;
+        let dir = node.config.dir.as_ref().map(|dir| dir.join(SNAPSHOTS));
+        let parts = DriverParts {
+            shared: self.shared.clone(),
+            resolved: self.resolved.clone(),
+            writer: self.writer,
+            machine: self.hosted.clone(),
+            separate_machine: self.separate.clone(),
+            peer_table: node.peer_table.clone(),
+            storage,
+            volatile: node.volatile.clone(),
+            dir: dir.filter(|_| self.resolved.durable),
+            marker: node.marker.subscribe(),
+            slots: node.slots.clone(),
+            turns: node.turns.clone(),
+            tasks: node.tasks.clone(),
+            stop: self.stop.subscribe(),
+        };
+        let started = Box::pin(Driver::start(parts)).await;
+        match started.map(|driver| Box::pin(driver.run())) {
+            Ok(running) => running.await,
+            Err(ending) => ending,
+        }
+    }
+}
+
+/// Attributes the end of a driver to the storage failure, if there was one.
+///
+/// Another group may have hit the failure first. A read error or a closed storage then says nothing
+/// about this group's data.
+fn blamed(ending: DriverExit, failure: Option<&Failure>) -> DriverExit {
+    match (ending, failure) {
+        (DriverExit::Halted(_) | DriverExit::Storage(_), Some(failure)) => {
+            DriverExit::Storage(failure.to_string())
+        }
+        (ending, _) => ending,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A starting group must not stop permanently because another group has just found the disk
+    /// full.
+    #[test]
+    fn read_error_is_blamed_on_failed_storage() {
+        let halted = || DriverExit::Halted("the log cannot be read".into());
+        let failure = Failure::Io {
+            path: "groups.redb".into(),
+            kind: std::io::ErrorKind::StorageFull,
+            reason: "no space".into(),
+        };
+        let closed = DriverExit::Storage(Failure::Closed.to_string());
+        for ending in [halted(), closed] {
+            let DriverExit::Storage(why) = blamed(ending, Some(&failure)) else {
+                panic!("expected a storage failure");
+            };
+            assert!(
+                why.contains("groups.redb") && why.contains("disk is full"),
+                "{why}"
+            );
+        }
+        assert!(matches!(blamed(halted(), None), DriverExit::Halted(_)));
+        assert!(matches!(
+            blamed(DriverExit::Asked, Some(&failure)),
+            DriverExit::Asked
+        ));
+    }
+}

@@ -1,0 +1,305 @@
+//! The groups and clients of one node, and the storage that they share.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures::future::{BoxFuture, join_all};
+use tracing::{Instrument as _, info_span, warn};
+
+use super::disk::{Disk, DiskKeeper, REOPEN};
+use crate::{
+    groups::{
+        client::group_inner::{CloseReason, GroupInner},
+        common::{
+            error::Unavailable,
+            options::{Options, ResolvedOptions},
+            status::{GroupStatus, Phase},
+        },
+        machine::Program,
+        member::{comparison::Turns, driver::Stop, peers::PeerTable},
+        message::client::Version,
+        proto::founding::message::Awaited,
+        raft::Slots,
+        remote::{Connected, Connector, Dialer, close},
+        storage::Storage,
+    },
+    id::{GroupId, PeerId},
+    rt::{self, Tasks, lock, watch},
+};
+
+/// How long a graceful stop waits for groups to hand over.
+const HAND_OVER: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for its peers to receive its leave messages.
+const GOODBYE: Duration = Duration::from_millis(250);
+
+/// The network's settings that concern groups.
+#[derive(Debug)]
+pub(crate) struct Config {
+    /// The number of founders for groups that declare none.
+    pub(crate) founders: usize,
+    /// The directory for logs and snapshots, if they are kept on disk.
+    pub(crate) dir: Option<PathBuf>,
+    /// Whether damaged logs are replaced from the peers.
+    pub(crate) heal: bool,
+    /// Peers to ask before founding alone.
+    pub(crate) bootstrap: Vec<PeerId>,
+    /// Whether every peer source must finish a lookup before this node founds a group alone.
+    pub(crate) rendezvous: bool,
+}
+
+/// Asks the members of the named group whether it has a leader with a quorum.
+pub(crate) type IsLed = fn(&PeerTable, String) -> BoxFuture<'_, bool>;
+
+/// The state that all groups of a node share.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) config: Config,
+    pub(crate) peer_table: PeerTable,
+    pub(crate) peer: PeerId,
+    pub(crate) tasks: Tasks,
+    pub(crate) state: Mutex<State>,
+    is_led: IsLed,
+    durable: watch::Sender<Disk>,
+    /// The marker that forbids founding durable groups, while it exists.
+    pub(super) marker: watch::Sender<Option<PathBuf>>,
+    pub(super) volatile: Storage,
+    /// Each outgoing snapshot transfer holds a slot.
+    pub(super) slots: Slots,
+    pub(super) turns: Turns,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    pub(crate) joined: BTreeMap<GroupId, JoinedGroup>,
+    /// Whether the task that opens the disk storage has been started.
+    opening: bool,
+    /// Whether the node is stopping. If so, nothing more is opened.
+    stopping: bool,
+    /// The shared state of each client on this node.
+    clients: Vec<Weak<GroupInner>>,
+}
+
+/// A group that this node takes part in.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinedGroup {
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) options: Arc<Options>,
+    /// Whether this node may become a voter.
+    pub(crate) writer: bool,
+    pub(crate) stop: watch::Sender<Stop>,
+    /// `None` if the group is refused.
+    pub(crate) dialer: Option<Arc<Dialer>>,
+    /// The typed state, for further handles.
+    pub(crate) local: Arc<dyn std::any::Any + Send + Sync>,
+}
+
+impl Node {
+    pub(crate) fn new(config: Config, peer_table: PeerTable, is_led: IsLed) -> Self {
+        let (peer, tasks) = (peer_table.mesh().me, peer_table.mesh().tasks.clone());
+        Self {
+            config,
+            peer_table,
+            peer,
+            volatile: Storage::volatile(&tasks),
+            tasks,
+            state: Mutex::default(),
+            is_led,
+            durable: watch::Sender::new(Disk::Opening),
+            marker: watch::Sender::new(None),
+            slots: Slots::default(),
+            turns: Turns::default(),
+        }
+    }
+
+    /// Creates the state that the handles of a newly joined group share.
+    pub(crate) fn host(
+        &self,
+        name: &str,
+        program: Program,
+        resolved: &ResolvedOptions,
+    ) -> Arc<GroupInner> {
+        for hazard in program.hazards() {
+            warn!(group = name, "{hazard}");
+        }
+        let awaited = if resolved.founders == 1 {
+            warn!(
+                group = name,
+                "founded by one node alone: development mode; say `founders = 3` for production"
+            );
+            self.awaited()
+        } else {
+            Vec::new()
+        };
+        let (peer, tasks) = (self.peer, &self.tasks);
+        let shared = GroupInner::hosting(name, peer, program, awaited, tasks);
+        shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
+        shared
+            .status()
+            .send_modify(|it| it.durable = resolved.durable);
+        // The member before this one may have stopped.
+        self.peer_table.set_sickness(shared.id(), None);
+        shared
+    }
+
+    pub(crate) fn dialer(&self, program: &Program, resolved: &ResolvedOptions) -> Arc<Dialer> {
+        Arc::new(Dialer {
+            peer_table: self.peer_table.downgrade(),
+            key: resolved.key,
+            tickets: resolved.options.tickets.clone(),
+            version: Version::of(program, resolved.terms.fingerprint),
+        })
+    }
+
+    /// Starts a client, which runs until the returned guard is dropped.
+    pub(crate) fn connect(
+        &self,
+        name: &str,
+        program: Program,
+        resolved: ResolvedOptions,
+    ) -> (Arc<GroupInner>, Arc<Connected>) {
+        let tasks = self.tasks.child();
+        let dialer = self.dialer(&program, &resolved);
+        let shared = GroupInner::hosting(name, self.peer, program, Vec::new(), &tasks);
+        shared.explained_by(self.peer_table.discovery(), resolved.options.fail_fast);
+        let stopping = {
+            let mut state = lock(&self.state);
+            state.clients.retain(|client| client.strong_count() > 0);
+            state.clients.push(Arc::downgrade(&shared));
+            state.stopping
+        };
+        if stopping {
+            shared.end(CloseReason::Closed);
+        }
+        let connector = Connector {
+            shared: shared.clone(),
+            peer_table: self.peer_table.clone(),
+            dialer: dialer.clone(),
+            progress: shared.progress().clone(),
+            tasks: tasks.clone(),
+        };
+        let span = info_span!("client", name);
+        tasks.spawn(connector.run().instrument(span));
+        (shared.clone(), Connected::new(shared, dialer, tasks))
+    }
+
+    pub(crate) fn clients(&self) -> Vec<Arc<GroupInner>> {
+        let state = lock(&self.state);
+        state.clients.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Stops all groups gracefully: each group hands over and notifies its peers first.
+    pub(crate) async fn stop(&self) {
+        let joined: Vec<JoinedGroup> = {
+            let mut state = lock(&self.state);
+            state.stopping = true;
+            state.joined.values().cloned().collect()
+        };
+        for group in &joined {
+            group
+                .stop
+                .send_modify(|stop| *stop = (*stop).max(Stop::Shutdown));
+        }
+        let ended = async {
+            for group in &joined {
+                let mut status = group.shared.status().subscribe();
+                let ended = |status: &GroupStatus| matches!(status.phase, Phase::Ended(_));
+                // A driver that is gone has ended too.
+                drop(status.wait_for(ended).await);
+            }
+        };
+        if rt::timeout(HAND_OVER, ended).await.is_err() {
+            warn!("not every group was handed over in time");
+        }
+        let clients = self.clients().into_iter();
+        join_all(clients.map(|client| close(client, GOODBYE))).await;
+        let says_goodbye = !joined.is_empty();
+        for group in joined {
+            group.shared.end(CloseReason::Closed);
+        }
+        if says_goodbye {
+            self.peer_table.flush(GOODBYE).await;
+        }
+        let durable = self.durable.borrow().clone();
+        if let Disk::Open(storage) = durable {
+            storage.close().await;
+        }
+    }
+
+    /// The peers and peer sources to ask before founding alone.
+    fn awaited(&self) -> Vec<Awaited> {
+        let config = &self.config;
+        let peers = config.bootstrap.iter().copied().map(Awaited::Peer);
+        let rendezvous = config
+            .rendezvous
+            .then_some(Awaited::Rendezvous("a source of peers"));
+        peers.chain(rendezvous).collect()
+    }
+
+    /// Waits for the disk storage, which is opened on first use and reopened after a failure.
+    /// Reports the directory, the cause, and whether the disk is full, each time that opening fails.
+    pub(super) async fn disk(
+        self: &Arc<Self>,
+        failed: impl Fn(PathBuf, String, bool),
+    ) -> Option<Storage> {
+        let dir = self.config.dir.clone()?;
+        let opens = !std::mem::replace(&mut lock(&self.state).opening, true);
+        if opens {
+            let (node, dir) = (self.clone(), dir.clone());
+            self.tasks.spawn(async move { node.keep_open(dir).await });
+        }
+        let mut open = self.durable.subscribe();
+        loop {
+            let opened = open.borrow_and_update().clone();
+            match opened {
+                // The status keeps the storage error until the driver runs again, because even a
+                // full disk can be opened.
+                Disk::Open(storage) if storage.failure().borrow().is_none() => {
+                    return Some(storage);
+                }
+                Disk::Open(_) | Disk::Opening => {}
+                Disk::OpenFailed { why, is_full } => failed(dir.clone(), why, is_full),
+            }
+            open.changed().await.ok()?;
+        }
+    }
+
+    /// Keeps the disk storage open. After a failure, reopens the storage, which verifies its
+    /// contents.
+    async fn keep_open(&self, dir: PathBuf) {
+        let mut keeper = DiskKeeper {
+            dir,
+            heals: self.config.heal,
+            disk: self.durable.clone(),
+            marker: self.marker.clone(),
+            tasks: self.tasks.clone(),
+            damage: None,
+            refused: None,
+        };
+        while !lock(&self.state).stopping {
+            if let Some(damage) = keeper.serve().await
+                && self.is_led_elsewhere().await
+                && !lock(&self.state).stopping
+                && keeper.replace(damage).await
+            {
+                continue;
+            }
+            rt::sleep(rt::jitter(REOPEN)).await;
+        }
+    }
+
+    /// Whether a group that waits for the disk has a leader with a quorum. This node runs no member of
+    /// such a group, so the quorum consists of other voters.
+    async fn is_led_elsewhere(&self) -> bool {
+        let joined: Vec<JoinedGroup> = lock(&self.state).joined.values().cloned().collect();
+        let waiting = joined.iter().filter(|joined| {
+            let status = joined.shared.status().borrow();
+            matches!(status.unavailable, Some(Unavailable::Storage { .. }))
+        });
+        let asked = waiting.map(|it| (self.is_led)(&self.peer_table, it.shared.name().into()));
+        join_all(asked.collect::<Vec<_>>()).await.contains(&true)
+    }
+}

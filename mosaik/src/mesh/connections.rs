@@ -1,0 +1,111 @@
+//! The connections of one subsystem to the peers of the catalog.
+
+use std::{collections::BTreeMap, future::pending};
+
+use tokio::sync::mpsc;
+
+use crate::{
+    discovery::{Catalog, Discovery, Entry},
+    id::PeerId,
+    rt::Tasks,
+    transport::{ConnectError, Connection, Pool},
+};
+
+/// The connections of one protocol, the catalog, and the tasks of the network.
+#[derive(Clone, Debug)]
+pub(crate) struct Mesh {
+    /// The id of this node.
+    pub(crate) me: PeerId,
+    pub(crate) discovery: Discovery,
+    pub(crate) tasks: Tasks,
+    pool: Pool,
+}
+
+impl Mesh {
+    /// Takes care of `pool` until the network stops.
+    pub(crate) fn start(pool: Pool, discovery: Discovery, tasks: Tasks) -> Self {
+        let mesh = Self {
+            me: discovery.me().peer(),
+            discovery,
+            tasks,
+            pool,
+        };
+        mesh.tasks.spawn(mesh.clone().close_dead_incarnations());
+        mesh
+    }
+
+    /// Spawns `serve` for each new connection of the pool, dialed or accepted.
+    pub(crate) fn serve<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        mut connections: mpsc::Receiver<Connection>,
+        serve: impl Fn(Connection) -> F + Send + 'static,
+    ) {
+        let tasks = self.tasks.clone();
+        self.tasks.spawn(async move {
+            while let Some(connection) = connections.recv().await {
+                tasks.spawn(serve(connection));
+            }
+        });
+    }
+
+    /// The connection to a peer, which is dialed if there is none. A peer outside the catalog has no address.
+    pub(crate) async fn connect(&self, peer: &PeerId) -> Result<Connection, ConnectError> {
+        let entry = self.entry(peer).ok_or(ConnectError::NoAddress)?;
+        self.pool.connect(entry.addr()).await
+    }
+
+    /// The entry of another live peer.
+    pub(crate) fn entry(&self, peer: &PeerId) -> Option<Entry> {
+        self.discovery.catalog().get(peer)
+    }
+
+    /// Whether `peer` is this node or is in the catalog.
+    pub(crate) fn is_live(&self, peer: &PeerId) -> bool {
+        *peer == self.me || self.discovery.catalog().contains(peer)
+    }
+
+    /// Completes once the catalog has an incarnation of the peer other than `boot`.
+    pub(crate) async fn rebooted(&self, peer: &PeerId, boot: Option<u64>) {
+        let is_other = |entry: Entry| Some(entry.boot()) != boot;
+        self.until(|catalog| catalog.get(peer).is_some_and(is_other))
+            .await;
+    }
+
+    /// Completes when the local entry or the peer's entry changes, which may add a ticket or a tag.
+    pub(crate) async fn entry_changed(&self, peer: &PeerId) {
+        let (mut edits, before) = (self.discovery.edits(), self.entry(peer));
+        tokio::select! {
+            biased;
+            Ok(()) = edits.changed() => {}
+            () = self.until(|catalog| catalog.get(peer) != before) => {}
+        }
+    }
+
+    /// Waits until the catalog meets a condition. Never completes if the network stops first.
+    pub(crate) async fn until(&self, holds: impl FnMut(&Catalog) -> bool) {
+        if self.discovery.snapshots().wait_for(holds).await.is_err() {
+            pending().await
+        }
+    }
+
+    /// Incarnations are unordered and the catalog may lag behind a connection, so only a change in the catalog
+    /// identifies a dead incarnation.
+    async fn close_dead_incarnations(self) {
+        let mut catalogs = self.discovery.snapshots();
+        let mut boots = BTreeMap::new();
+        loop {
+            let catalog = catalogs.borrow_and_update().clone();
+            boots.retain(|peer, _| catalog.contains(peer));
+            for entry in catalog.iter() {
+                let (peer, boot) = (entry.peer(), entry.boot());
+                if let Some(earlier) = boots.insert(peer, boot).filter(|earlier| *earlier != boot) {
+                    self.pool.retire(&peer, earlier);
+                }
+            }
+            self.pool.sweep();
+            if catalogs.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

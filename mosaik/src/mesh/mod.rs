@@ -1,0 +1,20 @@
+//! The parts that every subsystem needs between the catalog and its own protocol.
+//!
+//! - [`Mesh`] has the connections of one protocol. It dials peers by their id, serves new connections, and closes
+//!   those of dead incarnations.
+//! - [`PeerTasks`] runs one task for each wanted peer.
+//! - [`Admission`] checks a peer's tickets and predicates, and watches them afterwards.
+//! - [`Requests`] is a table of the requests in flight on one stream.
+//!
+//! Discovery needs two more of these parts, so they are in lower layers: `rt::Backoff`, and the steps of a single
+//! request in `transport/request.rs`.
+
+mod admission;
+mod connections;
+mod peer_tasks;
+pub(crate) mod requests;
+
+pub(crate) use admission::{Admission, Denied};
+pub(crate) use connections::Mesh;
+pub(crate) use peer_tasks::{Claim, PeerTasks};
+pub(crate) use requests::Requests;
