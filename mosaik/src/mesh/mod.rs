@@ -5,11 +5,13 @@
 //! - [`PeerTasks`] runs one task for each wanted peer.
 //! - [`Admission`] checks a peer's tickets and predicates, and watches them afterwards.
 //! - [`Requests`] is a table of the requests in flight on one stream.
+//! - [`condition`] waits for the state of a handle.
 //!
 //! Discovery needs two more of these parts, so they are in lower layers: `rt::Backoff`, and the steps of a single
 //! request in `transport/request.rs`.
 
 mod admission;
+pub(crate) mod condition;
 mod connections;
 mod peer_tasks;
 pub(crate) mod requests;

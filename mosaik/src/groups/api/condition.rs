@@ -1,14 +1,6 @@
 //! Futures that wait until a group is in a given state.
 
-use std::{
-    fmt,
-    future::{Future, pending},
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
-
-use futures::{FutureExt as _, future::BoxFuture};
+use std::sync::Arc;
 
 use super::group::Version;
 use crate::{
@@ -18,7 +10,8 @@ use crate::{
         remote::Connected,
     },
     id::PeerId,
-    rt::Patience,
+    mesh::condition::{Wait, Watched, condition_methods},
+    rt::{Tasks, watch::Closed},
 };
 
 /// Builds conditions on the state of a group. Returned by the `when()` method of a handle.
@@ -30,55 +23,21 @@ use crate::{
 pub struct When {
     shared: Arc<GroupInner>,
     /// Keeps a client connected while a condition waits.
-    connected: Option<Arc<Connected>>,
+    _connected: Option<Arc<Connected>>,
+    is_negated: bool,
 }
 
 impl When {
     pub(crate) fn new(shared: Arc<GroupInner>, connected: Option<Arc<Connected>>) -> Self {
-        Self { shared, connected }
-    }
-
-    /// Waits until the group can apply commands and answer queries, and this node has caught up.
-    ///
-    /// A node has caught up when it has applied everything that was committed when it joined. This
-    /// holds for members and observers, writers and readers. The node catches up again after each
-    /// restart and each loss of the leader. Later commits arrive with a short delay; a query, or
-    /// `refresh` on a store, waits for them.
-    ///
-    /// A client has no data of its own, and is online once an online member answers it.
-    ///
-    /// A group without a quorum of voters is never online, so the condition also waits for a
-    /// quorum.
-    pub fn online(&self) -> Condition {
-        self.begin().and(Requirement::Online(true))
-    }
-
-    /// The opposite of [`online`](Self::online).
-    pub fn offline(&self) -> Condition {
-        self.begin().and(Requirement::Online(false))
-    }
-
-    /// Waits until the group has a leader.
-    pub fn leader(&self) -> Condition {
-        self.begin().leader()
-    }
-
-    /// Waits until `peer` is the leader.
-    pub fn leader_is(&self, peer: PeerId) -> Condition {
-        self.begin().leader_is(peer)
-    }
-
-    /// Waits until the group has at least `count` voters.
-    pub fn voters(&self, count: usize) -> Condition {
-        self.begin().voters(count)
-    }
-
-    /// Waits until the local state has reached `version`.
-    pub fn reaches(&self, version: Version) -> Condition {
-        self.begin().reaches(version)
+        Self {
+            shared,
+            _connected: connected,
+            is_negated: false,
+        }
     }
 
     /// Waits until this node no longer takes part in the group, and returns the reason.
+    /// [`not`](Self::not) has no effect on this future.
     pub fn closed(&self) -> impl Future<Output = String> + Send + use<> {
         let shared = self.shared.clone();
         let ended = self.ended();
@@ -92,20 +51,12 @@ impl When {
     }
 
     pub(crate) fn ended(&self) -> Condition {
-        self.begin().and(Requirement::Ended)
-    }
-
-    fn begin(&self) -> Condition {
-        Condition {
-            shared: self.shared.clone(),
-            connected: self.connected.clone(),
-            wanted: Vec::new(),
-            waiting: None,
-        }
+        Condition(Wait::new(self.clone(), vec![Requirement::Ended], false))
     }
 }
 
-/// A future that completes when one or more states of a group hold at the same time.
+/// A future that completes when one or more states of a group hold at the same time. The states may be
+/// chained in any order.
 ///
 /// ```no_run
 /// # async fn run<M>(group: mosaik::Group<M>, peer: mosaik::PeerId) {
@@ -115,17 +66,60 @@ impl When {
 ///
 /// A condition costs nothing until it is polled, and is free to drop. A clone starts its own wait.
 /// If the group is not online after 5 seconds, the cause is logged once as a warning.
+#[derive(Clone, Debug)]
 #[must_use = "a condition waits when it is awaited"]
-pub struct Condition {
-    shared: Arc<GroupInner>,
-    connected: Option<Arc<Connected>>,
-    wanted: Vec<Requirement>,
-    waiting: Option<BoxFuture<'static, ()>>,
+pub struct Condition(Wait<When>);
+
+condition_methods!();
+
+/// Generates two methods for each state: one that starts a condition, and one that extends a condition.
+macro_rules! states {
+    ($($(#[$doc:meta])* $name:ident($($argument:ident: $Type:ty)?) => $requirement:expr;)*) => {
+        impl When {$(
+            $(#[$doc])*
+            pub fn $name(&self, $($argument: $Type)?) -> Condition {
+                Condition(Wait::new(self.clone(), vec![$requirement], self.is_negated))
+            }
+        )*}
+
+        impl Condition {$(
+            #[doc = concat!("Also requires the state that [`When::", stringify!($name), "`] waits for.")]
+            pub fn $name(mut self, $($argument: $Type)?) -> Self {
+                self.0.wanted_mut().push($requirement);
+                self
+            }
+        )*}
+    };
+}
+
+states! {
+    /// Waits until the group can apply commands and answer queries, and this node has caught up.
+    ///
+    /// A node has caught up when it has applied everything that was committed when it joined. This
+    /// holds for members and observers, writers and readers. The node catches up again after each
+    /// restart and each loss of the leader. Later commits arrive with a short delay; a query, or
+    /// `refresh` on a store, waits for them.
+    ///
+    /// A client has no data of its own, and is online once an online member answers it.
+    ///
+    /// A group without a quorum of voters is never online, so the condition also waits for a
+    /// quorum.
+    online() => Requirement::Online(true);
+    /// The opposite of [`online`](Self::online).
+    offline() => Requirement::Online(false);
+    /// Waits until the group has a leader.
+    leader() => Requirement::Leader;
+    /// Waits until `peer` is the leader.
+    leader_is(peer: PeerId) => Requirement::LeaderIs(peer);
+    /// Waits until the group has at least `count` voters.
+    voters(count: usize) => Requirement::Voters(count);
+    /// Waits until the local state has reached `version`.
+    reaches(version: Version) => Requirement::Reaches(version);
 }
 
 /// One of the states that have to hold.
 #[derive(Clone, Copy, Debug)]
-enum Requirement {
+pub(crate) enum Requirement {
     Online(bool),
     Leader,
     LeaderIs(PeerId),
@@ -134,53 +128,8 @@ enum Requirement {
     Ended,
 }
 
-impl Condition {
-    /// Also requires that the group has a leader.
-    pub fn leader(self) -> Self {
-        self.and(Requirement::Leader)
-    }
-
-    /// Also requires that `peer` is the leader.
-    pub fn leader_is(self, peer: PeerId) -> Self {
-        self.and(Requirement::LeaderIs(peer))
-    }
-
-    /// Also requires at least `count` voters.
-    pub fn voters(self, count: usize) -> Self {
-        self.and(Requirement::Voters(count))
-    }
-
-    /// Also requires that the local state has reached `version`.
-    pub fn reaches(self, version: Version) -> Self {
-        self.and(Requirement::Reaches(version))
-    }
-
-    /// Whether the condition holds now, as far as this node knows.
-    pub fn holds(&self) -> bool {
-        let status = self.shared.status().borrow();
-        let reached = self.shared.progress().get();
-        self.wanted
-            .iter()
-            .all(|wanted| wanted.holds(&status, reached))
-    }
-
-    fn and(mut self, wanted: Requirement) -> Self {
-        self.wanted.push(wanted);
-        self.waiting = None;
-        self
-    }
-}
-
 impl Requirement {
     fn holds(self, status: &GroupStatus, reached: Option<u64>) -> bool {
-        match self {
-            Self::Reaches(version) => reached >= Some(version.0),
-            wanted => wanted.holds_in(status),
-        }
-    }
-
-    /// Checks only the status. The status has no version, so `Reaches` always holds here.
-    fn holds_in(self, status: &GroupStatus) -> bool {
         match self {
             Self::Online(online) => status.online == online,
             Self::Leader => status.leader.is_some(),
@@ -189,77 +138,55 @@ impl Requirement {
                 let membership = status.membership.as_ref();
                 membership.is_some_and(|m| m.leaving.is_none() && m.voters.len() >= count)
             }
+            Self::Reaches(version) => reached >= Some(version.0),
             Self::Ended => matches!(status.phase, Phase::Ended(_)),
-            Self::Reaches(_) => true,
         }
     }
 }
 
-/// Waits until all requirements hold. Warns if the group stays offline, unless the caller waits for
-/// it to go offline or end.
-async fn wait(shared: Arc<GroupInner>, wanted: Vec<Requirement>) {
-    let is_end =
-        |wanted: &Requirement| matches!(wanted, Requirement::Online(false) | Requirement::Ended);
-    if wanted.iter().any(is_end) {
-        return hold(&shared, &wanted).await;
-    }
-    let mut patience = Patience::new(shared.tasks());
-    let late = || {
-        if !shared.status().borrow().online {
-            shared.report_wait();
-        }
-    };
-    patience.wait(hold(&shared, &wanted), late).await;
-}
+impl Watched for When {
+    type Wanted = Vec<Requirement>;
 
-/// Waits until all requirements hold at the same time. Versions can be awaited first because they
-/// never decrease.
-async fn hold(shared: &GroupInner, wanted: &[Requirement]) {
-    for each in wanted {
-        if let Requirement::Reaches(version) = each {
-            shared.progress().wait_for(version.0).await;
-        }
+    fn holds(&self, wanted: &Self::Wanted) -> bool {
+        let status = self.shared.status().borrow();
+        let reached = self.shared.progress().get();
+        wanted.iter().all(|each| each.holds(&status, reached))
     }
-    let mut status = shared.status().subscribe();
-    let known = status.wait_for(|status| wanted.iter().all(|each| each.holds_in(status)));
-    if known.await.is_err() {
-        pending().await
-    }
-}
 
-impl Future for Condition {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = &mut *self;
-        let waiting = this
-            .waiting
-            .get_or_insert_with(|| wait(this.shared.clone(), this.wanted.clone()).boxed());
-        waiting.as_mut().poll(cx)
-    }
-}
-
-impl Clone for Condition {
-    fn clone(&self) -> Self {
-        Self {
-            shared: self.shared.clone(),
-            connected: self.connected.clone(),
-            wanted: self.wanted.clone(),
-            waiting: None,
+    /// While a version is not reached, no change of the status can make the condition hold.
+    fn changed(&self, wanted: &Self::Wanted) -> impl Future<Output = Result<(), Closed>> + Send {
+        let (mut status, progress) = (self.shared.status().subscribe(), self.shared.progress());
+        let awaited = wanted.iter().find_map(|each| match each {
+            Requirement::Reaches(version) if progress.get() < Some(version.0) => Some(version.0),
+            _ => None,
+        });
+        async move {
+            match awaited {
+                Some(index) => progress.wait_for(index).await,
+                None => status.changed().await?,
+            }
+            Ok(())
         }
     }
-}
 
-impl fmt::Debug for Condition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Condition").field(&self.wanted).finish()
+    fn timer_tasks(&self, wanted: &Self::Wanted) -> Option<&Tasks> {
+        let is_end = |each: &_| matches!(each, Requirement::Online(false) | Requirement::Ended);
+        (!wanted.iter().any(is_end)).then(|| self.shared.tasks())
+    }
+
+    fn report(&self) {
+        if !self.shared.status().borrow().online {
+            self.shared.report_wait();
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
-    use crate::{id::MemberId, rt::Tasks};
+    use crate::id::MemberId;
 
     fn peer(n: u8) -> PeerId {
         PeerId::from_bytes([n; 32])
@@ -288,7 +215,11 @@ mod tests {
         assert!(!when.leader().voters(1).holds() && when.offline().holds());
         lead(Some(2));
         assert!(both.holds() && both.clone().now_or_never().is_some());
+        let mut neither = both.clone().not();
         both.await;
+        assert!((&mut neither).now_or_never().is_none());
+        lead(None);
+        assert!(neither.now_or_never().is_some());
     }
 
     #[tokio::test]
