@@ -332,8 +332,9 @@ macro_rules! collection {
             pub fn changes_from(
                 &self,
                 cursor: $crate::groups::Cursor,
-            ) -> BoxStream<'static, ($crate::groups::Cursor, $Change)> {
-                $crate::collections::feed::feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor)
+            ) -> $crate::collections::Changes<$Change> {
+                let changes = $crate::collections::feed::feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor);
+                $crate::collections::Changes::new(changes)
             }
         }
 

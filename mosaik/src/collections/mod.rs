@@ -27,6 +27,7 @@
 
 mod builder;
 mod cell;
+mod changes;
 mod counter;
 mod declared;
 mod double_buffer;
@@ -51,6 +52,7 @@ mod vec;
 
 pub use builder::Builder;
 pub use cell::{Cell, CellChange, CellReader, CellView, CellWriter};
+pub use changes::Changes;
 pub use counter::{Counter, CounterChange, CounterReader, CounterView, CounterWriter};
 pub(crate) use declared::layout_of;
 #[doc(hidden)]

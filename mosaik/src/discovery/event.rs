@@ -1,17 +1,18 @@
 //! Streams of discovery events and catalog snapshots.
 
-use std::{
-    fmt,
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::{fmt, time::Duration};
 
-use futures::{Stream, StreamExt as _, stream::BoxStream};
+use futures::{
+    StreamExt as _,
+    stream::{BoxStream, Fuse},
+};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::{Catalog, DepartReason, Entry, Refusal};
-use crate::{id::PeerId, rt::watch};
+use super::{Catalog, DepartReason, Entry, Refusal, error::ShutDownError};
+use crate::{
+    id::PeerId,
+    rt::{watch, wrapped_stream},
+};
 
 /// Number of events that a listener may lag behind before it receives [`Event::Missed`].
 pub(super) const EVENT_BACKLOG: usize = 1024;
@@ -52,7 +53,7 @@ pub enum Event {
 
 /// A stream of discovery events. The stream ends when the network shuts down.
 pub struct Events {
-    inner: BoxStream<'static, Event>,
+    inner: Fuse<BoxStream<'static, Event>>,
 }
 
 impl Events {
@@ -67,23 +68,12 @@ impl Events {
             Some((event, Some(receiver)))
         });
         Self {
-            inner: inner.boxed(),
+            inner: inner.boxed().fuse(),
         }
     }
-
-    /// The next event, `None` once the network is shut down. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Event> {
-        self.inner.next().await
-    }
 }
 
-impl Stream for Events {
-    type Item = Event;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
-        self.inner.poll_next_unpin(cx)
-    }
-}
+wrapped_stream!(Events, Event, ShutDownError, ShutDownError);
 
 impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,7 +85,7 @@ impl fmt::Debug for Events {
 ///
 /// Intermediate snapshots are skipped. The stream ends when the network shuts down.
 pub struct Snapshots {
-    inner: BoxStream<'static, Catalog>,
+    inner: Fuse<BoxStream<'static, Catalog>>,
 }
 
 impl Snapshots {
@@ -107,23 +97,12 @@ impl Snapshots {
             Some((snapshot, receiver))
         });
         Self {
-            inner: inner.boxed(),
+            inner: inner.boxed().fuse(),
         }
     }
-
-    /// The next snapshot, `None` once the network is shut down. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Catalog> {
-        self.inner.next().await
-    }
 }
 
-impl Stream for Snapshots {
-    type Item = Catalog;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Catalog>> {
-        self.inner.poll_next_unpin(cx)
-    }
-}
+wrapped_stream!(Snapshots, Catalog, ShutDownError, ShutDownError);
 
 impl fmt::Debug for Snapshots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

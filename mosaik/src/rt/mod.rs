@@ -20,6 +20,7 @@ mod panics;
 mod patience;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod replicas;
+mod stream;
 mod tasks;
 #[cfg(test)]
 mod testing;
@@ -41,6 +42,7 @@ pub(crate) use kernel::kernel_boot_id;
 use machine::Machine;
 pub(crate) use panics::caught;
 pub(crate) use patience::{PATIENCE, Patience};
+pub(crate) use stream::{next_method, wrapped_stream};
 pub(crate) use tasks::Tasks;
 #[cfg(test)]
 pub(crate) use testing::simulated;

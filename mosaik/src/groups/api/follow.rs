@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::{
     FutureExt as _, Stream, StreamExt as _,
     future::BoxFuture,
-    stream::{self, BoxStream},
+    stream::{self, BoxStream, Fuse, FusedStream},
 };
 use serde::de::DeserializeOwned;
 
@@ -156,11 +156,17 @@ impl<M: Emits> GroupClient<M> {
 /// A [`Stream`] of a group's events. It waits while the group is unavailable, and ends after an error.
 #[must_use = "a follower does nothing unless polled"]
 pub struct Follower<E> {
-    steps: BoxStream<'static, Result<(Followed<E>, Cursor), GroupError>>,
+    steps: Fuse<BoxStream<'static, Step<E>>>,
     cursor: Cursor,
 }
 
+type Step<E> = Result<(Followed<E>, Cursor), GroupError>;
+
 impl<E> Follower<E> {
+    rt::next_method! {
+        /// The next step, or `None` after an error. Cancel-safe.
+    }
+
     /// The place after the last step that this follower has yielded. Save the cursor together with
     /// the effects of that step, and resume with [`Group::follow_from`].
     pub fn cursor(&self) -> Cursor {
@@ -198,7 +204,7 @@ impl<E: DeserializeOwned + Send + 'static> Follower<E> {
             Ok(Some(((step, cursor), reading)))
         });
         Self {
-            steps: steps.boxed(),
+            steps: steps.boxed().fuse(),
             cursor,
         }
     }
@@ -220,6 +226,12 @@ impl<E> Stream for Follower<E> {
             self.cursor = cursor;
             step
         })
+    }
+}
+
+impl<E> FusedStream for Follower<E> {
+    fn is_terminated(&self) -> bool {
+        self.steps.is_done()
     }
 }
 

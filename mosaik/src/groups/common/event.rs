@@ -1,15 +1,16 @@
 //! The event stream of a group.
 
-use std::{
-    collections::VecDeque,
-    fmt,
-    pin::Pin,
-    task::{Context, Poll},
+use std::{collections::VecDeque, fmt};
+
+use futures::{
+    StreamExt as _,
+    stream::{BoxStream, Fuse},
 };
 
-use futures::{Stream, StreamExt as _, stream::BoxStream};
-
-use super::status::{GroupStatus, OtherCharter, Phase};
+use super::{
+    error::GroupError,
+    status::{GroupStatus, OtherCharter, Phase},
+};
 use crate::{
     id::PeerId,
     metrics::{
@@ -17,7 +18,7 @@ use crate::{
         GROUP_ROLLBACKS, GROUP_SUPERSEDED, GROUP_VOTERS_MISSING, GROUP_VOTERS_UNFENCED, GROUPS_LED,
         GROUPS_ONLINE,
     },
-    rt::watch,
+    rt::{watch, wrapped_stream},
 };
 
 /// A change in the status of a group.
@@ -76,7 +77,7 @@ pub enum Event {
 /// A slow listener sees the net change since its last poll, and misses changes that were undone in
 /// between.
 pub struct Events {
-    inner: BoxStream<'static, Event>,
+    inner: Fuse<BoxStream<'static, Event>>,
 }
 
 impl Events {
@@ -98,10 +99,12 @@ impl Events {
             }
         });
         Self {
-            inner: inner.fuse().boxed(),
+            inner: inner.boxed().fuse(),
         }
     }
 }
+
+wrapped_stream!(Events, Event, GroupError, GroupError::Closed);
 
 fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     let mut events = Vec::new();
@@ -198,14 +201,6 @@ pub(crate) fn count(before: &GroupStatus, now: &GroupStatus) {
     }
     if before.rollbacks.0 < now.rollbacks.0 {
         metrics::counter!(GROUP_ROLLBACKS).increment(1);
-    }
-}
-
-impl Stream for Events {
-    type Item = Event;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
-        self.inner.poll_next_unpin(cx)
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, future::poll_fn};
+use futures::{Stream, future::poll_fn, stream::FusedStream};
 use serde::de::DeserializeOwned;
 use tracing::{debug, warn};
 
@@ -20,6 +20,7 @@ use super::{
 use crate::{
     id::PeerId,
     metrics,
+    rt::next_method,
     streams::{
         condition::When,
         consumed::ConsumedBytes,
@@ -51,6 +52,8 @@ pub struct Consumer<T> {
     skipped: Option<Skipped>,
     /// Set if the last event came from a job.
     pub(crate) job: Option<Ticket>,
+    /// Whether this consumer, or the worker around it, has yielded the end of its stream.
+    pub(super) has_ended: bool,
 }
 
 /// Decodes a datum from a range of a batch. Logs the error of an undecodable datum.
@@ -162,14 +165,14 @@ impl<T: DeserializeOwned> Consumer<T> {
             origin: None,
             skipped: None,
             job: None,
+            has_ended: false,
             decode,
         }
     }
 
-    /// The next datum, skipping other events; `None` once the network is shut down or the handle was
-    /// refused. Cancel-safe.
-    pub async fn next(&mut self) -> Option<T> {
-        self.recv().await.ok()
+    next_method! {
+        /// The next datum, skipping other events; `None` once the network is shut down or the handle was
+        /// refused. Cancel-safe.
     }
 
     /// The next datum, skipping other events. Cancel-safe.
@@ -285,9 +288,11 @@ impl<T: DeserializeOwned> Consumer<T> {
             match ready!(self.poll_event(cx)) {
                 Some(Event::Datum(datum)) => return Poll::Ready(Some(datum)),
                 Some(_) => {}
-                None => return Poll::Ready(None),
+                None => break,
             }
         }
+        self.has_ended = true;
+        Poll::Ready(None)
     }
 
     pub(super) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<T>>> {
@@ -416,6 +421,12 @@ impl<T: DeserializeOwned> Stream for Consumer<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         self.poll_datum(cx)
+    }
+}
+
+impl<T: DeserializeOwned> FusedStream for Consumer<T> {
+    fn is_terminated(&self) -> bool {
+        self.has_ended
     }
 }
 

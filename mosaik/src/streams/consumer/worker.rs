@@ -8,7 +8,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures::Stream;
+use futures::{Stream, stream::FusedStream};
 use serde::de::DeserializeOwned;
 
 use super::{
@@ -17,8 +17,9 @@ use super::{
     job::Job,
     receipts::Ticket,
 };
-use crate::streams::{
-    condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome,
+use crate::{
+    rt::next_method,
+    streams::{condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome},
 };
 
 /// A member of a [share](crate::streams::ConsumerBuilder::share). Each datum goes to one member.
@@ -33,10 +34,9 @@ pub struct Worker<T> {
 }
 
 impl<T: DeserializeOwned> Worker<T> {
-    /// The next job; `None` once the worker drains, the network shuts down or the handle was refused.
-    /// Cancel-safe.
-    pub async fn next(&mut self) -> Option<Job<T>> {
-        poll_fn(|cx| self.poll_job(cx)).await
+    next_method! {
+        /// The next job; `None` once the worker drains, the network shuts down or the handle was refused.
+        /// Cancel-safe.
     }
 
     /// The next job. Cancel-safe.
@@ -77,9 +77,11 @@ impl<T: DeserializeOwned> Worker<T> {
             match ready!(self.poll_event(cx)) {
                 Some(Event::Datum(job)) => return Poll::Ready(Some(job)),
                 Some(_) => {}
-                None => return Poll::Ready(None),
+                None => break,
             }
         }
+        self.consumer.has_ended = true;
+        Poll::Ready(None)
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event<Job<T>>>> {
@@ -142,6 +144,12 @@ impl<T: DeserializeOwned> Stream for Worker<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Job<T>>> {
         self.poll_job(cx)
+    }
+}
+
+impl<T: DeserializeOwned> FusedStream for Worker<T> {
+    fn is_terminated(&self) -> bool {
+        self.consumer.has_ended
     }
 }
 

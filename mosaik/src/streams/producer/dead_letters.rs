@@ -1,16 +1,10 @@
 //! The jobs that shares have abandoned, on their way back to the producer's application.
 
-use std::{
-    collections::VecDeque,
-    fmt,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::{collections::VecDeque, fmt, sync::Arc};
 
 use futures::{
-    Stream, StreamExt as _,
-    stream::{self, BoxStream},
+    StreamExt as _,
+    stream::{self, BoxStream, Fuse},
 };
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -18,7 +12,11 @@ use tracing::warn;
 use super::topic_producer::TopicProducer;
 use crate::{
     declare::TopicOptions,
-    streams::proto::share::{AbandonReason, Abandoned},
+    rt::wrapped_stream,
+    streams::{
+        error::RecvError,
+        proto::share::{AbandonReason, Abandoned},
+    },
     wire::{self, HEADER_LEN},
 };
 
@@ -36,12 +34,12 @@ pub struct DeadLetter<T> {
     pub failures: u32,
 }
 
-/// A [`Stream`] of abandoned jobs. Returned by [`Producer::abandoned`](crate::streams::Producer::abandoned).
+/// A [`Stream`](futures::Stream) of abandoned jobs. Returned by [`Producer::abandoned`](crate::streams::Producer::abandoned).
 ///
 /// The stream ends once the producer is closed and has no open job.
 #[must_use = "a stream does nothing unless polled"]
 pub struct DeadLetters<T> {
-    letters: BoxStream<'static, DeadLetter<T>>,
+    inner: Fuse<BoxStream<'static, DeadLetter<T>>>,
     topic_producer: Arc<TopicProducer>,
 }
 
@@ -68,18 +66,13 @@ impl<T: DeserializeOwned + Send + 'static> DeadLetters<T> {
             }
         });
         Self {
-            letters: letters.fuse().boxed(),
+            inner: letters.boxed().fuse(),
             topic_producer,
         }
     }
 }
 
 impl<T> DeadLetters<T> {
-    /// The next abandoned job, or `None` once no more can follow. Cancel-safe.
-    pub async fn next(&mut self) -> Option<DeadLetter<T>> {
-        self.letters.next().await
-    }
-
     /// The number of abandoned jobs that were dropped unread. The producer keeps as many as the topic's
     /// `capacity` and `capacity_bytes` allow, and drops the oldest.
     pub fn missed(&self) -> u64 {
@@ -87,13 +80,7 @@ impl<T> DeadLetters<T> {
     }
 }
 
-impl<T> Stream for DeadLetters<T> {
-    type Item = DeadLetter<T>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.letters.poll_next_unpin(cx)
-    }
-}
+wrapped_stream!(DeadLetters<T>, DeadLetter<T>, RecvError, RecvError::Closed);
 
 impl<T> fmt::Debug for DeadLetters<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

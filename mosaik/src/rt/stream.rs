@@ -1,0 +1,51 @@
+//! The methods that all public streams have, so that a program needs no `StreamExt` to read them.
+
+/// Generates an inherent `next` in the `impl` block of a stream. The method hides `StreamExt::next`, so it
+/// returns the very same future.
+macro_rules! next_method {
+    ($(#[$doc:meta])*) => {
+        $(#[$doc])*
+        #[expect(clippy::should_implement_trait, reason = "this is the `next` of a stream")]
+        pub fn next(&mut self) -> ::futures::stream::Next<'_, Self> {
+            ::futures::StreamExt::next(self)
+        }
+    };
+}
+pub(crate) use next_method;
+
+/// Makes a stream of a struct whose field `inner` is a fused stream. `recv` fails with `$ended` at the end.
+macro_rules! wrapped_stream {
+    ($Type:ident $(<$T:ident>)?, $Item:ty, $Error:ty, $ended:expr) => {
+        impl<$($T)?> $Type<$($T)?> {
+            $crate::rt::next_method! {
+                /// The next item, or `None` once the stream has ended. Cancel-safe.
+            }
+
+            /// The next item. Cancel-safe.
+            ///
+            /// # Errors
+            /// Fails once the stream has ended.
+            pub async fn recv(&mut self) -> Result<$Item, $Error> {
+                self.next().await.ok_or($ended)
+            }
+        }
+
+        impl<$($T)?> ::futures::Stream for $Type<$($T)?> {
+            type Item = $Item;
+
+            fn poll_next(
+                mut self: ::std::pin::Pin<&mut Self>,
+                cx: &mut ::std::task::Context<'_>,
+            ) -> ::std::task::Poll<Option<$Item>> {
+                ::futures::StreamExt::poll_next_unpin(&mut self.inner, cx)
+            }
+        }
+
+        impl<$($T)?> ::futures::stream::FusedStream for $Type<$($T)?> {
+            fn is_terminated(&self) -> bool {
+                self.inner.is_done()
+            }
+        }
+    };
+}
+pub(crate) use wrapped_stream;
