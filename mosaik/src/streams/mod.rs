@@ -14,7 +14,7 @@
 //!
 //! - A consumer sees each producer's datums in order and without duplicates. There is no ordering
 //!   between producers.
-//! - Under [`Lag::Block`](crate::declare::Lag::Block), the default, a connected consumer misses no
+//! - Under [`Lag::Block`], the default, a connected consumer misses no
 //!   datums. When the slowest consumer is a full ring behind, `send` waits. A consumer is
 //!   disconnected (*cut*) only if its application reads nothing for the topic's `stall` timeout. A
 //!   consumer that reconnects within `stall` resumes at its position, even if the producer has
@@ -73,6 +73,9 @@ pub use position::Position;
 pub use producer::dead_letters::{DeadLetter, DeadLetters};
 pub use producer::handle::Producer;
 pub use proto::share::AbandonReason;
+pub use status::StreamExplanation;
+
+pub use crate::declare::Lag;
 
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;

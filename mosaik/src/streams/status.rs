@@ -9,6 +9,22 @@ use super::{
 };
 use crate::id::PeerId;
 
+/// A report on one producer, consumer or worker, returned by `explain()`.
+///
+/// If the handle is not online, the first line of the `Display` output gives the reason. The other lines
+/// show the handle's channels. The format is meant for humans and may change.
+#[derive(Clone, Debug)]
+pub struct StreamExplanation(pub(super) StreamsStatus);
+
+impl fmt::Display for StreamExplanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for why in &self.0.waits {
+            writeln!(f, "{why}")?;
+        }
+        self.0.fmt(f)
+    }
+}
+
 /// The state of all producers and consumers of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamsStatus {

@@ -30,6 +30,7 @@ use crate::{
         position::Position,
         proto::{receipt::Receipt, record, subscription},
         reason::WatchedHandle,
+        status::StreamExplanation,
     },
     wire,
 };
@@ -226,6 +227,12 @@ impl<T: DeserializeOwned> Consumer<T> {
     /// Whether a producer is connected.
     pub fn is_online(&self) -> bool {
         self.subscription.receive_queue().status().borrow().online
+    }
+
+    /// Describes the consumer's channels and, if it is not online, what it is waiting for.
+    pub fn explain(&self) -> StreamExplanation {
+        let streams = self.subscription.streams();
+        streams.explain_consumer(self.subscription.receive_queue())
     }
 
     /// Returns the state and statistics of the channel from each producer.

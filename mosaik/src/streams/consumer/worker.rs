@@ -19,7 +19,10 @@ use super::{
 };
 use crate::{
     rt::next_method,
-    streams::{condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome},
+    streams::{
+        condition::When, error::RecvError, info::ChannelInfo, proto::receipt::Outcome,
+        status::StreamExplanation,
+    },
 };
 
 /// A member of a [share](crate::streams::ConsumerBuilder::share). Each datum goes to one member.
@@ -65,6 +68,21 @@ impl<T: DeserializeOwned> Worker<T> {
     /// Returns conditions to await, such as `when().online()`.
     pub fn when(&self) -> When {
         self.consumer.when()
+    }
+
+    /// Whether a producer is connected.
+    pub fn is_online(&self) -> bool {
+        self.consumer.is_online()
+    }
+
+    /// Describes the worker's channels and, if it is not online, what it is waiting for.
+    pub fn explain(&self) -> StreamExplanation {
+        self.consumer.explain()
+    }
+
+    /// The topic's name on the wire.
+    pub fn topic(&self) -> &str {
+        self.consumer.topic()
     }
 
     /// Returns the state and statistics of the channel from each producer.

@@ -31,6 +31,7 @@ use crate::{
         handle::{Inner, ProducerGuard},
         info::{ChannelInfo, ShareInfo},
         reason::WatchedHandle,
+        status::StreamExplanation,
     },
 };
 
@@ -209,6 +210,11 @@ impl<T: Serialize + Send + 'static> Producer<T> {
     /// Whether the number of consumers that the topic requires is connected.
     pub fn is_online(&self) -> bool {
         self.topic_producer().status().borrow().online
+    }
+
+    /// Describes the producer's channels and, if it is not online, what it is waiting for.
+    pub fn explain(&self) -> StreamExplanation {
+        self.guard.streams().explain_producer(self.topic_producer())
     }
 
     /// Returns the state and statistics of the channel to each consumer.
