@@ -63,15 +63,36 @@ impl Pending {
     ///
     /// # Errors
     /// The errors of the original call, except the timeout. [`GroupError::Encoding`] if `T` is the
-    /// wrong type.
+    /// wrong type; the outcome is then lost, which [`try_outcome`](Self::try_outcome) avoids.
     pub async fn outcome<T: 'static>(self) -> Result<T, GroupError> {
-        let wrong = |_| {
+        self.try_outcome().await.unwrap_or_else(|_| {
             let wanted = std::any::type_name::<T>();
-            GroupError::Encoding(format!("the answer is not of type {wanted}"))
-        };
+            Err(GroupError::Encoding(format!(
+                "the answer is not of type {wanted}"
+            )))
+        })
+    }
+
+    /// Waits like [`outcome`](Self::outcome), but keeps an answer that is not of type `T`.
+    ///
+    /// # Errors
+    /// If `T` is the wrong type, returns this value with the answer still in it. The inner result has the
+    /// errors of the original call, except the timeout.
+    pub async fn try_outcome<T: 'static>(self) -> Result<Result<T, GroupError>, Self> {
         // The task is cancelled when the network shuts down.
-        let outcome = self.outcome.await.unwrap_or(Err(GroupError::Closed));
-        outcome?.downcast().map(|answer| *answer).map_err(wrong)
+        let answer = match self.outcome.await.unwrap_or(Err(GroupError::Closed)) {
+            Ok(answer) => answer,
+            Err(error) => return Ok(Err(error)),
+        };
+        answer
+            .downcast()
+            .map(|answer| Ok(*answer))
+            .map_err(|answer| {
+                let (sender, outcome) = oneshot::channel();
+                // The receiver is alive, so the send succeeds.
+                drop(sender.send(Ok(answer)));
+                Self { outcome, ..self }
+            })
     }
 }
 
@@ -160,6 +181,17 @@ mod tests {
         assert_eq!(pending.outcome::<String>().await.unwrap(), "14");
         let other = GroupError::Busy.then(&tasks, doubled);
         assert!(matches!(other, GroupError::Busy), "{other:?}");
+    }
+
+    #[tokio::test]
+    async fn try_outcome_with_wrong_type_keeps_answer() {
+        let (tasks, go, place) = (tasks(), Arc::default(), Arc::default());
+        let pending = Pending::new(executing(&go, &place), AFTER, &tasks);
+        go.notify_one();
+        let pending = pending.try_outcome::<String>().await.unwrap_err();
+        let pending = pending.try_outcome::<u32>().await.unwrap_err();
+        tasks.cancel();
+        assert_eq!(pending.try_outcome::<u64>().await.unwrap().unwrap(), 7);
     }
 
     #[tokio::test]
