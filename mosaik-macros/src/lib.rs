@@ -121,16 +121,18 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 /// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |
 /// | `evict_after = "…"` | `"30s"` | how long a voter must be silent before it may be replaced |
-/// | `recover = after("…")` | never | how long the quorum must be lost before the remaining members found the group again |
+/// | `recover_after = "…"`, or `recover = after("…")` | never | how long the quorum must be lost before the remaining members found the group again |
 /// | `command_timeout = "…"` | `"10s"` | how long a command or query waits for its answer |
+/// | `fail_fast`, or `fail_fast = true` | `false` | calls fail immediately while too few voters are connected |
 /// | `heartbeat = "…"` | measured | the heartbeat interval of an idle leader |
 /// | `election_timeout = ("…", "…")` | measured | minimum and maximum time without a leader before a follower campaigns |
 /// | `quiesce_after = "…"` | `"5s"` | how long the group must be idle before it quiesces |
 /// | `upgrade_after = "…"` | `"10m"` | how long all members must run newer types before the group switches to them |
+/// | `ignore_stored_types`, or `ignore_stored_types = true` | `false` | opens stored data whose types do not fit; set it for one start only |
 /// | `event = Type` | none | the type that commands pass to `Ctx::emit`, and that `follow` returns; not for stores |
 /// | `previous = Type` | none | the deployed state, which runs until the switch converts it with `From`; not for stores |
 /// | `strict` | | makes a clock or a random generator in a command a compile error; not for stores |
-/// | `leader = prefer` | | this member's leadership preference: `prefer` or `avoid` |
+/// | `preference = prefer`, or `leader = prefer` | neutral | this member's leadership preference: `prefer` or `avoid` |
 /// | `key = …` | none | a secret that members must prove they know: any value that converts into a `String` |
 /// | `ticket = …` | none | a `mosaik::tickets::TicketValidator` for a ticket that members and clients must hold; if repeated, all tickets are required |
 /// | `schema = "…"` | traced | a version that identifies the schema of the state, and of arguments and results that cannot be traced |

@@ -2,7 +2,9 @@
 
 use proc_macro2::{Literal, Span, TokenStream};
 use quote::quote;
-use syn::{Expr, Ident, LitInt, LitStr, Path, Token, ext::IdentExt, meta::ParseNestedMeta};
+use syn::{
+    Expr, Ident, LitBool, LitInt, LitStr, Path, Token, ext::IdentExt, meta::ParseNestedMeta,
+};
 
 use crate::{
     common::{
@@ -13,17 +15,20 @@ use crate::{
     path::Runtime,
 };
 
-const VALID: [&str; 20] = [
+const VALID: [&str; 24] = [
     "name",
     "founders",
     "voters",
     "durable",
     "evict_after",
+    "recover_after",
     "recover",
     "command_timeout",
+    "fail_fast",
     "heartbeat",
     "election_timeout",
     "quiesce_after",
+    "preference",
     "leader",
     "key",
     "ticket",
@@ -31,6 +36,7 @@ const VALID: [&str; 20] = [
     "event",
     "previous",
     "upgrade_after",
+    "ignore_stored_types",
     "strict",
     "derive",
     "crate",
@@ -38,6 +44,13 @@ const VALID: [&str; 20] = [
 
 /// Options that may be given more than once.
 const REPEATED: [&str; 1] = ["ticket"];
+
+/// The values of `preference`. Its other name `leader` takes the first two.
+const PREFERENCES: [(&str, &str); 3] = [
+    ("prefer", "Prefer"),
+    ("avoid", "Avoid"),
+    ("neutral", "Neutral"),
+];
 
 /// Upper limit for `founders` and `voters`.
 const MAX_VOTERS: u64 = 9;
@@ -64,6 +77,7 @@ pub(crate) struct Options {
 
 /// The value of an option.
 enum Setting {
+    Flag(bool),
     Count(u64),
     MaybeCount(u64),
     /// In milliseconds.
@@ -124,23 +138,24 @@ impl Options {
                     ],
                 )?,
             ),
-            "leader" => (
-                "preference",
-                word(
-                    meta,
-                    "Preference",
-                    &[("prefer", "Prefer"), ("avoid", "Avoid")],
-                )?,
-            ),
+            "preference" => ("preference", word(meta, "Preference", &PREFERENCES)?),
+            "leader" => ("preference", word(meta, "Preference", &PREFERENCES[..2])?),
+            "fail_fast" => ("fail_fast", flag(meta)?),
+            "ignore_stored_types" => ("ignore_stored_types", flag(meta)?),
             "evict_after" => ("evict_after", Setting::Duration(duration(meta)?)),
             "command_timeout" => ("command_timeout", Setting::Duration(duration(meta)?)),
             "quiesce_after" => ("quiesce_after", Setting::Duration(duration(meta)?)),
             "upgrade_after" => ("upgrade_after", Setting::Duration(duration(meta)?)),
             "heartbeat" => ("heartbeat", Setting::MaybeDuration(duration(meta)?)),
+            "recover_after" => ("recover_after", Setting::MaybeDuration(duration(meta)?)),
             "recover" => ("recover_after", Setting::MaybeDuration(recover(meta)?)),
             "election_timeout" => ("election_timeout", elections(meta)?),
             _ => ("key", Setting::Key(Box::new(value(meta)?.parse()?))),
         };
+        if self.settings.iter().any(|(known, _)| *known == field) {
+            let message = format!("`{field}` is given twice, under both of its names");
+            return Err(syn::Error::new_spanned(&meta.path, message));
+        }
         self.settings.push((field, setting));
         Ok(())
     }
@@ -173,6 +188,7 @@ impl Setting {
         };
         let some = |value: TokenStream| quote!(::core::option::Option::Some(#value));
         match self {
+            Self::Flag(is_on) => quote!(#is_on),
             Self::Count(count) => {
                 let count = number(count);
                 quote!(#count)
@@ -228,6 +244,14 @@ fn voters(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
 
 fn duration(meta: &ParseNestedMeta<'_>) -> syn::Result<u64> {
     literal::duration(&value(meta)?.parse()?)
+}
+
+/// Parses `= true` or `= false`. The option's name alone means `true`.
+fn flag(meta: &ParseNestedMeta<'_>) -> syn::Result<Setting> {
+    if meta.input.is_empty() || meta.input.peek(Token![,]) {
+        return Ok(Setting::Flag(true));
+    }
+    Ok(Setting::Flag(value(meta)?.parse::<LitBool>()?.value))
 }
 
 /// Parses one of the keywords in `words` into a variant of the enum named `of`.
