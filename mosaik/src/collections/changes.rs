@@ -7,10 +7,7 @@ use futures::{
     stream::{BoxStream, Fuse},
 };
 
-use crate::{
-    groups::{Cursor, GroupError},
-    rt::wrapped_stream,
-};
+use crate::{groups::Cursor, rt::wrapped_stream};
 
 /// A [`Stream`](futures::Stream) of the changes to a collection, each with the cursor to resume from.
 /// Returned by a reader's `changes_from`.
@@ -29,7 +26,7 @@ impl<C> Changes<C> {
     }
 }
 
-wrapped_stream!(Changes<C>, (Cursor, C), GroupError, GroupError::Closed);
+wrapped_stream!(Changes<C>, (Cursor, C));
 
 impl<C> fmt::Debug for Changes<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,12 +13,6 @@ pub enum DialError {
     Connect(#[from] ConnectError),
 }
 
-/// A stream of events or snapshots has ended with its network.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this network is shut down")]
-#[non_exhaustive]
-pub struct ShutDownError;
-
 /// Why catalogs could not be exchanged with a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

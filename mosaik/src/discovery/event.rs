@@ -8,7 +8,7 @@ use futures::{
 };
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::{Catalog, DepartReason, Entry, Refusal, error::ShutDownError};
+use super::{Catalog, DepartReason, Entry, Refusal};
 use crate::{
     id::PeerId,
     rt::{watch, wrapped_stream},
@@ -73,7 +73,7 @@ impl Events {
     }
 }
 
-wrapped_stream!(Events, Event, ShutDownError, ShutDownError);
+wrapped_stream!(Events, Event);
 
 impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -102,7 +102,7 @@ impl Snapshots {
     }
 }
 
-wrapped_stream!(Snapshots, Catalog, ShutDownError, ShutDownError);
+wrapped_stream!(Snapshots, Catalog);
 
 impl fmt::Debug for Snapshots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

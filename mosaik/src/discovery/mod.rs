@@ -55,7 +55,7 @@ mod timers;
 
 pub use dial::Dial;
 pub use entry::{Entry, Role};
-pub use error::{DialError, EntryError, Refusal, ShutDownError, SyncError};
+pub use error::{DialError, EntryError, Refusal, SyncError};
 pub use event::{Event, Events, Snapshots};
 pub use handle::Discovery;
 pub use proto::{

@@ -42,6 +42,7 @@ pub(crate) use kernel::kernel_boot_id;
 use machine::Machine;
 pub(crate) use panics::caught;
 pub(crate) use patience::{PATIENCE, Patience};
+pub use stream::StreamEnded;
 pub(crate) use stream::{next_method, wrapped_stream};
 pub(crate) use tasks::Tasks;
 #[cfg(test)]

@@ -1,5 +1,12 @@
 //! The methods that all public streams have, so that a program needs no `StreamExt` to read them.
 
+/// The error of `recv` on a stream of events, snapshots, changes or dead letters. The docs of each stream say
+/// when it ends.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the stream has ended")]
+#[non_exhaustive]
+pub struct StreamEnded;
+
 /// Generates an inherent `next` in the `impl` block of a stream. The method hides `StreamExt::next`, so it
 /// returns the very same future.
 macro_rules! next_method {
@@ -13,9 +20,9 @@ macro_rules! next_method {
 }
 pub(crate) use next_method;
 
-/// Makes a stream of a struct whose field `inner` is a fused stream. `recv` fails with `$ended` at the end.
+/// Makes a stream of a struct whose field `inner` is a fused stream.
 macro_rules! wrapped_stream {
-    ($Type:ident $(<$T:ident>)?, $Item:ty, $Error:ty, $ended:expr) => {
+    ($Type:ident $(<$T:ident>)?, $Item:ty) => {
         impl<$($T)?> $Type<$($T)?> {
             $crate::rt::next_method! {
                 /// The next item, or `None` once the stream has ended. Cancel-safe.
@@ -25,8 +32,8 @@ macro_rules! wrapped_stream {
             ///
             /// # Errors
             /// Fails once the stream has ended.
-            pub async fn recv(&mut self) -> Result<$Item, $Error> {
-                self.next().await.ok_or($ended)
+            pub async fn recv(&mut self) -> Result<$Item, $crate::rt::StreamEnded> {
+                self.next().await.ok_or($crate::rt::StreamEnded)
             }
         }
 

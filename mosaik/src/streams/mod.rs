@@ -75,7 +75,7 @@ pub use producer::handle::Producer;
 pub use proto::share::AbandonReason;
 pub use status::StreamExplanation;
 
-pub use crate::declare::Lag;
+pub use crate::{declare::Lag, rt::StreamEnded};
 
 #[cfg(any(feature = "cli", test))]
 pub(crate) use producer::channels::ReceivedRange;

@@ -7,10 +7,7 @@ use futures::{
     stream::{BoxStream, Fuse},
 };
 
-use super::{
-    error::GroupError,
-    status::{GroupStatus, OtherCharter, Phase},
-};
+use super::status::{GroupStatus, OtherCharter, Phase};
 use crate::{
     id::PeerId,
     metrics::{
@@ -104,7 +101,7 @@ impl Events {
     }
 }
 
-wrapped_stream!(Events, Event, GroupError, GroupError::Closed);
+wrapped_stream!(Events, Event);
 
 fn changes(before: &GroupStatus, now: &GroupStatus) -> Vec<Event> {
     let mut events = Vec::new();

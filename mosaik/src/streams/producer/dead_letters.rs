@@ -13,10 +13,7 @@ use super::topic_producer::TopicProducer;
 use crate::{
     declare::TopicOptions,
     rt::wrapped_stream,
-    streams::{
-        error::RecvError,
-        proto::share::{AbandonReason, Abandoned},
-    },
+    streams::proto::share::{AbandonReason, Abandoned},
     wire::{self, HEADER_LEN},
 };
 
@@ -80,7 +77,7 @@ impl<T> DeadLetters<T> {
     }
 }
 
-wrapped_stream!(DeadLetters<T>, DeadLetter<T>, RecvError, RecvError::Closed);
+wrapped_stream!(DeadLetters<T>, DeadLetter<T>);
 
 impl<T> fmt::Debug for DeadLetters<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
