@@ -8,7 +8,7 @@ use crate::{
         Events, Group, GroupError, GroupExplanation, Member, RecoverError, TransferError, Version,
         When,
     },
-    id::PeerId,
+    id::{GroupId, PeerId},
     wire::Rules,
 };
 
@@ -23,6 +23,11 @@ pub struct Store {
 impl Store {
     pub(super) fn new(group: Group<()>, published: Arc<Published>) -> Self {
         Self { group, published }
+    }
+
+    /// The id of the store's group.
+    pub fn id(&self) -> GroupId {
+        self.group.id()
     }
 
     /// The name of the store.
@@ -55,6 +60,17 @@ impl Store {
     /// Whether this node is the leader.
     pub fn is_leader(&self) -> bool {
         self.group.is_leader()
+    }
+
+    /// The Raft term, if this node leads. See [`Group::leader_term`].
+    pub fn leader_term(&self) -> Option<u64> {
+        self.group.leader_term()
+    }
+
+    /// A fencing token, if this node leads. See [`Group::leader_token`].
+    pub fn leader_token(&self) -> impl Future<Output = Option<u64>> + Send + use<> {
+        let group = self.group.clone();
+        async move { group.leader_token().await }
     }
 
     /// The members: voters and learners. Readers are not among them.

@@ -13,7 +13,7 @@ use crate::{
             event::Events,
             status::GroupExplanation,
         },
-        machine::{Application, Local, StateMachine},
+        machine::{Local, StateMachine},
         member::driver::Stop,
         remote::Dialer,
         supervisor::node::JoinedGroup,
@@ -110,7 +110,7 @@ impl<M: StateMachine> Group<M> {
 }
 
 // The names of these methods are not reserved. A command with such a name hides the method.
-impl<M: Application> Group<M> {
+impl<M: Default> Group<M> {
     /// The Raft term, if this node leads. Within a charter, each later leader has a greater term. Terms
     /// start again with a new charter, so fence with [`leader_token`](Self::leader_token) instead.
     pub fn leader_term(&self) -> Option<u64> {
@@ -133,9 +133,7 @@ impl<M: Application> Group<M> {
             _ => None,
         }
     }
-}
 
-impl<M: Default> Group<M> {
     /// Reads the local state immediately. While the state is being restored, reads the group's
     /// initial state instead.
     #[doc(hidden)]
