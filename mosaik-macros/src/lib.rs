@@ -30,7 +30,7 @@ use proc_macro::TokenStream;
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `name = "…"` | `<crate name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
+/// | `name = "…"` | `<package name>/<type name>` | the topic's name on the wire, 1 to 256 bytes |
 /// | `capacity = N` | 16384 | datums buffered for the slowest consumer, at least 1 |
 /// | `capacity_bytes = N` | 4 MiB | bytes buffered for the slowest consumer, at least 1; one datum always fits |
 /// | `lag = …` | `block` | the policy for a full buffer: `block`, `drop_oldest` or `disconnect` |
@@ -53,7 +53,7 @@ use proc_macro::TokenStream;
 ///
 /// A type may have type and const parameters and a `where` clause, but no lifetimes. Each
 /// instantiation is a separate topic, named after its arguments. For example, `Wrap<u64>` in the
-/// crate `app` is `app/Wrap<u64>`, or `wrapped<u64>` with `name = "wrapped"`. Peers agree on the
+/// package `app` is `app/Wrap<u64>`, or `wrapped<u64>` with `name = "wrapped"`. Peers agree on the
 /// name if the arguments have the same paths.
 ///
 /// An instantiation must implement `Serialize`, `DeserializeOwned`, `Send` and `Sync`. With the
@@ -116,7 +116,7 @@ pub fn stream(args: TokenStream, item: TokenStream) -> TokenStream {
 ///
 /// | option | default | meaning |
 /// |---|---|---|
-/// | `name = "…"` | `<crate name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
+/// | `name = "…"` | `<package name>/<type name>` | the group's name on the wire, 1 to 256 bytes |
 /// | `founders = N` | the network's, which is 1 | members that found the group together, 1 to 9; 1 is *development mode* |
 /// | `voters = N` | 5 | target number of voters: odd, up to 9 |
 /// | `durable = required` | `if_possible` | whether the log is on disk: `required`, `if_possible`, `volatile` |

@@ -17,7 +17,7 @@
 //!     // The node is now online and discoverable
 //!     println!("Node {} is online", network.local().id());
 //!
-//!     // Create a typed producer (the type must suit the wire format)
+//!     // Create a typed producer (most serde types work)
 //!     let producer = network.streams().produce::<String>();
 //!
 //!     // Wait for at least one consumer to connect

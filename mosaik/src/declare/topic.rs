@@ -20,7 +20,7 @@ pub trait Declared: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// One declared topic.
 #[derive(Clone, Debug)]
 pub struct TopicDecl {
-    /// The name on the wire, by default `<crate name>/<type name>`.
+    /// The name on the wire, by default `<package name>/<type name>`.
     pub name: &'static str,
     /// The name of the Rust type, for display.
     pub type_name: &'static str,
@@ -152,7 +152,7 @@ impl Default for TopicOptions {
 /// One declared group.
 #[derive(Clone, Debug)]
 pub struct GroupDecl {
-    /// The name on the wire, by default `<crate name>/<type name>`.
+    /// The name on the wire, by default `<package name>/<type name>`.
     pub name: &'static str,
     /// The name of the state type, for display.
     pub type_name: &'static str,

@@ -1,6 +1,7 @@
 //! Whole networks in one test: simulated hosts, links, disks and clocks, in virtual time, with faults.
 //!
 //! A [`World`] runs the production code. Only sockets, files, clocks and randomness are simulated.
+//! Connections are in memory, so QUIC, TCP and relays do not run, nor does discovery by DHT or LAN.
 //! A test is an ordinary `#[test]`, and a minute of an idle network takes a fraction of a second.
 //! Every failure is reproducible, because a seed determines the whole run.
 //!

@@ -1,4 +1,4 @@
-//! Quiescence: an idle group pauses Raft, so that a thousand idle groups cost almost nothing.
+//! Quiescence: an idle group pauses Raft, and sends no heartbeats of its own. It still takes about 0.7 MiB.
 //!
 //! If a leader has been idle for a while and all members hold its whole log, it asks them to
 //! quiesce. Each member pauses its Raft timers and confirms. Once all have confirmed, the leader
