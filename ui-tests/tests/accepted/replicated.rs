@@ -7,4 +7,5 @@ mod inside_fn;
 mod names;
 mod newtype;
 mod options;
+mod own_methods;
 mod public;

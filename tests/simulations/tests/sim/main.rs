@@ -16,6 +16,7 @@ mod follow;
 mod foreign_types;
 mod forgotten;
 mod groups;
+mod handles;
 mod healing;
 mod health;
 mod hidden_changes;

@@ -49,6 +49,16 @@ impl Ledger {
         self.total + (state.len() + group.len()) as u64 + here
     }
 
+    #[command]
+    fn next(&mut self) -> u64 {
+        self.total
+    }
+
+    #[query]
+    fn leader_term(&self) -> u64 {
+        self.total
+    }
+
     #[query]
     fn arguments(&self, number: u64, reply: u64) -> u64 {
         self.total + number + reply
@@ -74,6 +84,7 @@ async fn runs() -> anyhow::Result<()> {
     assert_eq!(book.query("a", "b", 1).await?, 16);
     assert_eq!(book.local().query("a", "b", 1), 16);
     assert_eq!(book.arguments(1, 1).await?, 15);
+    assert_eq!((book.next().await?, book.leader_term().await?), (13, 13));
     assert_eq!(book.asRef("abc".into()).await?, 3);
     assert!(book.rest_many([]).await?.is_empty());
     network.shutdown().await;

@@ -45,6 +45,29 @@ struct Plain;
 #[mosaik::group]
 impl Plain {}
 
+#[mosaik::group(recover_after = "2h", preference = prefer, fail_fast, ignore_stored_types = true)]
+#[derive(Default)]
+struct AsInBuilder;
+
+#[mosaik::group]
+impl AsInBuilder {}
+
+#[mosaik::group(preference = neutral, fail_fast = false, ignore_stored_types = false)]
+#[derive(Default)]
+struct Defaults;
+
+#[mosaik::group]
+impl Defaults {}
+
+#[test]
+fn names_of_the_builder_are_accepted() {
+    let options = AsInBuilder::options();
+    assert_eq!(options.recover_after, Bank::options().recover_after);
+    assert_eq!(options.preference, Preference::Prefer);
+    assert!(options.fail_fast && options.ignore_stored_types);
+    assert_eq!(Defaults::options(), Options::default());
+}
+
 #[test]
 fn runs() {
     let options = Bank::options();

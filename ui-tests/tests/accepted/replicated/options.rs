@@ -24,6 +24,7 @@ use mosaik::{
     ticket = Jwt::secret(Algorithm::Hs256, "secret").unwrap(),
     schema = "1",
     crate = mosaik,
+    fail_fast,
 )]
 struct Prices {
     prices: Map<String, u64>,
@@ -39,6 +40,7 @@ fn runs() {
     assert_eq!(options.preference, Preference::Avoid);
     assert_eq!(options.command_timeout, Duration::from_secs(3));
     assert_eq!(options.recover_after, Some(Duration::from_secs(120)));
+    assert!(options.fail_fast);
     assert_eq!(options.key.as_deref(), Some("hush"));
     assert_eq!(__PricesCollections::declaration().name, "all.options");
 }
