@@ -13,7 +13,6 @@
 //! messages survive as long as any process runs.
 
 use anyhow::Context as _;
-use futures::StreamExt as _;
 use mosaik::{
     Network,
     collections::{Cell, CellChange, Map, Vec, VecChange},

@@ -17,7 +17,6 @@
 //! argument is `once`, the process prints the book once, leaves the group and exits.
 
 use anyhow::Context as _;
-use futures::StreamExt as _;
 use mosaik::{
     Network,
     collections::{Cell, PriorityQueue, Set, Vec},

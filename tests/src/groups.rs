@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, future::join_all};
+use futures::future::join_all;
 use mosaik::{
     Group, Network,
     groups::{

@@ -9,7 +9,7 @@ mod stored;
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, future::join_all};
+use futures::future::join_all;
 use mosaik::{
     Group, Network,
     groups::{Event, GroupError, Refusal, Unavailable},

@@ -186,7 +186,7 @@ fn forgotten_disk_waits(seeds: Range<u64>) {
             assert!(!old.group.is_online());
             let met = async {
                 while !matches!(
-                    futures::StreamExt::next(&mut events).await.unwrap(),
+                    events.next().await.unwrap(),
                     Event::OtherCharter { quorum: false, .. }
                 ) {}
             };

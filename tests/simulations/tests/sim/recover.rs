@@ -90,7 +90,7 @@ impl Member {
         let mut events = self.group.events();
         async move {
             loop {
-                let event = futures::StreamExt::next(&mut events).await;
+                let event = events.next().await;
                 if let Event::Refounded { unfenced } = event.unwrap() {
                     return unfenced.len();
                 }
@@ -353,7 +353,7 @@ fn split_brain_supersedes_one_half() {
                 let mut events = member.group.events();
                 async move {
                     let superseded = |event| event == Event::Superseded;
-                    while !superseded(futures::StreamExt::next(&mut events).await.unwrap()) {}
+                    while !superseded(events.next().await.unwrap()) {}
                 }
             };
             let lost = tokio::select! {
