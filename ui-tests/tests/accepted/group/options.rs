@@ -96,5 +96,5 @@ fn runs() {
     (default.durable, default.preference) = (Durability::Volatile, Preference::Avoid);
     assert_eq!(plain, default);
     assert!(Plain::declaration().name.ends_with("/Plain"));
-    assert_eq!(here!().len(), 2);
+    assert_eq!(here!().len(), 4);
 }
