@@ -17,6 +17,9 @@ macro_rules! close_codes {
         }
 
         impl CloseCode {
+            /// Stands for a failure of QUIC or TLS, which has no code of ours.
+            pub(super) const TRANSPORT: Self = Self::Other(u32::MAX);
+
             /// The number on the wire.
             pub const fn code(self) -> u32 {
                 match self {
@@ -38,6 +41,7 @@ macro_rules! close_codes {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
                     $(Self::$name => f.write_str($text),)*
+                    &Self::TRANSPORT => f.write_str("transport error"),
                     Self::Other(code) => write!(f, "code {code}"),
                 }
             }
@@ -96,5 +100,11 @@ mod tests {
             assert_eq!(CloseCode::from_code(code.code()), *code);
         }
         assert_eq!(CloseCode::from_code(999), CloseCode::Other(999));
+    }
+
+    #[test]
+    fn transport_failure_shows_no_number() {
+        assert_eq!(CloseCode::TRANSPORT.to_string(), "transport error");
+        assert_eq!(CloseCode::Other(999).to_string(), "code 999");
     }
 }

@@ -569,7 +569,7 @@ fn closed(error: ConnectionError) -> Closed {
             reason: "the peer went silent".into(),
         },
         // This text may also come from the peer.
-        other => Closed::sanitized(CloseCode::Other(u32::MAX), &other.to_string()),
+        other => Closed::sanitized(CloseCode::TRANSPORT, &other.to_string()),
     }
 }
 
