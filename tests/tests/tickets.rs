@@ -122,6 +122,24 @@ async fn joining_group_requires_ticket() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn refused_member_reports_which_peer_refused_it() {
+    let name = unique("refused by");
+    let networks = nodes(&name, 3).await;
+    let _groups = found(&networks).await;
+    // The ticket has no role. Only the node's own validator accepts it.
+    let late = node(&name, &networks).await;
+    let issuer = JwtIssuer::secret(Algorithm::Hs256, SECRET).unwrap();
+    let ticket = issuer.issue(late.local().id(), HOUR).unwrap();
+    late.discovery().add_ticket(ticket).unwrap();
+    let any_role = Jwt::secret(Algorithm::Hs256, SECRET).unwrap();
+    let guest = late.groups().builder::<Counter>("guarded");
+    let guest = guest.ticket(any_role).founders(3).join();
+    let peer = networks[0].local().id().short();
+    let expected = format!("refused by {peer}: no valid ticket");
+    until(async || guest.explain().to_string().contains(&expected)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn clients_require_tickets() {
     let name = unique("clients");
     let networks = nodes(&name, 3).await;

@@ -351,7 +351,7 @@ fn notes(status: &GroupStatus) -> Vec<String> {
         notes.push(format!("rebuilt from its log {} times", status.rebuilds));
     }
     let refused = status.refusals.iter();
-    notes.extend(refused.map(|(peer, why)| format!("refused {}: {why}", peer.short())));
+    notes.extend(refused.map(|(peer, refusal)| refusal.describe(peer)));
     let more = notes.len().saturating_sub(MAX_NOTES - 1);
     if more > 1 {
         notes.truncate(MAX_NOTES - 1);
@@ -366,13 +366,13 @@ fn notes(status: &GroupStatus) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{groups::common::error::Refusal, id::SecretKey, wire};
+    use crate::{groups::common::status::PeerRefusal, id::SecretKey, wire};
 
     #[test]
     fn report_notes_are_bounded() {
         let refused = |_| {
             let why = Refusal::BadOptions("ü".repeat(2000));
-            (SecretKey::generate().peer(), why)
+            (SecretKey::generate().peer(), PeerRefusal::Sent(why))
         };
         let mut status = GroupStatus {
             refusals: (0..500).map(refused).collect(),

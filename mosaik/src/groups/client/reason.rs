@@ -98,8 +98,8 @@ impl GroupInner {
         if is_unled {
             return None;
         }
-        if let Some((peer, why)) = status.refusals.first() {
-            return Some(format!("refused {}: {why}", peer.short()));
+        if let Some((peer, refusal)) = status.refusals.first() {
+            return Some(refusal.describe(peer));
         }
         if !is_known && let Some(similar) = self.similar() {
             return Some(similar);

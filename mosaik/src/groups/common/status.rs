@@ -43,7 +43,7 @@ pub(crate) struct GroupStatus {
     /// The reasons for the current membership. Only the leader knows them.
     pub(crate) membership_notes: Vec<String>,
     /// The peers that this member refuses, or that refuse this member.
-    pub(crate) refusals: Vec<(PeerId, Refusal)>,
+    pub(crate) refusals: Vec<(PeerId, PeerRefusal)>,
     /// Other established charters of the group that are connected.
     pub(crate) conflicts: Vec<OtherCharter>,
     /// Whether the group is in development mode, in which one founder is enough.
@@ -89,6 +89,24 @@ pub(crate) struct OtherCharter {
 
 /// Maximum number of members that are listed for another charter.
 const MAX_HOLDERS: usize = 8;
+
+/// A refusal between this node and a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PeerRefusal {
+    /// This node refuses the peer.
+    Sent(Refusal),
+    /// The peer refuses this node.
+    Received(Refusal),
+}
+
+impl PeerRefusal {
+    pub(crate) fn describe(&self, peer: &PeerId) -> String {
+        match self {
+            Self::Sent(why) => format!("refused {}: {why}", peer.short()),
+            Self::Received(why) => format!("refused by {}: {why}", peer.short()),
+        }
+    }
+}
 
 /// The reason why a group cannot answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -273,8 +291,8 @@ impl GroupStatus {
         for (peer, why) in &self.missing {
             writeln!(f, "  voter {}: {why}", peer.short())?;
         }
-        for (peer, why) in &self.refusals {
-            writeln!(f, "  refused {}: {why}", peer.short())?;
+        for (peer, refusal) in &self.refusals {
+            writeln!(f, "  {}", refusal.describe(peer))?;
         }
         for other in &self.conflicts {
             writeln!(f, "  {other}")?;

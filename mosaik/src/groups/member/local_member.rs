@@ -27,7 +27,7 @@ use crate::{
     discovery::Entry,
     groups::{
         client::group_inner::GroupInner,
-        common::{error::Refusal, options::ResolvedOptions},
+        common::{options::ResolvedOptions, status::PeerRefusal},
         leader::request_server,
         machine::recorder::Gates,
         message::peer::{Control, GroupHeader, Header, Kind, LastMembership, Presence, Report},
@@ -107,7 +107,7 @@ struct MemberState {
     latest: BTreeMap<PeerId, u64>,
     /// Members that announced that they are leaving permanently.
     left: BTreeSet<MemberId>,
-    refusals: BTreeMap<PeerId, Refusal>,
+    refusals: BTreeMap<PeerId, PeerRefusal>,
     /// Pending and admitted peers, if the group requires tickets.
     join_requests: BTreeMap<PeerId, JoinRequest>,
     /// The state of the local disk at startup.
@@ -667,7 +667,7 @@ impl LocalMember {
     }
 
     /// Returns the peers that this member refused or was refused by, with the reasons.
-    pub(crate) fn refusals(&self) -> Vec<(PeerId, Refusal)> {
+    pub(crate) fn refusals(&self) -> Vec<(PeerId, PeerRefusal)> {
         let core = self.core();
         let refusals = core.refusals.iter();
         refusals.map(|(peer, why)| (*peer, why.clone())).collect()
@@ -886,7 +886,7 @@ impl MemberState {
         self.notices.push_back(Notice::PeersChanged);
     }
 
-    fn remember_refusal(&mut self, peer: PeerId, why: Refusal) {
+    fn remember_refusal(&mut self, peer: PeerId, why: PeerRefusal) {
         if self.refusals.len() < MAX_REMEMBERED || self.refusals.contains_key(&peer) {
             self.refusals.insert(peer, why);
         }

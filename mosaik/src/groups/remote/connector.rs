@@ -18,7 +18,7 @@ use crate::{
         },
         common::{
             error::{Refusal, Unavailable, peers},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, PeerRefusal, Phase},
         },
         machine::applied_index::AppliedIndex,
         member::{
@@ -595,11 +595,12 @@ impl Connector {
             self.shared.serve_by(None);
         }
         let refusals = known.refusals.iter();
+        let refusals = refusals.map(|(peer, why)| (*peer, PeerRefusal::Received(why.clone())));
         let mut now = GroupStatus {
             phase: Phase::Connecting,
             // A client does not know the durability. With `true`, `explain()` does not mention it.
             durable: true,
-            refusals: refusals.map(|(peer, why)| (*peer, why.clone())).collect(),
+            refusals: refusals.collect(),
             ..GroupStatus::default()
         };
         if let Some(served) = served {

@@ -5,7 +5,7 @@ use crate::{
     groups::{
         common::{
             error::{Unavailable, peers},
-            status::{GroupStatus, Phase},
+            status::{GroupStatus, PeerRefusal, Phase},
         },
         proto::{
             founding::{charter::CharterId, status::Status as Founding},
@@ -36,7 +36,7 @@ impl Driver {
         let me = self.local_member.me();
         let mut refusals = self.local_member.refusals();
         let refused = self.membership_changes.refused.clone();
-        refusals.extend(refused.map(|why| (me.peer, why)));
+        refusals.extend(refused.map(|why| (me.peer, PeerRefusal::Sent(why))));
         let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
         let online = unavailable.is_none() && is_current && !superseded;
         let status = GroupStatus {

@@ -5,7 +5,7 @@ use tracing::warn;
 use super::{Claimed, LocalMember, MAX_REMEMBERED, MemberState, Notice, PeerSession};
 use crate::{
     groups::{
-        common::error::Refusal,
+        common::{error::Refusal, status::PeerRefusal},
         member::peers::PeerConnection,
         message::peer::{Control, LastMembership, LeaveReason, Presence, Report},
         proto::{
@@ -87,7 +87,7 @@ impl LocalMember {
             // A session exists if one side has changed its base schema.
             self.lost(&conn.connection);
             let mut core = self.core();
-            core.remember_refusal(peer, why.clone());
+            core.remember_refusal(peer, PeerRefusal::Sent(why.clone()));
             if matches!(why, Refusal::Machine | Refusal::Signature { .. })
                 && self.compare_settings(conn, presence).is_ok()
                 && core.strangers.len() < MAX_REMEMBERED

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use super::{LocalMember, MemberState, Notice};
 use crate::{
     groups::{
-        common::error::Refusal,
+        common::{error::Refusal, status::PeerRefusal},
         member::peers::PeerConnection,
         message::peer::{Control, Presence},
     },
@@ -150,7 +150,7 @@ impl MemberState {
                 join_request.refused = Some(why);
                 self.show_refusal(peer);
             }
-            None => self.remember_refusal(peer, why),
+            None => self.remember_refusal(peer, PeerRefusal::Received(why)),
         }
     }
 
@@ -159,7 +159,8 @@ impl MemberState {
     fn show_refusal(&mut self, peer: PeerId) {
         let join_request = self.join_requests.get(&peer);
         let own = join_request.and_then(|a| a.denial.clone().map(Refusal::from));
-        match own.or_else(|| join_request.and_then(|a| a.refused.clone())) {
+        let received = join_request.and_then(|a| a.refused.clone().map(PeerRefusal::Received));
+        match own.map(PeerRefusal::Sent).or(received) {
             Some(why) => self.remember_refusal(peer, why),
             None => drop(self.refusals.remove(&peer)),
         }
