@@ -8,7 +8,8 @@ use serde::de::{
 
 use super::{
     input::Input,
-    plan::{Plan, Step, StepId, VariantId},
+    pairing::StepId,
+    plan::{Plan, Step, VariantId},
 };
 use crate::schema::model::Type;
 

@@ -1,8 +1,9 @@
 //! Reads values by name that another version of their type wrote by position.
 //!
-//! [`plan`] pairs the reader's types with the writer's types, once per schema. A schema does not
-//! show which fields have defaults, so the tracer then tries each changed struct with the writer's
-//! fields. [`deserializer`] follows the plan for each value.
+//! [`pairing`] matches the reader's types with the writer's types, and [`plan`] turns the pairs into
+//! steps, once per schema. A schema does not show which fields have defaults, so the tracer then
+//! tries each changed struct with the writer's fields. [`deserializer`] follows the plan for each
+//! value.
 //!
 //! Groups also write the older version. [`probe`] adds a type's defaults to its schema, and a
 //! [`Transcoder`] converts bytes between two such schemas without either type.
@@ -10,6 +11,7 @@
 mod deserializer;
 mod full;
 mod input;
+mod pairing;
 mod plan;
 mod probe;
 #[cfg(test)]

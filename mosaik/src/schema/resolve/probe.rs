@@ -7,7 +7,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     full::{FullSchema, outermost, owners, without},
     input::{FieldId, Owner, Spans, spans},
-    plan::{Plan, Step, StepId, VariantId, items, without_newtypes},
+    pairing::{StepId, items, without_newtypes},
+    plan::{Plan, Step, VariantId},
 };
 use crate::{
     rt,

@@ -7,7 +7,7 @@ use serde::de::{Error as _, value::Error};
 use super::plan::Step;
 use crate::schema::{
     model::{Table, Type},
-    resolve::{full::paths, input::Input, plan::StepId},
+    resolve::{full::paths, input::Input, pairing::StepId},
 };
 
 /// The number of values of each field and variant that the target lacks, by its path, such as

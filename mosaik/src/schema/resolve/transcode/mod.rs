@@ -14,7 +14,7 @@ use serde::{
 
 pub(crate) use self::losses::Losses;
 use self::plan::{Changes, Step};
-use super::{full::FullSchema, input::Input, plan::StepId};
+use super::{full::FullSchema, input::Input, pairing::StepId};
 use crate::{
     schema::model::{Table, Type},
     wire,
