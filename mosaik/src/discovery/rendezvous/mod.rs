@@ -7,6 +7,7 @@
 //! belongs to the same network.
 
 pub(super) mod bootstrap;
+mod cipher;
 #[cfg(feature = "dht")]
 pub(crate) mod dht;
 mod dialer;

@@ -1,16 +1,19 @@
 //! Derives the keys that locate and encrypt a network's DHT slots. Only members of the network can
 //! derive them.
 
-use std::fmt;
-
+use blake3::Hasher;
 use mainline::SigningKey;
 
-use crate::{discovery::proto::dht::Slot, id::NetworkId};
+use crate::{
+    discovery::{
+        proto::dht::Slot,
+        rendezvous::cipher::{Cipher, MAC, NONCE, Secret},
+    },
+    id::NetworkId,
+};
 
 /// Fixed length of a sealed slot, in bytes. DHT nodes refuse more than about 990 bytes.
 pub(super) const SEALED: usize = 950;
-const NONCE: usize = 24;
-const MAC: usize = blake3::OUT_LEN;
 /// Capacity of a slot, in bytes.
 pub(super) const CONTENT: usize = SEALED - NONCE - MAC;
 
@@ -18,19 +21,12 @@ pub(super) const CONTENT: usize = SEALED - NONCE - MAC;
 ///
 /// An outsider that lacks the network's id or secret sees only fixed-length ciphertext under
 /// random-looking keys that change each hour.
-#[derive(Clone)]
-pub(crate) struct Keys {
-    root: [u8; 32],
-}
+#[derive(Clone, Debug)]
+pub(crate) struct Keys(Secret);
 
 impl Keys {
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
-        let mut hasher = blake3::Hasher::new_derive_key("mosaik/rendezvous/1");
-        hasher.update(network.as_bytes());
-        hasher.update(secret.unwrap_or_default().as_bytes());
-        Self {
-            root: *hasher.finalize().as_bytes(),
-        }
+        Self(Secret::new("mosaik/rendezvous/1", network, secret))
     }
 
     /// The key that signs a slot. The public key and the salt determine the slot's location.
@@ -44,60 +40,27 @@ impl Keys {
 
     /// Pads, encrypts and authenticates the content of a slot. The `nonce` must be unique.
     pub(super) fn seal(&self, slot: Slot, nonce: [u8; NONCE], content: &[u8]) -> Vec<u8> {
-        let mut sealed = vec![0; SEALED - MAC];
-        sealed[..NONCE].copy_from_slice(&nonce);
-        let len = content.len().min(CONTENT);
-        sealed[NONCE..][..len].copy_from_slice(&content[..len]);
-        self.apply_keystream(slot, &nonce, &mut sealed[NONCE..]);
-        let mac = self.mac(slot, &sealed);
-        sealed.extend_from_slice(mac.as_bytes());
-        sealed
+        let mut padded = content.to_vec();
+        padded.resize(CONTENT, 0);
+        self.cipher(slot).seal(nonce, &padded)
     }
 
     /// Returns the zero-padded content of a slot, or `None` if it was not sealed by a member.
     pub(super) fn open(&self, slot: Slot, sealed: &[u8]) -> Option<Vec<u8>> {
-        if sealed.len() != SEALED {
-            return None;
-        }
-        let (covered, mac) = sealed.split_last_chunk::<MAC>()?;
-        // The comparison runs in constant time.
-        if self.mac(slot, covered) != *mac {
-            return None;
-        }
-        let (nonce, content) = covered.split_first_chunk::<NONCE>()?;
-        let mut content = content.to_vec();
-        self.apply_keystream(slot, nonce, &mut content);
-        Some(content)
+        let content = self.cipher(slot).open(sealed);
+        content.filter(|content| content.len() == CONTENT)
     }
 
-    /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
-    /// the nonce.
-    fn apply_keystream(&self, slot: Slot, nonce: &[u8; NONCE], bytes: &mut [u8]) {
-        let mut stream = vec![0; bytes.len()];
-        let mut hasher = blake3::Hasher::new_keyed(&self.derive("encryption", slot));
-        hasher.update(nonce).finalize_xof().fill(&mut stream);
-        for (byte, key) in bytes.iter_mut().zip(stream) {
-            *byte ^= key;
+    fn cipher(&self, slot: Slot) -> Cipher {
+        Cipher {
+            encryption: Hasher::new_keyed(&self.derive("encryption", slot)),
+            authentication: Hasher::new_keyed(&self.derive("authentication", slot)),
         }
-    }
-
-    fn mac(&self, slot: Slot, covered: &[u8]) -> blake3::Hash {
-        blake3::keyed_hash(&self.derive("authentication", slot), covered)
     }
 
     fn derive(&self, purpose: &str, slot: Slot) -> [u8; 32] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.root);
-        hasher.update(&slot.hour.to_le_bytes());
-        hasher.update(&[slot.number]);
-        hasher.update(purpose.as_bytes());
-        *hasher.finalize().as_bytes()
-    }
-}
-
-impl fmt::Debug for Keys {
-    /// Omits the key material.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keys").finish_non_exhaustive()
+        let mut hasher = self.0.hasher(&[&slot.hour.to_le_bytes(), &[slot.number]]);
+        hasher.update(purpose.as_bytes()).finalize().into()
     }
 }
 
@@ -145,5 +108,15 @@ mod tests {
         let again = keys.seal(SLOT, [2; NONCE], &[7; CONTENT]);
         let same = sealed.iter().zip(&again).filter(|(a, b)| a == b).count();
         assert!(same < SEALED / 8, "{same} bytes are the same");
+    }
+
+    #[test]
+    fn bytes_match_released_version() {
+        let keys = Keys::new(NetworkId::from_bytes([9; 32]), Some("s"));
+        let (signer, salt) = (keys.signer(SLOT).to_bytes(), keys.salt(SLOT));
+        let sealed = keys.seal(SLOT, [1; NONCE], b"content");
+        let digest = blake3::hash(&[&signer[..], &salt, &sealed].concat());
+        let released = "efc94fe1aa90cd267decb6a41620df76940451d6a0f048f877da2505a0b6a79f";
+        assert_eq!(digest.to_string(), released);
     }
 }

@@ -1,13 +1,12 @@
 //! The messages that ask a host for its peer id. Only members of the network can create or read
 //! them.
 
-use std::fmt;
+use crate::{
+    discovery::rendezvous::cipher::{Cipher, MAC, NONCE, Secret},
+    id::{NetworkId, PeerId},
+};
 
-use crate::id::{NetworkId, PeerId};
-
-const NONCE: usize = 24;
 const ID: usize = 32;
-const MAC: usize = blake3::OUT_LEN;
 
 /// A nonce, and a MAC that proves membership.
 pub(super) type Question = [u8; NONCE + MAC];
@@ -16,29 +15,23 @@ pub(super) type Question = [u8; NONCE + MAC];
 pub(super) type Answer = [u8; NONCE + ID + MAC];
 
 /// Domain separation for the keyed hashes.
-#[derive(Clone, Copy)]
-enum Purpose {
-    Asking,
-    Covering,
-    Answering,
-}
+const ASKING: &[u8] = &[0];
+const COVERING: &[u8] = &[1];
+const ANSWERING: &[u8] = &[2];
 
 /// The shared key for questions and answers.
-#[derive(Clone)]
-pub(crate) struct Key([u8; 32]);
+#[derive(Clone, Debug)]
+pub(crate) struct Key(Secret);
 
 impl Key {
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
-        let mut hasher = blake3::Hasher::new_derive_key("mosaik/hosts/1");
-        hasher.update(network.as_bytes());
-        hasher.update(secret.unwrap_or_default().as_bytes());
-        Self(*hasher.finalize().as_bytes())
+        Self(Secret::new("mosaik/hosts/1", network, secret))
     }
 
-    /// Creates a question. The `nonce` must be unique.
+    /// Creates a question, which is a sealed message without content. The `nonce` must be unique.
     pub(super) fn ask(&self, nonce: [u8; NONCE]) -> Question {
-        let mac = self.hash(Purpose::Asking, &[&nonce]);
-        join(&[&nonce, mac.as_bytes()])
+        let sealed = self.cipher(ASKING, &[]).seal(nonce, &[]);
+        std::array::from_fn(|at| sealed[at])
     }
 
     /// Creates an answer that names `peer`, or `None` if the question is not from a member. The
@@ -49,56 +42,23 @@ impl Key {
         peer: PeerId,
         nonce: [u8; NONCE],
     ) -> Option<Answer> {
-        let (asked, mac) = question.split_last_chunk::<MAC>()?;
-        // The comparison runs in constant time.
-        if self.hash(Purpose::Asking, &[asked]) != *mac {
-            return None;
-        }
-        let covered = self.apply_keystream(question, &nonce, peer.as_bytes());
-        let mac = self.hash(Purpose::Answering, &[question, &nonce, &covered]);
-        Some(join(&[&nonce, &covered, mac.as_bytes()]))
+        self.cipher(ASKING, &[]).open(question)?;
+        let cipher = self.cipher(ANSWERING, question);
+        cipher.seal(nonce, peer.as_bytes()).try_into().ok()
     }
 
     /// Returns the peer id in an answer to `question`, or `None` if the answer is not from a
     /// member.
     pub(super) fn read(&self, question: &Question, answer: &Answer) -> Option<PeerId> {
-        let (said, mac) = answer.split_last_chunk::<MAC>()?;
-        if self.hash(Purpose::Answering, &[question, said]) != *mac {
-            return None;
+        let id = self.cipher(ANSWERING, question).open(answer)?;
+        id.try_into().ok().map(PeerId::from_bytes)
+    }
+
+    fn cipher(&self, purpose: &[u8], question: &[u8]) -> Cipher {
+        Cipher {
+            encryption: self.0.hasher(&[COVERING, question]),
+            authentication: self.0.hasher(&[purpose, question]),
         }
-        let (nonce, covered) = said.split_first_chunk::<NONCE>()?;
-        let covered = covered.first_chunk::<ID>()?;
-        Some(PeerId::from_bytes(
-            self.apply_keystream(question, nonce, covered),
-        ))
-    }
-
-    /// Encrypts or decrypts an id by XOR with the key stream.
-    fn apply_keystream(&self, question: &Question, nonce: &[u8; NONCE], id: &[u8; ID]) -> [u8; ID] {
-        let stream = self.hash(Purpose::Covering, &[question, nonce]);
-        std::array::from_fn(|i| id[i] ^ stream.as_bytes()[i])
-    }
-
-    fn hash(&self, purpose: Purpose, parts: &[&[u8]]) -> blake3::Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        hasher.update(&[purpose as u8]);
-        for part in parts {
-            hasher.update(part);
-        }
-        hasher.finalize()
-    }
-}
-
-/// Concatenates parts whose lengths add up to `N`.
-fn join<const N: usize>(parts: &[&[u8]]) -> [u8; N] {
-    let mut bytes = parts.iter().flat_map(|part| part.iter().copied());
-    std::array::from_fn(|_| bytes.next().unwrap_or_default())
-}
-
-impl fmt::Debug for Key {
-    /// Omits the key material.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key").finish_non_exhaustive()
     }
 }
 
@@ -130,5 +90,15 @@ mod tests {
         }
         let shown = answer.windows(ID).any(|bytes| bytes == peer.as_bytes());
         assert!(!shown, "the id must be encrypted");
+    }
+
+    #[test]
+    fn bytes_match_released_version() {
+        let key = Key::new(NetworkId::from_bytes([9; 32]), Some("s"));
+        let question = key.ask([1; NONCE]);
+        let answer = key.answer(&question, PeerId::from_bytes([7; 32]), [2; NONCE]);
+        let digest = blake3::hash(&[&question[..], &answer.unwrap()].concat());
+        let released = "7b6ba199816a2828ebbe0090ef1b6df5d185036ac812bc7859aff0d5db6fce6f";
+        assert_eq!(digest.to_string(), released);
     }
 }

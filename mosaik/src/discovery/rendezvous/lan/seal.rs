@@ -1,17 +1,18 @@
 //! Encrypts and authenticates LAN announcements for the members of a network.
 
-use std::{collections::BTreeSet, fmt, net::SocketAddr};
+use std::{collections::BTreeSet, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    discovery::local_entry::widest,
+    discovery::{
+        local_entry::widest,
+        rendezvous::cipher::{Cipher, NONCE, Secret},
+    },
     id::{NetworkId, PeerId},
     wire,
 };
 
-const NONCE: usize = 24;
-const MAC: usize = blake3::OUT_LEN;
 /// Maximum number of announced external addresses, limited by the size of a service property.
 const MAX_EXTERNAL: usize = 3;
 
@@ -65,66 +66,37 @@ impl Keys {
 }
 
 /// The shared key for the LAN announcements of a network.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Key {
-    encryption: [u8; 32],
-    authentication: [u8; 32],
+    encryption: Secret,
+    authentication: Secret,
 }
 
 impl Key {
     pub(crate) fn new(network: NetworkId, secret: Option<&str>) -> Self {
-        let derive = |context| {
-            let mut hasher = blake3::Hasher::new_derive_key(context);
-            hasher.update(network.as_bytes());
-            hasher.update(secret.unwrap_or_default().as_bytes());
-            *hasher.finalize().as_bytes()
-        };
         Self {
-            encryption: derive("mosaik/lan/encryption/1"),
-            authentication: derive("mosaik/lan/authentication/1"),
+            encryption: Secret::new("mosaik/lan/encryption/1", network, secret),
+            authentication: Secret::new("mosaik/lan/authentication/1", network, secret),
         }
     }
 
     /// Encrypts and authenticates an announcement. The `nonce` must be unique.
     pub(super) fn seal(&self, listed: &Listed, nonce: [u8; NONCE]) -> Vec<u8> {
-        let mut sealed = nonce.to_vec();
         // Ids, numbers and addresses always encode.
-        sealed.extend(wire::encode(listed).unwrap_or_default());
-        self.apply_keystream(&nonce, &mut sealed[NONCE..]);
-        let mac = blake3::keyed_hash(&self.authentication, &sealed);
-        sealed.extend_from_slice(mac.as_bytes());
-        sealed
+        let content = wire::encode(listed).unwrap_or_default();
+        self.cipher().seal(nonce, &content)
     }
 
     /// Returns `None` if the announcement was not sealed by a member.
     fn open(&self, sealed: &[u8]) -> Option<Listed> {
-        let (covered, mac) = sealed.split_last_chunk::<MAC>()?;
-        // The comparison runs in constant time.
-        if blake3::keyed_hash(&self.authentication, covered) != *mac {
-            return None;
-        }
-        let (nonce, content) = covered.split_first_chunk::<NONCE>()?;
-        let mut content = content.to_vec();
-        self.apply_keystream(nonce, &mut content);
-        wire::decode(&content).ok()
+        wire::decode(&self.cipher().open(sealed)?).ok()
     }
 
-    /// Encrypts or decrypts in place. The key stream is the extended output of keyed BLAKE3 over
-    /// the nonce.
-    fn apply_keystream(&self, nonce: &[u8; NONCE], bytes: &mut [u8]) {
-        let mut stream = vec![0; bytes.len()];
-        let mut hasher = blake3::Hasher::new_keyed(&self.encryption);
-        hasher.update(nonce).finalize_xof().fill(&mut stream);
-        for (byte, key) in bytes.iter_mut().zip(stream) {
-            *byte ^= key;
+    fn cipher(&self) -> Cipher {
+        Cipher {
+            encryption: self.encryption.hasher(&[]),
+            authentication: self.authentication.hasher(&[]),
         }
-    }
-}
-
-impl fmt::Debug for Key {
-    /// Omits the key material.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key").finish_non_exhaustive()
     }
 }
 
@@ -166,5 +138,15 @@ mod tests {
         };
         assert_eq!(replaced(vec![own]).open(&sealed), Some(listed));
         assert_eq!(replaced(Vec::new()).open(&sealed), None);
+    }
+
+    #[test]
+    fn bytes_match_released_version() {
+        let key = Key::new(NetworkId::from_bytes([9; 32]), Some("s"));
+        let sockets = ["0.0.0.0:2", "[::]:3"].map(|addr| addr.parse().unwrap());
+        let listed = Listed::new(PeerId::from_bytes([7; 32]), &sockets, &BTreeSet::new());
+        let digest = blake3::hash(&key.seal(&listed, [1; NONCE]));
+        let released = "d9dde3429a3f2dbae03407354a06e85470341e60c4f5469d519525fe3f5314ee";
+        assert_eq!(digest.to_string(), released);
     }
 }
