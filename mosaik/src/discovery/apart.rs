@@ -70,38 +70,28 @@ impl Peers {
     }
 }
 
-/// Describes a failed dial from `me` to `peer`. Adds a hint if the nodes can only connect within a
-/// local network.
+/// Describes a failed dial from `me` to `peer`, if the dial had no answer and the two nodes can only
+/// connect within a local network.
 ///
 /// `shares_relay` says whether this node uses a relay of the peer.
-pub(super) fn explain(
+pub(super) fn diagnose(
     me: &PeerAddr,
     peer: &PeerAddr,
     shares_relay: bool,
     error: &ConnectError,
-) -> String {
-    if !is_apart(me, peer, shares_relay, error) {
-        return error.to_string();
-    }
-    let peer = peer.peer.short();
-    format!(
-        "{error}. Neither {peer} nor this node has a relay or a public address that the other can use, so the two only \
-         connect inside one local network: give one of them a relay, or the external address of a port that is \
-         forwarded to it"
-    )
-}
-
-/// Whether a dial had no answer, and the two nodes can only connect within a local network.
-pub(super) fn is_apart(
-    me: &PeerAddr,
-    peer: &PeerAddr,
-    shares_relay: bool,
-    error: &ConnectError,
-) -> bool {
+) -> Option<String> {
     let is_silent = matches!(error, ConnectError::TimedOut | ConnectError::Transport(_));
     let is_open =
         shares_relay || is_public(peer, me) || !me.relays.is_empty() || is_public(me, peer);
-    is_silent && !peer.is_empty() && !is_open
+    if !is_silent || peer.is_empty() || is_open {
+        return None;
+    }
+    let peer = peer.peer.short();
+    Some(format!(
+        "{error}. Neither {peer} nor this node has a relay or a public address that the other can use, so the two only \
+         connect inside one local network: give one of them a relay, or the external address of a port that is \
+         forwarded to it"
+    ))
 }
 
 /// Whether `peer` has a public address of an IP version that `from` uses, too.
@@ -132,13 +122,10 @@ mod tests {
     fn pair_without_relay_or_public_address_gets_hint() {
         let check = |me: &[&str], peer: &[&str], is_apart: bool| {
             let (me, peer) = (addr(1, me), addr(2, peer));
-            let text = explain(&me, &peer, false, &ConnectError::TimedOut);
-            assert!(
-                text.starts_with(&ConnectError::TimedOut.to_string()),
-                "{text}"
-            );
-            let named = format!("Neither {} nor this node", peer.peer.short());
-            assert_eq!(text.contains(&named), is_apart, "{me} {peer}: {text}");
+            let (error, name) = (ConnectError::TimedOut, peer.peer.short());
+            let start = format!("{error}. Neither {name} nor this node");
+            let is_named = diagnose(&me, &peer, false, &error).map(|text| text.starts_with(&start));
+            assert_eq!(is_named, is_apart.then_some(true), "{me} {peer}");
         };
         let (home, office) = ("192.168.1.5:1", "10.0.0.7:1");
         check(&[home], &[office], true);
@@ -175,14 +162,14 @@ mod tests {
     fn pair_with_relay_or_answer_gets_no_hint() {
         let (mut me, peer) = (addr(1, &["10.0.0.1:1"]), addr(2, &["10.0.0.2:1"]));
         let silent = ConnectError::TimedOut;
-        assert_ne!(explain(&me, &peer, false, &silent), silent.to_string());
-        assert_eq!(explain(&me, &peer, true, &silent), silent.to_string());
+        assert_ne!(diagnose(&me, &peer, false, &silent), None);
+        assert_eq!(diagnose(&me, &peer, true, &silent), None);
         let refused = ConnectError::Refused {
             code: CloseCode::NetworkMismatch,
             reason: "another network".into(),
         };
-        assert_eq!(explain(&me, &peer, false, &refused), refused.to_string());
+        assert_eq!(diagnose(&me, &peer, false, &refused), None);
         me.relays.insert("https://relay.example/".into());
-        assert_eq!(explain(&me, &peer, false, &silent), silent.to_string());
+        assert_eq!(diagnose(&me, &peer, false, &silent), None);
     }
 }

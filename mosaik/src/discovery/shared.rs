@@ -186,8 +186,13 @@ impl DiscoveryInner {
 
     /// Describes a failed dial for the user.
     pub(super) fn explain_failure(&self, addr: &PeerAddr, error: &ConnectError) -> String {
+        let apart = self.diagnose_apart(addr, error);
+        apart.unwrap_or_else(|| error.to_string())
+    }
+
+    fn diagnose_apart(&self, addr: &PeerAddr, error: &ConnectError) -> Option<String> {
         let me = self.endpoint.addr().borrow().clone();
-        apart::explain(&me, addr, self.endpoint.shares_relay(addr), error)
+        apart::diagnose(&me, addr, self.endpoint.shares_relay(addr), error)
     }
 
     pub(super) fn verify(&self, signed: SignedEntry) -> Result<Arc<Record>, EntryError> {
@@ -199,16 +204,11 @@ impl DiscoveryInner {
         let entry = self.snapshots.borrow().get(&addr.peer);
         let version = entry.map(|entry| entry.version());
         let outcome = self.pool.connect(addr).await;
-        let me = self.endpoint.addr();
-        match &outcome {
-            Ok(_) => lock(&self.apart).on_connected(&addr.peer),
-            Err(error)
-                if apart::is_apart(&me.borrow(), addr, self.endpoint.shares_relay(addr), error) =>
-            {
-                let (peer, error) = (addr.peer, self.explain_failure(addr, error));
-                lock(&self.apart).on_failed(Unreached { peer, error }, version);
-            }
-            Err(_) => {}
+        let peer = addr.peer;
+        match outcome.as_ref().map_err(|it| self.diagnose_apart(addr, it)) {
+            Ok(_) => lock(&self.apart).on_connected(&peer),
+            Err(Some(error)) => lock(&self.apart).on_failed(Unreached { peer, error }, version),
+            Err(None) => {}
         }
         outcome
     }

@@ -75,6 +75,11 @@ impl Finder {
         self.update(None);
     }
 
+    /// Whether a lookup has finished, so that groups no longer wait for this source.
+    pub(super) fn has_looked(&self) -> bool {
+        self.shared.rendezvous.state().sources[&self.source].has_looked
+    }
+
     fn update(&self, error: Option<String>) {
         if let Some(state) = self.shared.rendezvous.state().sources.get_mut(&self.source) {
             state.has_looked = true;

@@ -42,7 +42,6 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finde
         known_nodes: Vec::new(),
         budget: Budget::default(),
         is_hurried: false,
-        has_looked: false,
         addr: shared.endpoint.addr(),
         shared,
         finder,
@@ -58,7 +57,7 @@ pub(in crate::discovery) async fn run(shared: Arc<DiscoveryInner>, finder: Finde
             Ok(Err(error)) => error,
             Err(_) => DhtError::Start("it panicked".into()),
         };
-        (task.client, task.has_looked) = (None, true);
+        task.client = None;
         task.known_nodes.clear();
         task.finder.failed(error);
         task.listing.on_failed(task.shared.time());
@@ -78,8 +77,6 @@ struct Task {
     addr: watch::Receiver<PeerAddr>,
     /// Whether a waiting group has brought the first lookup forward.
     is_hurried: bool,
-    /// Whether a group no longer waits for this source.
-    has_looked: bool,
 }
 
 impl Task {
@@ -120,7 +117,8 @@ impl Task {
             Some(client) => client,
             None => self.start_client().await?,
         };
-        let may_hurry = !self.is_hurried && !self.has_looked;
+        let is_first = !self.finder.has_looked();
+        let may_hurry = !self.is_hurried && is_first;
         let mut awaited = self.shared.rendezvous.awaited();
         let is_awaited = awaited
             .borrow()
@@ -132,7 +130,7 @@ impl Task {
             client: &client,
             addr: self.addr.borrow_and_update().clone(),
             minute: rt::unix_millis() / 60_000,
-            is_hurried: is_awaited && !self.has_looked,
+            is_hurried: is_awaited && is_first,
         };
         let is_complete = tokio::select! {
             biased;
@@ -140,7 +138,6 @@ impl Task {
             true = awaited.wait_for(Option::is_some).map(|it| it.is_ok()), if may_hurry => false,
         };
         if is_complete {
-            self.has_looked = true;
             self.finder.looked();
         }
         self.known_nodes = client.known_nodes().await;
