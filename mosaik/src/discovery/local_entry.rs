@@ -7,7 +7,11 @@ use std::{
 };
 
 use super::proto::entry::{Body, EntryError, MAX_ADDRS, MAX_NAME, Record, Version};
-use crate::{id::PeerAddr, rt, transport::Identity};
+use crate::{
+    id::{PeerAddr, is_private},
+    rt,
+    transport::Identity,
+};
 
 /// Upper bound for both fields of a version to supersede. No real peer reaches it, and it leaves
 /// room for higher versions.
@@ -179,15 +183,13 @@ pub(super) const PRIVATE: u8 = 1;
 
 /// Ranks an address by how widely it is reachable. Lower is wider.
 pub(super) fn reach(ip: IpAddr) -> u8 {
-    let (private, link_local) = match ip {
-        // Providers share 100.64.0.0/10 among their customers (RFC 6598).
-        IpAddr::V4(ip) if matches!(ip.octets(), [100, 64..=127, ..]) => (true, false),
-        IpAddr::V4(ip) => (ip.is_private(), ip.is_link_local()),
-        IpAddr::V6(ip) => (ip.is_unique_local(), ip.is_unicast_link_local()),
-    };
     match ip {
-        _ if private => PRIVATE,
-        _ if link_local || ip.is_unspecified() => 3,
+        _ if is_private(ip) => PRIVATE,
+        // Providers share 100.64.0.0/10 among their customers (RFC 6598).
+        IpAddr::V4(ip) if matches!(ip.octets(), [100, 64..=127, ..]) => PRIVATE,
+        IpAddr::V4(ip) if ip.is_link_local() => 3,
+        IpAddr::V6(ip) if ip.is_unicast_link_local() => 3,
+        _ if ip.is_unspecified() => 3,
         _ if ip.is_loopback() => 2,
         _ => PUBLIC,
     }

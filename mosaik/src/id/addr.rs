@@ -1,6 +1,11 @@
 //! Peer addresses and their printable form, the ticket.
 
-use std::{collections::BTreeSet, fmt, net::SocketAddr, str::FromStr};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, SocketAddr},
+    str::FromStr,
+};
 
 use data_encoding::BASE32_NOPAD;
 use serde::{Deserialize, Serialize};
@@ -49,6 +54,14 @@ impl PeerAddr {
     /// Returns `true` if there are no socket addresses and no relays.
     pub fn is_empty(&self) -> bool {
         self.ips.is_empty() && self.relays.is_empty()
+    }
+}
+
+/// Whether an address is reserved for private networks (RFC 1918 and RFC 4193).
+pub(crate) fn is_private(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_private(),
+        IpAddr::V6(ip) => ip.is_unique_local(),
     }
 }
 

@@ -15,8 +15,8 @@ use data_encoding::HEXLOWER;
 use rand::{TryRng as _, rngs::SysRng};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use addr::unquoted;
 pub use addr::{ParseAddrError, PeerAddr, Ticket};
+pub(crate) use addr::{is_private, unquoted};
 pub use network::ParseNetworkIdError;
 
 /// Number of hexadecimal digits in the short form of an id, as log lines print it.

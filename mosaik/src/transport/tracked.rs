@@ -1,7 +1,7 @@
 //! A connection of iroh that the endpoint may cut, because its path or relay is dead.
 
 use std::{
-    net::IpAddr,
+    net::SocketAddr,
     ops::Deref,
     sync::{
         Arc, OnceLock,
@@ -16,7 +16,7 @@ use ::iroh::{
 
 use super::CloseCode;
 use crate::{
-    id::PeerAddr,
+    id::{PeerAddr, is_private},
     rt::{self, Instant},
 };
 
@@ -75,11 +75,10 @@ impl Tracked {
     /// Whether the connection may have followed the peer to a new address of a NAT. QUIC does that for the dialer
     /// only, and iroh keeps the old address. No NAT stands before a private address that the peer itself lists.
     pub(super) fn may_have_migrated(&self, peer: &PeerAddr) -> bool {
-        let is_private = |ip| match ip {
-            IpAddr::V4(ip) => ip.is_private() || ip.is_loopback(),
-            IpAddr::V6(ip) => ip.is_unique_local() || ip.is_loopback(),
+        let is_local = |addr: &SocketAddr| {
+            peer.ips.contains(addr) && (is_private(addr.ip()) || addr.ip().is_loopback())
         };
-        let may_be_mapped = |addr: &TransportAddr| matches!(addr, TransportAddr::Ip(it) if !(peer.ips.contains(it) && is_private(it.ip())));
+        let may_be_mapped = |addr: &_| matches!(addr, TransportAddr::Ip(it) if !is_local(it));
         self.side().is_server()
             && (self.paths().iter()).any(|it| it.is_selected() && may_be_mapped(it.remote_addr()))
     }
