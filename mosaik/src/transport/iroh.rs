@@ -259,9 +259,9 @@ impl Endpoint {
             biased;
             connected = self.shared.handshakes.begin(handshake) => connected.unwrap_or(Err(ConnectError::Closed))?,
             () = rt::sleep(limit) => return Err(ConnectError::TimedOut),
-            never = routes.free_stale_path(addr, peer) => match never {},
+            never = routes.connections.free_stale_path(addr, peer) => match never {},
         };
-        Ok(Connection(routes.add(connection)))
+        Ok(Connection(routes.connections.add(connection)))
     }
 
     pub(super) async fn accept(&self) -> Option<Incoming> {
@@ -330,7 +330,7 @@ pub(super) async fn handshake(
             reason: reason.into(),
         });
     };
-    Ok((Connection(routes.add(connection)), peer, alpn))
+    Ok((Connection(routes.connections.add(connection)), peer, alpn))
 }
 
 #[derive(Clone, Debug)]

@@ -12,12 +12,14 @@
 //! - **Close codes** ([`CloseCode`]): numbered, stable, each with a readable reason.
 //! - **Explicit ends**: a stream that merely stops is [`LinkError::Truncated`], never a clean end.
 //!
-//! [`routes`] keeps iroh's dials away from dead paths and relays. On a direct path of iroh, the data of a busy stream can move to [`tcp`].
+//! [`routes`] keeps iroh's dials away from dead relays, and [`connections`] from dead paths.
+//! On a direct path of iroh, the data of a busy stream can move to [`tcp`].
 
 mod admission;
 mod causes;
 mod close;
 mod connection;
+mod connections;
 mod endpoint;
 mod iroh;
 mod link;

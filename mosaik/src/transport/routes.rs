@@ -1,43 +1,37 @@
-//! Keeps the dials of an iroh endpoint away from dead paths and dead relays.
+//! Watches the relays of an iroh endpoint, and keeps dials away from dead relays.
 //!
 //! iroh 1.4 keeps one record for each peer, and sends a handshake by that record:
 //!
 //! - If a path is *selected*, the handshake goes only there. The selection lasts while any connection to the peer
 //!   is open, even if that connection uses another path, or has followed the peer to a new address of its NAT.
+//!   [`Connections`] frees such a path.
 //! - Otherwise the handshake goes to all addresses that iroh has ever had for the peer. A dead relay among them
 //!   can stop all relays, so such dials get a [`Ration`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use ::iroh::{
-    EndpointAddr, PublicKey, RelayMap, RelayUrl, TransportAddr, Watcher as _,
-    endpoint::{Connection, Endpoint},
+    EndpointAddr, PublicKey, RelayMap, RelayUrl, TransportAddr, Watcher as _, endpoint::Endpoint,
 };
 use tokio::sync::Notify;
 use tracing::{debug, info, warn};
 
 use super::{
     ConnectError, Reach,
+    connections::{Connections, POLL_INTERVAL},
     ration::{FORGOTTEN_AFTER, Ration},
     relay_monitor::Monitor,
-    tracked::{Tracked, WeakTracked},
+    tracked::Tracked,
 };
 use crate::{
     id::{PeerAddr, PeerId},
     rt::{self, Instant, Tasks, lock},
 };
 
-/// How often a waiting dial looks at the peer's paths and at its ration.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// After this time without an answer, a peer may have moved to another address or relay. A dial takes up to 5 s.
-const SILENT_AFTER: Duration = Duration::from_secs(6);
-/// Likewise, if one connection to the peer has just timed out while another lives.
-const SILENT_AFTER_TIMEOUT: Duration = Duration::from_millis(750);
 /// The time in which iroh leaves a dead home relay, if another relay works.
 const MOVE_TIME: Duration = Duration::from_secs(8);
 /// Maximum number of watched relays. Further relays count as working.
@@ -51,22 +45,13 @@ pub(super) struct Routes {
     own: RelayMap,
     /// Runs a monitor for each watched relay.
     tasks: Tasks,
-    state: Mutex<State>,
+    relays: Mutex<Relays>,
+    pub(super) connections: Connections,
     /// Notified when the node has connected to its home relay.
     pub(super) home_reached: Notify,
 }
 
-#[derive(Debug, Default)]
-struct State {
-    relays: BTreeMap<RelayUrl, Relay>,
-    connections: BTreeMap<PublicKey, Vec<WeakTracked>>,
-    /// The number of connections until the closed ones are removed again.
-    until_pruning: usize,
-    /// The start of the first dial to each peer that no connection has followed.
-    unanswered: BTreeMap<PublicKey, Instant>,
-    /// When a connection was last seen to run through a relay.
-    last_relayed: Option<Instant>,
-}
+type Relays = BTreeMap<RelayUrl, Relay>;
 
 #[derive(Debug)]
 struct Relay {
@@ -93,7 +78,8 @@ impl Routes {
             own: reach.relay_mode().relay_map(),
             reach,
             tasks,
-            state: Mutex::default(),
+            relays: Mutex::default(),
+            connections: Connections::default(),
             home_reached: Notify::new(),
         })
     }
@@ -129,7 +115,7 @@ impl Routes {
                 };
                 self.record_denial(url, Some(format!("it denies this node: {why:?}")));
                 let own: Vec<RelayUrl> = self.own.urls();
-                if own.iter().any(|other| !lock(&self.state).is_dead(other)) {
+                if own.iter().any(|other| !is_dead(&lock(&self.relays), other)) {
                     endpoint.remove_relay(url).await;
                 }
             }
@@ -137,7 +123,7 @@ impl Routes {
     }
 
     fn record_denial(&self, url: &RelayUrl, denial: Option<String>) {
-        if let Some(relay) = lock(&self.state).relays.get_mut(url) {
+        if let Some(relay) = lock(&self.relays).get_mut(url) {
             if let (None, Some(why)) = (&relay.denial, &denial) {
                 warn!(relay = %url, why, "a relay cannot be used");
             }
@@ -147,30 +133,12 @@ impl Routes {
 
     /// Names each relay that cannot be used, with the cause.
     pub(super) fn faults(&self) -> Vec<String> {
-        let state = lock(&self.state);
-        let faults = state.relays.iter().filter_map(|(url, relay)| {
+        let relays = lock(&self.relays);
+        let faults = relays.iter().filter_map(|(url, relay)| {
             let why = relay.failure.as_ref().or(relay.denial.as_ref())?;
             Some(format!("the relay {url} cannot be used: {why}"))
         });
         faults.collect()
-    }
-
-    /// Records a connection that either side has dialed.
-    pub(super) fn add(&self, connection: Connection) -> Tracked {
-        let (state, peer) = (&mut *lock(&self.state), connection.remote_id());
-        state.unanswered.remove(&peer);
-        if state.until_pruning == 0 {
-            state.connections.retain(|_, handles| {
-                handles.retain(|handle| handle.upgrade().is_some());
-                !handles.is_empty()
-            });
-            state.until_pruning = state.connections.len() + 1;
-        }
-        state.until_pruning -= 1;
-        let handles = state.connections.entry(peer).or_default();
-        let tracked = Tracked::new(connection);
-        handles.push(tracked.downgrade());
-        tracked
     }
 
     /// Chooses the addresses of a dial. Waits while the dial would exceed the ration of a dead relay.
@@ -181,11 +149,7 @@ impl Routes {
     ) -> Result<Route, ConnectError> {
         let id = PublicKey::from_bytes(addr.peer.as_bytes())
             .map_err(|_| ConnectError::Transport("the peer's id is no public key".into()))?;
-        let was_silent = {
-            let unanswered = &mut lock(&self.state).unanswered;
-            unanswered.retain(|_, dialed| dialed.elapsed() < FORGOTTEN_AFTER);
-            unanswered.entry(id).or_insert_with(rt::now).elapsed() > SILENT_AFTER_TIMEOUT
-        };
+        let was_silent = self.connections.on_dial(id);
         let is_rationed = loop {
             let dead = self.dead_relays_of(endpoint, id).await;
             if dead.is_empty() || self.take_ration(endpoint, &dead, addr.peer) {
@@ -197,30 +161,6 @@ impl Routes {
         let relays = self.relays_for(endpoint, addr, was_silent).into_iter();
         let addr = EndpointAddr::from_parts(id, ips.chain(relays.map(TransportAddr::Relay)));
         Ok(Route { addr, is_rationed })
-    }
-
-    /// Runs beside a dial. Closes the peer's other connections if they keep a dead path selected.
-    pub(super) async fn free_stale_path(&self, addr: &PeerAddr, peer: PublicKey) -> Infallible {
-        let open = lock(&self.state).open_to(&peer);
-        let earlier = Vec::from_iter(open.into_iter().map(|it| it.downgrade()));
-        let mut was_stale = false;
-        let silent_at = lock(&self.state).silent_at(&peer, rt::now());
-        loop {
-            rt::sleep(POLL_INTERVAL).await;
-            let has_migrated = |it: Tracked| it.may_have_migrated(addr);
-            let open = lock(&self.state).open_to(&peer);
-            let is_stale = !open.iter().any(Tracked::has_selected_path)
-                || rt::now() >= silent_at
-                    && earlier
-                        .iter()
-                        .filter_map(WeakTracked::upgrade)
-                        .any(has_migrated);
-            if std::mem::replace(&mut was_stale, is_stale && !open.is_empty()) && is_stale {
-                debug!(peer = %peer.fmt_short(), "closing the connections that keep a dead path selected");
-                open.iter()
-                    .for_each(|it| it.cut("the path to the peer has changed"));
-            }
-        }
     }
 
     /// The peer's working relays. The peer may have moved, so this node's relays follow if it has none or was silent.
@@ -248,49 +188,49 @@ impl Routes {
     /// The dead relays to which a dial of this peer would send, while relayed connections could suffer from that.
     async fn dead_relays_of(&self, endpoint: &Endpoint, peer: PublicKey) -> Vec<RelayUrl> {
         let is_harmless = {
-            let mut state = lock(&self.state);
+            let relays = lock(&self.relays);
             // iroh keeps a dead home if no other relay works.
             let is_stranded =
                 |relay: &Relay| relay.is_dead() && relay.changed.elapsed() > MOVE_TIME;
-            !state.relays.values().any(Relay::is_dead)
-                || state.open_to(&peer).iter().any(Tracked::has_selected_path)
-                || !self.has_several_relays(&state)
-                || home(endpoint)
-                    .is_none_or(|home| state.relays.get(&home).is_some_and(is_stranded))
-                || !state.needs_relays()
+            !relays.values().any(Relay::is_dead)
+                || self
+                    .connections
+                    .open_to(&peer)
+                    .iter()
+                    .any(Tracked::has_selected_path)
+                || !self.has_several_relays(&relays)
+                || home(endpoint).is_none_or(|home| relays.get(&home).is_some_and(is_stranded))
+                || !self.connections.need_relays()
         };
         if is_harmless {
             return Vec::new();
         }
         let known = endpoint.remote_info(peer).await;
-        let state = lock(&self.state);
+        let relays = lock(&self.relays);
         let known = known.into_iter().flat_map(|info| info.into_addrs());
         let dead = known.filter_map(|known| match known.into_addr() {
-            TransportAddr::Relay(url) if state.is_dead(&url) => Some(url),
+            TransportAddr::Relay(url) if is_dead(&relays, &url) => Some(url),
             _ => None,
         });
         dead.collect()
     }
 
     fn take_ration(&self, endpoint: &Endpoint, dead: &[RelayUrl], peer: PeerId) -> bool {
-        let state = &mut *lock(&self.state);
+        let relays = &mut *lock(&self.relays);
         // The ration is kept until this node has moved to another relay.
-        let has_moved = home(endpoint).is_none_or(|home| !state.is_dead(&home));
-        let mut relays = state
-            .relays
-            .iter_mut()
-            .filter(|(url, _)| dead.contains(url));
+        let has_moved = home(endpoint).is_none_or(|home| !is_dead(relays, &home));
+        let mut relays = relays.iter_mut().filter(|(url, _)| dead.contains(url));
         has_moved && relays.all(|(_, relay)| relay.ration.take(peer, rt::now()))
     }
 
     /// Whether the queue of one relay can stop another relay.
-    fn has_several_relays(&self, state: &State) -> bool {
-        self.own.len() > 1 || state.relays.len() > 1
+    fn has_several_relays(&self, relays: &Relays) -> bool {
+        self.own.len() > 1 || relays.len() > 1
     }
 
     /// Whether a relay has no known failure. Starts to watch the relay.
     fn is_usable(self: &Arc<Self>, endpoint: &Endpoint, url: &RelayUrl) -> bool {
-        let relays = &mut lock(&self.state).relays;
+        let relays = &mut lock(&self.relays);
         if let Some(relay) = relays.get_mut(url) {
             relay.last_used = rt::now();
             return !relay.is_dead();
@@ -335,7 +275,7 @@ impl Routes {
                 }
                 self.choose_home(&endpoint).await;
             }
-            if !is_given && lock(&self.state).remove_if_unused(&url) {
+            if !is_given && self.remove_if_unused(&url) {
                 return;
             }
         }
@@ -343,15 +283,12 @@ impl Routes {
 
     /// Stores the state of a relay, and returns whether the relay has begun or ceased to work.
     fn record(&self, url: &RelayUrl, failure: Option<String>) -> bool {
-        let state = &mut *lock(&self.state);
-        let has_failed = state
-            .relays
-            .get(url)
-            .is_some_and(|relay| relay.failure.is_some());
+        let relays = &mut *lock(&self.relays);
+        let has_failed = relays.get(url).is_some_and(|relay| relay.failure.is_some());
         let has_changed = has_failed != failure.is_some();
         // A silent relay is found out only after its connections have timed out, so each call looks for them.
-        let is_needed = self.has_several_relays(state) && state.needs_relays();
-        if let Some(relay) = state.relays.get_mut(url) {
+        let is_needed = self.has_several_relays(relays) && self.connections.need_relays();
+        if let Some(relay) = relays.get_mut(url) {
             relay.failure = failure;
             if has_changed {
                 relay.changed = rt::now();
@@ -360,16 +297,27 @@ impl Routes {
         // The connections of a dead relay would fill its queue before they time out.
         if has_changed && !has_failed && is_needed {
             let is_lost = |it: &Tracked| it.relays().iter().all(|it| it.as_ref() == Some(url));
-            for connection in state.open().into_iter().filter(is_lost) {
+            for connection in self.connections.open().into_iter().filter(is_lost) {
                 connection.cut("the relay has failed");
             }
         }
         has_changed
     }
 
+    /// Removes a relay that neither a recent dial nor a connection has used. Returns whether the relay is gone.
+    fn remove_if_unused(&self, url: &RelayUrl) -> bool {
+        let mut relays = lock(&self.relays);
+        let is_idle = |relay: &Relay| relay.last_used.elapsed() >= FORGOTTEN_AFTER;
+        let uses = |it: &Tracked| it.relays().contains(&Some(url.clone()));
+        if relays.get(url).is_some_and(is_idle) && !self.connections.open().iter().any(uses) {
+            relays.remove(url);
+        }
+        !relays.contains_key(url)
+    }
+
     /// Makes iroh choose a home now if it has no working one. By itself, iroh chooses every 20 to 26 s.
     async fn choose_home(&self, endpoint: &Endpoint) {
-        if home(endpoint).is_none_or(|home| lock(&self.state).is_dead(&home)) {
+        if home(endpoint).is_none_or(|home| is_dead(&lock(&self.relays), &home)) {
             for config in self.own.relays::<Vec<_>>() {
                 endpoint.insert_relay(config.url.clone(), config).await;
             }
@@ -383,57 +331,8 @@ impl Relay {
     }
 }
 
-impl State {
-    fn is_dead(&self, url: &RelayUrl) -> bool {
-        self.relays.get(url).is_some_and(Relay::is_dead)
-    }
-
-    fn open(&self) -> Vec<Tracked> {
-        self.connections
-            .values()
-            .flatten()
-            .filter_map(WeakTracked::upgrade)
-            .collect()
-    }
-
-    fn open_to(&self, peer: &PublicKey) -> Vec<Tracked> {
-        let handles = self.connections.get(peer).into_iter().flatten();
-        handles.filter_map(WeakTracked::upgrade).collect()
-    }
-
-    /// The time from which a dial that has begun `now` suggests that the peer has moved.
-    fn silent_at(&self, peer: &PublicKey, now: Instant) -> Instant {
-        let handles = self.connections.get(peer).into_iter().flatten();
-        match handles
-            .filter_map(WeakTracked::timed_out)
-            .any(|at| now < at + SILENT_AFTER)
-        {
-            true => now + SILENT_AFTER_TIMEOUT,
-            false => *self.unanswered.get(peer).unwrap_or(&now) + SILENT_AFTER,
-        }
-    }
-
-    /// Whether a connection runs through a relay, or has lately done so.
-    fn needs_relays(&mut self) -> bool {
-        let is_relayed = |it: &Tracked| it.relays().iter().all(Option::is_some);
-        if self.open().iter().any(is_relayed) {
-            self.last_relayed = Some(rt::now());
-        }
-        self.last_relayed
-            .is_some_and(|at| at.elapsed() < FORGOTTEN_AFTER)
-    }
-
-    /// Removes a relay that neither a recent dial nor a connection has used. Returns whether the relay is gone.
-    fn remove_if_unused(&mut self, url: &RelayUrl) -> bool {
-        let is_idle = |relay: &Relay| relay.last_used.elapsed() >= FORGOTTEN_AFTER;
-        if self.relays.get(url).is_some_and(is_idle) {
-            let uses = |it: &Tracked| it.relays().contains(&Some(url.clone()));
-            if !self.open().iter().any(uses) {
-                self.relays.remove(url);
-            }
-        }
-        !self.relays.contains_key(url)
-    }
+fn is_dead(relays: &Relays, url: &RelayUrl) -> bool {
+    relays.get(url).is_some_and(Relay::is_dead)
 }
 
 /// The relay at which other peers reach this node.
