@@ -27,7 +27,7 @@ pub use crate::groups::{
 };
 use crate::{
     collections::layout_of,
-    declare::KeyOf,
+    declare::{KeyOf, topic_setters},
     discovery::Entry,
     schema::{Schema, SchemaError},
     tickets::TicketValidator,
@@ -97,100 +97,38 @@ pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
 
 /// A builder for the options of a topic declaration.
 #[derive(Debug)]
-pub struct Options(TopicOptions);
+pub struct Options {
+    options: TopicOptions,
+}
 
 impl Options {
     /// The defaults.
-    pub const DEFAULT: Self = Self(TopicOptions::DEFAULT);
+    pub const DEFAULT: Self = Self {
+        options: TopicOptions::DEFAULT,
+    };
 
-    /// Sets [`TopicOptions::capacity`].
-    pub fn capacity(mut self, datums: usize) -> Self {
-        self.0.capacity = datums;
-        self
-    }
-
-    /// Sets [`TopicOptions::capacity_bytes`].
-    pub fn capacity_bytes(mut self, bytes: usize) -> Self {
-        self.0.capacity_bytes = bytes;
-        self
-    }
+    topic_setters!();
 
     /// Sets [`TopicOptions::stall`].
     pub fn stall(mut self, millis: u64) -> Self {
-        self.0.stall = Duration::from_millis(millis);
-        self
-    }
-
-    /// Sets [`TopicOptions::max_consumers`].
-    pub fn max_consumers(mut self, consumers: usize) -> Self {
-        self.0.max_consumers = consumers;
-        self
-    }
-
-    /// Sets [`TopicOptions::online_when`].
-    pub fn online_when(mut self, consumers: usize) -> Self {
-        self.0.online_when = consumers;
+        self.options.stall = Duration::from_millis(millis);
         self
     }
 
     /// Adds to [`TopicOptions::tickets`].
     pub fn ticket(mut self, validator: impl TicketValidator) -> Self {
-        self.0.tickets.require(validator);
-        self
-    }
-
-    /// Sets [`TopicOptions::lag`].
-    pub fn lag(mut self, policy: Lag) -> Self {
-        self.0.lag = policy;
-        self
-    }
-
-    /// Sets [`TopicOptions::history`].
-    pub fn history(mut self, datums: usize) -> Self {
-        self.0.history = datums;
-        self
-    }
-
-    /// Sets [`TopicOptions::history_bytes`].
-    pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.0.history_bytes = bytes;
-        self
-    }
-
-    /// Adds a predicate that producers and consumers apply to each other, unless they share a node.
-    pub fn require(mut self, predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static) -> Self {
-        let predicate = Arc::new(predicate);
-        self.0.producer_requires.add(predicate.clone());
-        self.0.consumer_requires.add(predicate);
-        self
-    }
-
-    /// Adds a predicate that a producer applies to its consumers.
-    pub fn producer_require(
-        mut self,
-        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.0.producer_requires.add(Arc::new(predicate));
-        self
-    }
-
-    /// Adds a predicate that a consumer applies to its producers.
-    pub fn consumer_require(
-        mut self,
-        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.0.consumer_requires.add(Arc::new(predicate));
+        self.options.tickets.require(validator);
         self
     }
 
     /// Sets the field that `#[key]` marks.
     pub fn key<T: 'static, K: Display + 'static>(mut self, key: fn(&T) -> &K) -> Self {
-        self.0.key = Some(KeyOf::new(key));
+        self.options.key = Some(KeyOf::new(key));
         self
     }
 
     /// Returns the finished options.
     pub fn build(self) -> TopicOptions {
-        self.0
+        self.options
     }
 }

@@ -23,6 +23,7 @@ pub use topic::{
 pub(crate) use once::{TypeCache, once};
 pub(crate) use registry::register_instance;
 pub(crate) use rules::{KeyOf, Predicates};
+pub(crate) use topic::topic_setters;
 
 #[doc(hidden)]
 pub use registry::Submission;

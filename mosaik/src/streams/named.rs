@@ -13,7 +13,7 @@ use super::{
     topic::Topic,
 };
 use crate::{
-    declare::{self, KeyOf, Lag, TopicOptions},
+    declare::{self, KeyOf, Lag, TopicOptions, topic_setters},
     discovery::Entry,
     tickets::TicketValidator,
 };
@@ -48,88 +48,12 @@ pub struct NamedTopic<T> {
 }
 
 impl<T> NamedTopic<T> {
-    /// Sets [`TopicOptions::capacity`].
-    #[must_use]
-    pub fn capacity(mut self, datums: usize) -> Self {
-        self.options.capacity = datums;
-        self
-    }
-
-    /// Sets [`TopicOptions::capacity_bytes`].
-    #[must_use]
-    pub fn capacity_bytes(mut self, bytes: usize) -> Self {
-        self.options.capacity_bytes = bytes;
-        self
-    }
+    topic_setters!();
 
     /// Sets [`TopicOptions::stall`].
     #[must_use]
     pub fn stall(mut self, limit: Duration) -> Self {
         self.options.stall = limit.min(MAX_STALL);
-        self
-    }
-
-    /// Sets [`TopicOptions::max_consumers`].
-    #[must_use]
-    pub fn max_consumers(mut self, consumers: usize) -> Self {
-        self.options.max_consumers = consumers;
-        self
-    }
-
-    /// Sets [`TopicOptions::online_when`].
-    #[must_use]
-    pub fn online_when(mut self, consumers: usize) -> Self {
-        self.options.online_when = consumers;
-        self
-    }
-
-    /// Sets [`TopicOptions::lag`].
-    #[must_use]
-    pub fn lag(mut self, policy: Lag) -> Self {
-        self.options.lag = policy;
-        self
-    }
-
-    /// Sets [`TopicOptions::history`].
-    #[must_use]
-    pub fn history(mut self, datums: usize) -> Self {
-        self.options.history = datums;
-        self
-    }
-
-    /// Sets [`TopicOptions::history_bytes`].
-    #[must_use]
-    pub fn history_bytes(mut self, bytes: usize) -> Self {
-        self.options.history_bytes = bytes;
-        self
-    }
-
-    /// Adds a predicate that producers and consumers apply to each other, unless they share a node.
-    #[must_use]
-    pub fn require(mut self, predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static) -> Self {
-        let predicate = Arc::new(predicate);
-        self.options.producer_requires.add(predicate.clone());
-        self.options.consumer_requires.add(predicate);
-        self
-    }
-
-    /// Adds a predicate that a producer applies to its consumers.
-    #[must_use]
-    pub fn producer_require(
-        mut self,
-        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.options.producer_requires.add(Arc::new(predicate));
-        self
-    }
-
-    /// Adds a predicate that a consumer applies to its producers.
-    #[must_use]
-    pub fn consumer_require(
-        mut self,
-        predicate: impl Fn(&Entry) -> bool + Send + Sync + 'static,
-    ) -> Self {
-        self.options.consumer_requires.add(Arc::new(predicate));
         self
     }
 
