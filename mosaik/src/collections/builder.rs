@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{
-    declared::enter_alone,
+    declared::enter,
     replica::{Alone, Replica},
     store_layout::Stored,
 };
@@ -28,20 +28,21 @@ pub struct Builder<W, R> {
 impl<W, R> Builder<W, R> {
     /// Creates the builder for a store with a single collection.
     pub(super) fn alone<C: Stored<Writer = W, Reader = R>>(groups: &Groups, name: String) -> Self {
-        fn enter<C: Stored>(
+        fn open<C: Stored>(
             groups: &Groups,
             name: String,
             options: Options,
             writer: bool,
         ) -> C::Reader {
             let builder = groups.of::<Replica<Alone<C::State>>>(name);
-            enter_alone::<C, _>(builder, options, writer)
+            let (_, (reader, ())) = enter::<(C, ()), _>(builder, options, writer);
+            reader
         }
         Self::new(
             groups,
             name,
-            |groups, name, options| C::writer(enter::<C>(groups, name, options, true)),
-            |groups, name, options| enter::<C>(groups, name, options, false),
+            |groups, name, options| C::writer(open::<C>(groups, name, options, true)),
+            |groups, name, options| open::<C>(groups, name, options, false),
         )
     }
 

@@ -4,12 +4,10 @@ use std::{fmt, marker::PhantomData};
 
 use super::{
     builder::Builder,
-    double_buffer::DoubleBuffer,
-    published::Publisher,
     replica::{Layout, Replica, WRITE},
     store::Store,
     store_layout::{CollectionList, Stored, StoredList},
-    store_state::States,
+    store_state::{Slot, States},
     transaction::{Outcome, Proposal, transact},
     ttl_task,
 };
@@ -67,40 +65,30 @@ pub(crate) fn layout_of<D: Replicated>() -> Result<Schema, SchemaError> {
 }
 
 /// Joins a store as a member if `writer` is set, or else as an observer.
-pub(super) fn enter<L: Layout>(
+pub(super) fn enter<C: StoredList, L: Layout<States = C::States>>(
     builder: GroupBuilder<Replica<L>>,
     options: Options,
     writer: bool,
-) -> (Store, Publisher<L::States>) {
+) -> (Store, C::Readers) {
     let builder = builder.options(options);
     let group = match writer {
         true => builder.join(),
         false => builder.observe(),
     };
-    let publisher = group.beside(Replica::publisher);
-    let store = Store::new(group.without_state(), publisher.published().clone());
-    if writer && publisher.published().keep() {
+    let published = group.beside(|replica| replica.published.clone());
+    let store = Store::new(group.without_state(), published);
+    let readers = group.beside(|replica| C::readers(&store, 0, L::WRITES, &replica.states));
+    if writer && store.published().keep() {
         ttl_task::start(store.clone());
     }
-    (store, publisher)
-}
-
-/// Like `enter`, for a store with the single collection `C`.
-pub(super) fn enter_alone<C: Stored, L: Layout<States = (DoubleBuffer<C::State>, ())>>(
-    builder: GroupBuilder<Replica<L>>,
-    options: Options,
-    writer: bool,
-) -> C::Reader {
-    let (store, publisher) = enter(builder, options, writer);
-    let (reader, ()) = <(C, ()) as StoredList>::readers(&store, 0, L::WRITES, &publisher.feeds);
-    reader
+    (store, readers)
 }
 
 /// The layout of the store that a type declares with one collection, `C`.
 struct Single<D, C>(PhantomData<fn() -> (D, C)>);
 
 impl<D: DeclaredStore, C: Stored> Layout for Single<D, C> {
-    type States = (DoubleBuffer<C::State>, ());
+    type States = (Slot<C::State>, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 
@@ -114,21 +102,22 @@ impl<D: DeclaredStore, C: Stored> Layout for Single<D, C> {
 pub fn builder_of_one<D: DeclaredStore, C: Stored>(
     groups: &Groups,
 ) -> Builder<C::Writer, C::Reader> {
-    fn enter<D: DeclaredStore, C: Stored>(
+    fn open<D: DeclaredStore, C: Stored>(
         groups: &Groups,
         name: String,
         options: Options,
         writer: bool,
     ) -> C::Reader {
         let builder = register::<D, Single<D, C>>(groups.of(name));
-        enter_alone::<C, _>(builder, options, writer)
+        let (_, (reader, ())) = enter::<(C, ()), _>(builder, options, writer);
+        reader
     }
     let name = D::declaration().name.to_owned();
     let builder = Builder::new(
         groups,
         name,
-        |groups, name, options| C::writer(enter::<D, C>(groups, name, options, true)),
-        |groups, name, options| enter::<D, C>(groups, name, options, false),
+        |groups, name, options| C::writer(open::<D, C>(groups, name, options, true)),
+        |groups, name, options| open::<D, C>(groups, name, options, false),
     );
     builder.options(D::options())
 }
@@ -154,8 +143,7 @@ pub struct Entered<D: DeclaredCollections> {
 impl<D: DeclaredStore> Entered<D> {
     fn enter(groups: &Groups, name: String, options: Options, writer: bool) -> Self {
         let builder = register::<D, Several<D>>(groups.of(name));
-        let (store, publisher) = enter(builder, options, writer);
-        let readers = D::Collections::readers(&store, 0, D::WRITES, &publisher.feeds);
+        let (store, readers) = enter::<D::Collections, _>(builder, options, writer);
         Self { store, readers }
     }
 

@@ -176,7 +176,9 @@ mod tests {
         fn write(&mut self, writes: impl IntoIterator<Item = Write>) {
             for write in writes {
                 let ignored = &mut Changes::ignored();
-                self.buffer.write().write(write, &mut self.stamps, ignored);
+                self.buffer
+                    .write()
+                    .write(write, &mut ignored.edit(&mut self.stamps));
             }
         }
 
@@ -261,7 +263,7 @@ mod tests {
         for write in inserts.chain([remove]) {
             buffer
                 .write()
-                .write(write, &mut stamps, &mut Changes::ignored());
+                .write(write, &mut Changes::ignored().edit(&mut stamps));
             drop(mem::replace(&mut published, buffer.share()));
             buffer.reconcile();
         }

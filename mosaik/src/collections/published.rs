@@ -106,6 +106,47 @@ pub(crate) struct Published {
 }
 
 impl Published {
+    /// Publishes the empty collections of the list `T`.
+    pub(super) fn empty<T: States>() -> Self {
+        let mut states = Vec::new();
+        T::default().gather(&[], &mut states);
+        let snapshot = StoreSnapshot {
+            version: 0,
+            origin: Origin::default(),
+            states: states.into(),
+        };
+        Self {
+            snapshot: ArcSwap::from_pointee(snapshot),
+            updates: watch::Sender::new(()),
+            expiry: watch::Sender::default(),
+            has_ttl_task: AtomicBool::new(false),
+        }
+    }
+
+    /// Publishes the states at the cursor, then passes their changes to the feeds.
+    pub(super) fn publish(&self, states: &mut impl States, at: Cursor, stamps: &Stamps) {
+        let before = self.load_full();
+        let mut to_publish = Vec::with_capacity(before.states.len());
+        states.gather(&before.states, &mut to_publish);
+        self.snapshot.store(Arc::new(StoreSnapshot {
+            version: at.after,
+            origin: stamps.origin(),
+            states: to_publish.into(),
+        }));
+        // Feeds are updated second, so a consumer that receives a change also finds it in the
+        // state.
+        states.notify_feeds(at);
+        self.updates.send_replace(());
+        let due = NextExpiry::new(states.expiry(), stamps.now());
+        let is_other = |next: &mut NextExpiry| {
+            let before = std::mem::replace(next, due);
+            before.expiry != due.expiry || before.lacks_time() != due.lacks_time()
+        };
+        self.expiry.send_if_modified(is_other);
+        drop(before);
+        states.reconcile();
+    }
+
     pub(super) fn load(&self) -> arc_swap::Guard<Arc<StoreSnapshot>> {
         self.snapshot.load()
     }
@@ -133,84 +174,5 @@ impl Published {
 impl fmt::Debug for Published {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Published").finish_non_exhaustive()
-    }
-}
-
-/// Publishes the snapshots and changes of one store. Clones publish to the same readers.
-pub(crate) struct Publisher<T: States> {
-    published: Arc<Published>,
-    pub(super) feeds: T::Feeds,
-}
-
-impl<T: States> Publisher<T> {
-    pub(super) fn published(&self) -> &Arc<Published> {
-        &self.published
-    }
-
-    /// Publishes the states at the cursor, then passes their changes to the feeds.
-    pub(super) fn publish(
-        &self,
-        states: &mut T,
-        at: Cursor,
-        stamps: &Stamps,
-        pending: &mut T::Pending,
-    ) {
-        let before = self.published.load_full();
-        let mut to_publish = Vec::with_capacity(before.states.len());
-        states.gather(pending, &before.states, &mut to_publish);
-        self.published.snapshot.store(Arc::new(StoreSnapshot {
-            version: at.after,
-            origin: stamps.origin(),
-            states: to_publish.into(),
-        }));
-        // Feeds are updated second, so a consumer that receives a change also finds it in the
-        // state.
-        T::notify_feeds(at, pending, &self.feeds);
-        self.published.updates.send_replace(());
-        let due = NextExpiry::new(states.expiry(), stamps.now());
-        let is_other = |next: &mut NextExpiry| {
-            let before = std::mem::replace(next, due);
-            before.expiry != due.expiry || before.lacks_time() != due.lacks_time()
-        };
-        self.published.expiry.send_if_modified(is_other);
-        drop(before);
-        states.reconcile();
-    }
-}
-
-impl<T: States> Clone for Publisher<T> {
-    fn clone(&self) -> Self {
-        Self {
-            published: self.published.clone(),
-            feeds: self.feeds.clone(),
-        }
-    }
-}
-
-impl<T: States> Default for Publisher<T> {
-    fn default() -> Self {
-        let mut states = Vec::new();
-        T::default().gather(&mut T::Pending::default(), &[], &mut states);
-        let snapshot = StoreSnapshot {
-            version: 0,
-            origin: Origin::default(),
-            states: states.into(),
-        };
-        let published = Published {
-            snapshot: ArcSwap::from_pointee(snapshot),
-            updates: watch::Sender::new(()),
-            expiry: watch::Sender::default(),
-            has_ttl_task: AtomicBool::new(false),
-        };
-        Self {
-            published: Arc::new(published),
-            feeds: T::Feeds::default(),
-        }
-    }
-}
-
-impl<T: States> fmt::Debug for Publisher<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.published.fmt(f)
     }
 }

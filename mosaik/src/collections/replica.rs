@@ -3,18 +3,17 @@
 //! Readers take no lock and never wait. After log entries are applied, the states are published to
 //! the handles. The next writes go to a second copy of each state.
 
-use std::{fmt, marker::PhantomData};
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{
-    double_buffer::DoubleBuffer,
-    published::Publisher,
+    published::Published,
     state::{
         State,
         stamp::{Moment, Origin, Stamps},
     },
-    store_state::States,
+    store_state::{Slot, States},
 };
 use crate::{
     declare::SchemaSource,
@@ -51,7 +50,7 @@ const ASSUMED_LEASE: u64 = 60_000;
 pub(crate) struct Alone<S>(PhantomData<fn() -> S>);
 
 impl<S: State> Layout for Alone<S> {
-    type States = (DoubleBuffer<S>, ());
+    type States = (Slot<S>, ());
 
     const WRITES: &'static [&'static str] = &[WRITE];
 
@@ -62,16 +61,12 @@ impl<S: State> Layout for Alone<S> {
 
 /// The replicated state of a store.
 pub(crate) struct Replica<L: Layout> {
-    states: L::States,
+    pub(super) states: L::States,
     stamps: Stamps,
-    publisher: Publisher<L::States>,
-    pending: Pending<L>,
+    pub(super) published: Arc<Published>,
     /// Whether the state may have changed since it was last published.
     is_dirty: bool,
 }
-
-type Pending<L> = <<L as Layout>::States as States>::Pending;
-type Feeds<L> = <<L as Layout>::States as States>::Feeds;
 
 /// A decoded command of a store.
 pub(crate) enum Operation<T: States> {
@@ -93,14 +88,9 @@ impl<L: Layout> Replica<L> {
         Self {
             states,
             stamps,
-            publisher: Publisher::default(),
-            pending: Pending::<L>::default(),
+            published: Arc::new(Published::empty::<L::States>()),
             is_dirty: true,
         }
-    }
-
-    pub(super) fn publisher(&self) -> Publisher<L::States> {
-        self.publisher.clone()
     }
 
     /// Returns the index of the collection that the command with this number writes to.
@@ -125,18 +115,16 @@ impl<L: Layout> Replica<L> {
 
     /// Applies the writes of a transaction if its reads are still valid.
     fn transact(&mut self, origin: Origin, parts: Vec<Part<L>>) -> bool {
-        let reads_still_valid = |part: &Part<L>| {
-            L::States::has_no_reads(part)
-                || (origin == self.stamps.origin() && self.states.reads_still_valid(part))
-        };
-        let reads_still_valid = parts.iter().all(reads_still_valid);
-        if reads_still_valid {
-            let (states, stamps, pending, feeds) = self.writing();
-            for part in parts {
-                states.write_part(part, stamps, pending, feeds);
-            }
+        let another_origin = origin != self.stamps.origin();
+        let is_valid = |part| self.states.reads_still_valid(part, another_origin);
+        if !parts.iter().all(is_valid) {
+            return false;
         }
-        reads_still_valid
+        self.is_dirty = true;
+        for part in parts {
+            self.states.write_part(part, &mut self.stamps);
+        }
+        true
     }
 
     /// Starts a command at time `now` and removes expired values and leases. Returns the number
@@ -146,8 +134,8 @@ impl<L: Layout> Replica<L> {
         if !self.states.expiry().is_due(now) {
             return 0;
         }
-        let (states, stamps, pending, feeds) = self.writing();
-        states.expire(stamps, pending, feeds)
+        self.is_dirty = true;
+        self.states.expire(&mut self.stamps)
     }
 
     /// The new origin must be published even if nothing is written. Otherwise transactions would
@@ -155,17 +143,6 @@ impl<L: Layout> Replica<L> {
     fn set_origin(&mut self, origin: Origin) {
         self.stamps.set_origin(origin);
         self.is_dirty = true;
-    }
-
-    /// Marks the state as changed and borrows the parts that a write needs.
-    fn writing(&mut self) -> (&mut L::States, &mut Stamps, &mut Pending<L>, &Feeds<L>) {
-        self.is_dirty = true;
-        (
-            &mut self.states,
-            &mut self.stamps,
-            &mut self.pending,
-            &self.publisher.feeds,
-        )
     }
 }
 
@@ -264,8 +241,8 @@ impl<L: Layout> Application for Replica<L> {
                 reply.put(&(expired as u64))
             }
             Operation::Write(write) => {
-                let (states, stamps, pending, feeds) = self.writing();
-                states.write(write, stamps, pending, feeds, reply)
+                self.is_dirty = true;
+                self.states.write(write, &mut self.stamps, reply)
             }
             Operation::Transaction { origin, parts } => reply.put(&self.transact(origin, parts)),
         }
@@ -323,7 +300,8 @@ impl<L: Layout> Application for Replica<L> {
     }
 
     fn succeed(&mut self, before: &mut Self) {
-        self.publisher = before.publisher.clone();
+        self.published = before.published.clone();
+        self.states.take_feeds(&before.states);
     }
 
     fn imported(&mut self, epoch: [u8; 16], index: u64) {
@@ -336,9 +314,8 @@ impl<L: Layout> Application for Replica<L> {
 
     fn publish(&mut self, applied: Cursor) {
         self.is_dirty = false;
-        let (states, pending) = (&mut self.states, &mut self.pending);
-        self.publisher
-            .publish(states, applied, &self.stamps, pending);
+        self.published
+            .publish(&mut self.states, applied, &self.stamps);
     }
 }
 

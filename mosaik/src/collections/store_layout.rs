@@ -3,13 +3,11 @@
 use std::sync::Arc;
 
 use super::{
-    double_buffer::DoubleBuffer,
-    feed::Feed,
     handle::Handle,
     published::StoreSnapshot,
     state::State,
     store::Store,
-    store_state::States,
+    store_state::{Slot, States},
     transaction::{Draft, Proposal},
 };
 use crate::groups::number;
@@ -113,12 +111,8 @@ pub trait StoredList: CollectionList + 'static {
 
     /// Creates read-only handles for the collections from `index` on. `names` lists the store's
     /// write commands.
-    fn readers(
-        store: &Store,
-        index: usize,
-        names: &[&str],
-        feeds: &<Self::States as States>::Feeds,
-    ) -> Self::Readers;
+    fn readers(store: &Store, index: usize, names: &[&str], states: &Self::States)
+    -> Self::Readers;
 
     /// Turns read-only handles into read-write handles.
     fn writers(readers: Self::Readers) -> Self::Writers;
@@ -153,19 +147,21 @@ impl StoredList for () {
 }
 
 impl<C: Stored, R: StoredList> StoredList for (C, R) {
-    type States = (DoubleBuffer<C::State>, R::States);
+    type States = (Slot<C::State>, R::States);
 
     fn readers(
         store: &Store,
         index: usize,
         names: &[&str],
-        (feed, feeds): &(
-            Feed<C::State, <C::State as State>::Change>,
-            <R::States as States>::Feeds,
-        ),
+        (slot, rest): &Self::States,
     ) -> Self::Readers {
-        let handle = Handle::new(store.clone(), index, feed.clone(), number(names[index]));
-        let rest = R::readers(store, index + 1, names, feeds);
+        let handle = Handle::new(
+            store.clone(),
+            index,
+            slot.feed.clone(),
+            number(names[index]),
+        );
+        let rest = R::readers(store, index + 1, names, rest);
         (C::reader(handle), rest)
     }
 

@@ -3,15 +3,20 @@
 //! An operation addresses one collection by its position. Each list node either applies the
 //! operation to its first state or passes it to the rest.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, fmt, sync::Arc};
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     double_buffer::DoubleBuffer,
     feed::Feed,
     published::AnyState,
-    state::{State, changes::Changes, stamp::Stamps, ttl::Expiry},
+    state::{
+        State,
+        changes::{Changes, Edit},
+        stamp::Stamps,
+        ttl::Expiry,
+    },
 };
 use crate::groups::{Cursor, Interface, Reply, Unencodable, Unknown};
 
@@ -23,10 +28,6 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
     type Snapshot: Serialize + DeserializeOwned;
     /// The [`State::Keys`] of each state.
     type Keys: DeserializeOwned;
-    /// The change feed of each state.
-    type Feeds: Clone + Default + Send + Sync + 'static;
-    /// The unpublished changes of each state.
-    type Pending: Default + Send + Sync + 'static;
     /// A write to one of the states.
     type Write: Send + 'static;
     /// A transaction's read set and writes for one of the states.
@@ -57,8 +58,6 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
         &mut self,
         write: Self::Write,
         stamps: &mut Stamps,
-        pending: &mut Self::Pending,
-        feeds: &Self::Feeds,
         reply: &mut Reply,
     ) -> Result<(), Unencodable>;
 
@@ -67,12 +66,7 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
 
     /// Removes the values that have expired by the time of the current command. Returns the number
     /// removed.
-    fn expire(
-        &mut self,
-        stamps: &mut Stamps,
-        pending: &mut Self::Pending,
-        feeds: &Self::Feeds,
-    ) -> usize;
+    fn expire(&mut self, stamps: &mut Stamps) -> usize;
 
     /// Calls [`State::move_leases`] on each state that has a lease.
     fn move_leases(&mut self, end: &dyn Fn(u64) -> u64);
@@ -80,32 +74,22 @@ pub trait States: Clone + Default + Serialize + DeserializeOwned + Send + Sync +
     /// Calls [`State::replace`] on each state.
     fn replace(&mut self, current: &Self, clock: u64);
 
-    /// Whether the part's read set is empty.
-    fn has_no_reads(part: &Self::Part) -> bool;
+    /// Continues the change feeds of the states that these states succeed.
+    fn take_feeds(&mut self, before: &Self);
 
-    /// Whether every read in the part would return the same result now.
-    fn reads_still_valid(&self, part: &Self::Part) -> bool;
+    /// Whether every read in the part would return the same result now. If the stamps have
+    /// `another_origin`, only an empty read set is valid.
+    fn reads_still_valid(&self, part: &Self::Part, another_origin: bool) -> bool;
 
     /// Applies the part's writes.
-    fn write_part(
-        &mut self,
-        part: Self::Part,
-        stamps: &mut Stamps,
-        pending: &mut Self::Pending,
-        feeds: &Self::Feeds,
-    );
+    fn write_part(&mut self, part: Self::Part, stamps: &mut Stamps);
 
     /// Collects the states to publish. Unchanged states are reused from `before`, the current
     /// snapshot.
-    fn gather(
-        &self,
-        pending: &mut Self::Pending,
-        before: &[AnyState],
-        to_publish: &mut Vec<AnyState>,
-    );
+    fn gather(&mut self, before: &[AnyState], to_publish: &mut Vec<AnyState>);
 
     /// Passes the changes that were just published at the cursor to the feeds.
-    fn notify_feeds(at: Cursor, pending: &mut Self::Pending, feeds: &Self::Feeds);
+    fn notify_feeds(&mut self, at: Cursor);
 
     /// Lets the old copy of each state catch up after a publication.
     fn reconcile(&mut self);
@@ -134,40 +118,66 @@ pub struct Part<R, W> {
     writes: Vec<W>,
 }
 
-/// The changes to a collection since it was last published.
-pub struct PendingChanges<S: State> {
+/// One collection of a replica. Only the state is encoded or cloned.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent, bound = "")]
+pub struct Slot<S: State> {
+    state: DoubleBuffer<S>,
+    #[serde(skip)]
+    pub(super) feed: Feed<S, S::Change>,
+    /// The changes since the last publication.
+    #[serde(skip)]
     changes: Changes<S::Change>,
-    /// Whether the collection may have changed.
-    is_dirty: bool,
+    /// Whether readers have the current state.
+    #[serde(skip)]
+    is_published: bool,
     /// The state that was published but not yet passed to the feed.
-    to_publish: Option<Arc<S>>,
+    #[serde(skip)]
+    for_feed: Option<Arc<S>>,
 }
 
-impl<S: State> PendingChanges<S> {
-    /// Returns the change recorder for a write. Recording starts only at the first write after a
-    /// publication, so an entry is never recorded in part.
-    fn begin(&mut self, feed: &Feed<S, S::Change>) -> &mut Changes<S::Change> {
-        let is_first = !std::mem::replace(&mut self.is_dirty, true);
-        if is_first && !self.changes.is_recording() && feed.is_wanted() {
+impl<S: State> Slot<S> {
+    fn new(state: DoubleBuffer<S>) -> Self {
+        Self {
+            state,
+            feed: Feed::default(),
+            changes: Changes::default(),
+            is_published: false,
+            for_feed: None,
+        }
+    }
+
+    /// Prepares a write. Recording starts only at the first write after a publication, so an entry
+    /// is never recorded in part.
+    fn edit<'a>(&'a mut self, stamps: &'a mut Stamps) -> (&'a mut S, Edit<'a, S::Change>) {
+        let is_first = std::mem::take(&mut self.is_published);
+        if is_first && !self.changes.is_recording() && self.feed.is_wanted() {
             self.changes = Changes::recording();
         }
-        &mut self.changes
+        (self.state.write(), self.changes.edit(stamps))
+    }
+
+    fn write(&mut self, write: S::Write, stamps: &mut Stamps) -> S::Wrote {
+        let (state, mut edit) = self.edit(stamps);
+        state.write(write, &mut edit)
     }
 }
 
-impl<S: State> Default for PendingChanges<S> {
+impl<S: State> Default for Slot<S> {
     fn default() -> Self {
-        Self {
-            changes: Changes::default(),
-            is_dirty: true,
-            to_publish: None,
-        }
+        Self::new(DoubleBuffer::default())
     }
 }
 
-impl<S: State> std::fmt::Debug for PendingChanges<S> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PendingChanges").finish_non_exhaustive()
+impl<S: State> Clone for Slot<S> {
+    fn clone(&self) -> Self {
+        Self::new(self.state.clone())
+    }
+}
+
+impl<S: State> fmt::Debug for Slot<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Slot").finish_non_exhaustive()
     }
 }
 
@@ -175,8 +185,6 @@ impl States for () {
     type Layout = ();
     type Snapshot = ();
     type Keys = ();
-    type Feeds = ();
-    type Pending = ();
     type Write = Never;
     type Part = Never;
     type Reads = ();
@@ -191,14 +199,7 @@ impl States for () {
         Err(Unknown::method(index as u64))
     }
 
-    fn write(
-        &mut self,
-        write: Never,
-        _: &mut Stamps,
-        (): &mut (),
-        (): &(),
-        _: &mut Reply,
-    ) -> Result<(), Unencodable> {
+    fn write(&mut self, write: Never, _: &mut Stamps, _: &mut Reply) -> Result<(), Unencodable> {
         match write {}
     }
 
@@ -206,7 +207,7 @@ impl States for () {
         Expiry::default()
     }
 
-    fn expire(&mut self, _: &mut Stamps, (): &mut (), (): &()) -> usize {
+    fn expire(&mut self, _: &mut Stamps) -> usize {
         0
     }
 
@@ -214,21 +215,19 @@ impl States for () {
 
     fn replace(&mut self, (): &(), _: u64) {}
 
-    fn has_no_reads(part: &Never) -> bool {
+    fn take_feeds(&mut self, (): &()) {}
+
+    fn reads_still_valid(&self, part: &Never, _: bool) -> bool {
         match *part {}
     }
 
-    fn reads_still_valid(&self, part: &Never) -> bool {
-        match *part {}
-    }
-
-    fn write_part(&mut self, part: Never, _: &mut Stamps, (): &mut (), (): &()) {
+    fn write_part(&mut self, part: Never, _: &mut Stamps) {
         match part {}
     }
 
-    fn gather(&self, (): &mut (), _: &[AnyState], _: &mut Vec<AnyState>) {}
+    fn gather(&mut self, _: &[AnyState], _: &mut Vec<AnyState>) {}
 
-    fn notify_feeds(_: Cursor, (): &mut (), (): &()) {}
+    fn notify_feeds(&mut self, _: Cursor) {}
 
     fn reconcile(&mut self) {}
 
@@ -237,12 +236,10 @@ impl States for () {
     }
 }
 
-impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
+impl<S: State, R: States> States for (Slot<S>, R) {
     type Layout = (S::Layout, R::Layout);
     type Snapshot = (S::Snapshot, R::Snapshot);
     type Keys = (S::Keys, R::Keys);
-    type Feeds = (Feed<S, S::Change>, R::Feeds);
-    type Pending = (PendingChanges<S>, R::Pending);
     type Write = Either<S::Write, R::Write>;
     type Part = Either<Part<S::Read, S::Write>, R::Part>;
     type Reads = (S::Read, R::Reads);
@@ -277,114 +274,90 @@ impl<S: State, R: States> States for (DoubleBuffer<S>, R) {
         &mut self,
         write: Self::Write,
         stamps: &mut Stamps,
-        (unpublished, pending): &mut Self::Pending,
-        (feed, feeds): &Self::Feeds,
         reply: &mut Reply,
     ) -> Result<(), Unencodable> {
         match write {
-            Either::First(write) => {
-                reply.put(&self.0.write().write(write, stamps, unpublished.begin(feed)))
-            }
-            Either::Rest(write) => self.1.write(write, stamps, pending, feeds, reply),
+            Either::First(write) => reply.put(&self.0.write(write, stamps)),
+            Either::Rest(write) => self.1.write(write, stamps, reply),
         }
     }
 
     fn expiry(&self) -> Expiry {
-        self.0.get().expiry().or(self.1.expiry())
+        self.0.state.get().expiry().or(self.1.expiry())
     }
 
-    fn expire(
-        &mut self,
-        stamps: &mut Stamps,
-        (unpublished, pending): &mut Self::Pending,
-        (feed, feeds): &Self::Feeds,
-    ) -> usize {
-        let expired = match self.0.get().expiry().is_due(stamps.now()) {
-            true => self.0.write().expire(stamps, unpublished.begin(feed)),
-            false => 0,
-        };
-        expired + self.1.expire(stamps, pending, feeds)
+    fn expire(&mut self, stamps: &mut Stamps) -> usize {
+        if !self.0.state.get().expiry().is_due(stamps.now()) {
+            return self.1.expire(stamps);
+        }
+        let (state, mut edit) = self.0.edit(stamps);
+        state.expire(&mut edit) + self.1.expire(stamps)
     }
 
     fn move_leases(&mut self, end: &dyn Fn(u64) -> u64) {
-        if self.0.get().expiry().uptime.is_some() {
-            self.0.write().move_leases(end);
+        if self.0.state.get().expiry().uptime.is_some() {
+            self.0.state.write().move_leases(end);
         }
         self.1.move_leases(end);
     }
 
     fn replace(&mut self, current: &Self, clock: u64) {
-        self.0.write().replace(current.0.get(), clock);
+        self.0.state.write().replace(current.0.state.get(), clock);
         self.1.replace(&current.1, clock);
     }
 
-    fn has_no_reads(part: &Self::Part) -> bool {
+    fn take_feeds(&mut self, before: &Self) {
+        self.0.feed = before.0.feed.clone();
+        self.1.take_feeds(&before.1);
+    }
+
+    fn reads_still_valid(&self, part: &Self::Part, another_origin: bool) -> bool {
         match part {
-            Either::First(part) => part.read == S::Read::default(),
-            Either::Rest(part) => R::has_no_reads(part),
+            Either::First(part) if part.read == S::Read::default() => true,
+            Either::First(_) if another_origin => false,
+            Either::First(part) => self.0.state.get().reads_still_valid(&part.read),
+            Either::Rest(part) => self.1.reads_still_valid(part, another_origin),
         }
     }
 
-    fn reads_still_valid(&self, part: &Self::Part) -> bool {
-        match part {
-            Either::First(part) => self.0.get().reads_still_valid(&part.read),
-            Either::Rest(part) => self.1.reads_still_valid(part),
-        }
-    }
-
-    fn write_part(
-        &mut self,
-        part: Self::Part,
-        stamps: &mut Stamps,
-        (unpublished, pending): &mut Self::Pending,
-        (feed, feeds): &Self::Feeds,
-    ) {
+    fn write_part(&mut self, part: Self::Part, stamps: &mut Stamps) {
         match part {
             Either::First(part) => {
                 for write in part.writes {
-                    self.0.write().write(write, stamps, unpublished.begin(feed));
+                    self.0.write(write, stamps);
                 }
             }
-            Either::Rest(part) => self.1.write_part(part, stamps, pending, feeds),
+            Either::Rest(part) => self.1.write_part(part, stamps),
         }
     }
 
-    fn gather(
-        &self,
-        (unpublished, pending): &mut Self::Pending,
-        before: &[AnyState],
-        to_publish: &mut Vec<AnyState>,
-    ) {
+    fn gather(&mut self, before: &[AnyState], to_publish: &mut Vec<AnyState>) {
         let state = match before.get(to_publish.len()) {
-            Some(before) if !unpublished.is_dirty => before.clone(),
+            Some(before) if self.0.is_published => before.clone(),
             _ => {
-                let state = self.0.share();
-                unpublished.to_publish = Some(state.clone());
-                unpublished.is_dirty = false;
+                let state = self.0.state.share();
+                self.0.for_feed = Some(state.clone());
+                self.0.is_published = true;
                 state as Arc<dyn Any + Send + Sync>
             }
         };
         to_publish.push(state);
-        self.1.gather(pending, before, to_publish);
+        self.1.gather(before, to_publish);
     }
 
-    fn notify_feeds(
-        at: Cursor,
-        (unpublished, pending): &mut Self::Pending,
-        (feed, feeds): &Self::Feeds,
-    ) {
-        if let Some(state) = unpublished.to_publish.take() {
-            feed.add(at, state, &mut unpublished.changes);
+    fn notify_feeds(&mut self, at: Cursor) {
+        if let Some(state) = self.0.for_feed.take() {
+            self.0.feed.add(at, state, &mut self.0.changes);
         }
-        R::notify_feeds(at, pending, feeds);
+        self.1.notify_feeds(at);
     }
 
     fn reconcile(&mut self) {
-        self.0.reconcile();
+        self.0.state.reconcile();
         self.1.reconcile();
     }
 
     fn fit(&self, stamps: &Stamps) -> bool {
-        self.0.get().fits(stamps) && self.1.fit(stamps)
+        self.0.state.get().fits(stamps) && self.1.fit(stamps)
     }
 }

@@ -4,11 +4,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::collections::state::{
     State, Value,
-    changes::Changes,
+    changes::{Changes, Edit},
     codec::{InvalidSnapshot, Newest},
     exchange::{self, Exchanged},
     shared::Stamped,
-    stamp::{Mark, Stamp, Stamps},
+    stamp::{Mark, Stamp},
 };
 
 /// The replicated state of a cell: an optional value.
@@ -90,15 +90,10 @@ impl<T: Value> CellState<T> {
         self.get()
     }
 
-    fn put(
-        &mut self,
-        value: T,
-        stamps: &mut Stamps,
-        changes: &mut Changes<CellChange<T>>,
-    ) -> Option<Stamped<T>> {
-        let new = Stamped::new(stamps.take(), value);
+    fn put(&mut self, value: T, edit: &mut Edit<'_, CellChange<T>>) -> Option<Stamped<T>> {
+        let new = Stamped::new(edit.stamps.take(), value);
         let old = self.value.replace(new.clone());
-        changes.record(|| CellChange::Set {
+        edit.changes.record(|| CellChange::Set {
             old: old.clone(),
             new,
         });
@@ -115,13 +110,12 @@ impl<T: Value> CellState<T> {
         &mut self,
         current: Option<Mark>,
         new: Option<T>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<CellChange<T>>,
+        edit: &mut Edit<'_, CellChange<T>>,
     ) -> Exchanged<Stamped<T>> {
-        exchange::check(self.get(), current, stamps)?;
+        exchange::check(self.get(), current, edit.stamps)?;
         Ok(match new {
-            Some(new) => self.put(new, stamps, changes),
-            None => self.clear(changes),
+            Some(new) => self.put(new, edit),
+            None => self.clear(edit.changes),
         })
     }
 }
@@ -140,22 +134,17 @@ impl<T: Value> State for CellState<T> {
     type Read = CellRead;
     type Change = CellChange<T>;
 
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote {
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
             CellWrite::Set(value) => {
-                self.put(value, stamps, changes);
+                self.put(value, edit);
                 CellWrote::Done
             }
-            CellWrite::Swap(value) => CellWrote::Old(self.put(value, stamps, changes)),
+            CellWrite::Swap(value) => CellWrote::Old(self.put(value, edit)),
             CellWrite::CompareExchange { current, new } => {
-                CellWrote::Exchanged(self.compare_exchange(current, new, stamps, changes))
+                CellWrote::Exchanged(self.compare_exchange(current, new, edit))
             }
-            CellWrite::Clear => CellWrote::Old(self.clear(changes)),
+            CellWrite::Clear => CellWrote::Old(self.clear(edit.changes)),
         }
     }
 

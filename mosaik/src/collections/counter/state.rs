@@ -2,12 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::collections::state::{
-    State,
-    changes::Changes,
-    codec::InvalidSnapshot,
-    stamp::{Stamp, Stamps},
-};
+use crate::collections::state::{State, changes::Edit, codec::InvalidSnapshot, stamp::Stamp};
 
 /// The replicated state of a counter, initially zero.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,12 +57,7 @@ impl State for CounterState {
     type Read = CounterRead;
     type Change = CounterChange;
 
-    fn write(
-        &mut self,
-        write: CounterWrite,
-        stamps: &mut Stamps,
-        changes: &mut Changes<CounterChange>,
-    ) -> CounterWrote {
+    fn write(&mut self, write: CounterWrite, edit: &mut Edit<'_, CounterChange>) -> CounterWrote {
         let old = self.value;
         let (new, answer) = match write {
             CounterWrite::Add(number) => {
@@ -78,8 +68,8 @@ impl State for CounterState {
         };
         if new != old {
             self.value = new;
-            self.changed = stamps.take();
-            changes.record(|| CounterChange { old, new });
+            self.changed = edit.stamps.take();
+            edit.changes.record(|| CounterChange { old, new });
         }
         CounterWrote(answer)
     }

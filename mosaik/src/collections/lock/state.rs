@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::{
     collections::state::{
         State,
-        changes::Changes,
+        changes::Edit,
         codec::InvalidSnapshot,
         stamp::{Stamp, Stamps},
         ttl::Expiry,
@@ -98,25 +98,19 @@ impl LockState {
         self.holder.map(|holder| holder.token)
     }
 
-    fn acquire(
-        &mut self,
-        peer: PeerId,
-        lease: u64,
-        stamps: &mut Stamps,
-        changes: &mut Changes<LockChange>,
-    ) -> LockWrote {
+    fn acquire(&mut self, peer: PeerId, lease: u64, edit: &mut Edit<'_, LockChange>) -> LockWrote {
         if let Some(holder) = self.holder {
             return LockWrote::Held(holder, false);
         }
         // A group that was founded again may have forgotten issued tokens, but the clock is ahead
         // of them.
-        self.last = stamps.now().clock.max(self.last.saturating_add(1));
+        self.last = edit.stamps.now().clock.max(self.last.saturating_add(1));
         let holder = Holder {
             peer,
             token: self.last,
-            until: end_of(lease, stamps),
+            until: end_of(lease, edit.stamps),
         };
-        self.put(Some(holder), LockChange::Acquired(holder), stamps, changes);
+        self.put(Some(holder), LockChange::Acquired(holder), edit);
         LockWrote::Held(holder, true)
     }
 
@@ -124,16 +118,10 @@ impl LockState {
         self.holder.filter(|holder| holder.token == token)
     }
 
-    fn put(
-        &mut self,
-        holder: Option<Holder>,
-        change: LockChange,
-        stamps: &mut Stamps,
-        changes: &mut Changes<LockChange>,
-    ) {
+    fn put(&mut self, holder: Option<Holder>, change: LockChange, edit: &mut Edit<'_, LockChange>) {
         self.holder = holder;
-        self.changed = stamps.take();
-        changes.record(|| change);
+        self.changed = edit.stamps.take();
+        edit.changes.record(|| change);
     }
 }
 
@@ -152,38 +140,33 @@ impl State for LockState {
     type Read = LockRead;
     type Change = LockChange;
 
-    fn write(
-        &mut self,
-        write: LockWrite,
-        stamps: &mut Stamps,
-        changes: &mut Changes<LockChange>,
-    ) -> LockWrote {
+    fn write(&mut self, write: LockWrite, edit: &mut Edit<'_, LockChange>) -> LockWrote {
         match write {
-            LockWrite::Acquire { peer, lease } => self.acquire(peer, lease, stamps, changes),
+            LockWrite::Acquire { peer, lease } => self.acquire(peer, lease, edit),
             LockWrite::Renew { token, lease } => {
                 let held = self.held_with(token);
                 if let Some(mut holder) = held {
-                    holder.until = end_of(lease, stamps);
-                    self.put(Some(holder), LockChange::Renewed(holder), stamps, changes);
+                    holder.until = end_of(lease, edit.stamps);
+                    self.put(Some(holder), LockChange::Renewed(holder), edit);
                 }
                 LockWrote::Was(held.is_some())
             }
             LockWrite::Release { token } => {
                 let held = self.held_with(token);
                 if let Some(holder) = held {
-                    self.put(None, LockChange::Released(holder), stamps, changes);
+                    self.put(None, LockChange::Released(holder), edit);
                 }
                 LockWrote::Was(held.is_some())
             }
         }
     }
 
-    fn expire(&mut self, stamps: &mut Stamps, changes: &mut Changes<LockChange>) -> usize {
+    fn expire(&mut self, edit: &mut Edit<'_, LockChange>) -> usize {
         let due = self
             .holder
-            .filter(|holder| holder.until <= stamps.now().uptime);
+            .filter(|holder| holder.until <= edit.stamps.now().uptime);
         if let Some(holder) = due {
-            self.put(None, LockChange::Expired(holder), stamps, changes);
+            self.put(None, LockChange::Expired(holder), edit);
         }
         usize::from(due.is_some())
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::collections::state::{
     Key, State, Value,
-    changes::Changes,
+    changes::Edit,
     codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot, Newest},
     exchange::{self, Exchanged},
     journal::Journaled,
@@ -162,18 +162,20 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         &mut self,
         key: K,
         value: V,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
+        edit: &mut Edit<'_, MapChange<K, V>>,
     ) -> Option<Stamped<V>> {
-        let new = Stamped::new(stamps.take(), value);
+        let new = Stamped::new(edit.stamps.take(), value);
         self.changed = new.stamp();
-        let recorded = changes.is_recording().then(|| (key.clone(), new.clone()));
+        let recorded = edit
+            .changes
+            .is_recording()
+            .then(|| (key.clone(), new.clone()));
         let old = self.entries.insert(key, new);
         if let Some(old) = &old {
             self.deadlines.forget(old.stamp());
         }
         if let Some((key, new)) = recorded {
-            changes.record(|| match old.clone() {
+            edit.changes.record(|| match old.clone() {
                 Some(old) => MapChange::Updated { key, old, new },
                 None => MapChange::Inserted { key, value: new },
             });
@@ -186,11 +188,10 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         key: K,
         value: V,
         millis: u64,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
+        edit: &mut Edit<'_, MapChange<K, V>>,
     ) -> Option<Stamped<V>> {
-        let old = self.put(key.clone(), value, stamps, changes);
-        let until = stamps.now().clock.saturating_add(millis);
+        let old = self.put(key.clone(), value, edit);
+        let until = edit.stamps.now().clock.saturating_add(millis);
         self.deadlines.set(self.changed, until, key);
         old
     }
@@ -203,27 +204,22 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         Some(old)
     }
 
-    fn remove(
-        &mut self,
-        key: K,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
-    ) -> Option<Stamped<V>> {
-        let old = self.take(&key, stamps)?;
+    fn remove(&mut self, key: K, edit: &mut Edit<'_, MapChange<K, V>>) -> Option<Stamped<V>> {
+        let old = self.take(&key, edit.stamps)?;
         let removed = old.clone();
-        changes.record(|| MapChange::Removed { key, old: removed });
+        edit.changes
+            .record(|| MapChange::Removed { key, old: removed });
         Some(old)
     }
 
     fn remove_all(
         &mut self,
         keys: Vec<K>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
+        edit: &mut Edit<'_, MapChange<K, V>>,
     ) -> MapWrote<Stamped<V>> {
         let before = self.len();
         for key in keys {
-            self.remove(key, stamps, changes);
+            self.remove(key, edit);
         }
         MapWrote::Count((before - self.len()) as u64)
     }
@@ -231,27 +227,22 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
     fn extend(
         &mut self,
         entries: Vec<(K, V)>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
+        edit: &mut Edit<'_, MapChange<K, V>>,
     ) -> MapWrote<Stamped<V>> {
         let before = self.len();
         for (key, value) in entries {
-            self.put(key, value, stamps, changes);
+            self.put(key, value, edit);
         }
         MapWrote::Count((self.len() - before) as u64)
     }
 
-    fn clear(
-        &mut self,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
-    ) -> MapWrote<Stamped<V>> {
+    fn clear(&mut self, edit: &mut Edit<'_, MapChange<K, V>>) -> MapWrote<Stamped<V>> {
         let removed = self.len();
         if removed > 0 {
             self.entries.clear();
             self.deadlines = Deadlines::default();
-            self.changed = stamps.take();
-            changes.record(|| MapChange::Cleared);
+            self.changed = edit.stamps.take();
+            edit.changes.record(|| MapChange::Cleared);
         }
         MapWrote::Count(removed as u64)
     }
@@ -261,13 +252,12 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> MapState<K, V, B> {
         key: K,
         current: Option<Mark>,
         new: Option<V>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<MapChange<K, V>>,
+        edit: &mut Edit<'_, MapChange<K, V>>,
     ) -> Exchanged<Stamped<V>> {
-        exchange::check(self.get(&key), current, stamps)?;
+        exchange::check(self.get(&key), current, edit.stamps)?;
         Ok(match new {
-            Some(new) => self.put(key, new, stamps, changes),
-            None => self.remove(key, stamps, changes),
+            Some(new) => self.put(key, new, edit),
+            None => self.remove(key, edit),
         })
     }
 }
@@ -299,39 +289,30 @@ impl<K: Key, V: Value, B: Table<K, Stamped<V>>> State for MapState<K, V, B> {
     type Read = MapRead<K>;
     type Change = MapChange<K, V>;
 
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote {
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
-            MapWrite::Insert(key, value) => MapWrote::Old(self.put(key, value, stamps, changes)),
-            MapWrite::Remove(key) => MapWrote::Old(self.remove(key, stamps, changes)),
+            MapWrite::Insert(key, value) => MapWrote::Old(self.put(key, value, edit)),
+            MapWrite::Remove(key) => MapWrote::Old(self.remove(key, edit)),
             MapWrite::CompareExchange { key, current, new } => {
-                MapWrote::Exchanged(self.compare_exchange(key, current, new, stamps, changes))
+                MapWrote::Exchanged(self.compare_exchange(key, current, new, edit))
             }
-            MapWrite::Extend(entries) => self.extend(entries, stamps, changes),
-            MapWrite::RemoveMany(keys) => self.remove_all(keys, stamps, changes),
-            MapWrite::RemoveRange(span) => {
-                self.remove_all(self.entries.keys_in(&span), stamps, changes)
-            }
-            MapWrite::RetainRange(span) => {
-                self.remove_all(self.entries.keys_outside(&span), stamps, changes)
-            }
-            MapWrite::Clear => self.clear(stamps, changes),
+            MapWrite::Extend(entries) => self.extend(entries, edit),
+            MapWrite::RemoveMany(keys) => self.remove_all(keys, edit),
+            MapWrite::RemoveRange(span) => self.remove_all(self.entries.keys_in(&span), edit),
+            MapWrite::RetainRange(span) => self.remove_all(self.entries.keys_outside(&span), edit),
+            MapWrite::Clear => self.clear(edit),
             MapWrite::InsertFor(key, value, millis) => {
-                MapWrote::Old(self.put_for(key, value, millis, stamps, changes))
+                MapWrote::Old(self.put_for(key, value, millis, edit))
             }
         }
     }
 
-    fn expire(&mut self, stamps: &mut Stamps, changes: &mut Changes<Self::Change>) -> usize {
-        let due = self.deadlines.due(stamps.now().clock);
+    fn expire(&mut self, edit: &mut Edit<'_, Self::Change>) -> usize {
+        let due = self.deadlines.due(edit.stamps.now().clock);
         let count = due.len();
         for key in due {
-            if let Some(old) = self.take(&key, stamps) {
-                changes.record(|| MapChange::Expired { key, old });
+            if let Some(old) = self.take(&key, edit.stamps) {
+                edit.changes.record(|| MapChange::Expired { key, old });
             }
         }
         count

@@ -4,12 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::collections::{
     cell::state::{self, CellRead},
-    state::{
-        State, Value,
-        changes::Changes,
-        shared::Stamped,
-        stamp::{Stamp, Stamps},
-    },
+    state::{State, Value, changes::Edit, shared::Stamped, stamp::Stamp},
 };
 
 /// The replicated state of a `Once`: a value that never changes after it is set.
@@ -62,14 +57,13 @@ impl<T: Value> State for OnceState<T> {
     fn write(
         &mut self,
         OnceWrite::Set(value): Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
+        edit: &mut Edit<'_, Self::Change>,
     ) -> Self::Wrote {
         if self.value.is_some() {
             return OnceWrote(Err(value));
         }
-        let value = Stamped::new(stamps.take(), value);
-        changes.record(|| OnceChange(value.clone()));
+        let value = Stamped::new(edit.stamps.take(), value);
+        edit.changes.record(|| OnceChange(value.clone()));
         self.value = Some(value);
         OnceWrote(Ok(()))
     }

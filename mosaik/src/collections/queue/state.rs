@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::collections::state::{
     Key, State, Value,
-    changes::Changes,
+    changes::Edit,
     codec,
     journal::{JournaledHashTrie, JournaledSorted},
     read_set::Seen,
     shared::Stamped,
-    stamp::{Stamp, Stamps},
+    stamp::Stamp,
     table::{self, Span},
 };
 
@@ -364,34 +364,29 @@ impl<P: Key, K: Key, V: Value> State for QueueState<P, K, V> {
     type Read = QueueRead<K>;
     type Change = QueueChange<P, K, V>;
 
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote {
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {
             QueueWrite::Insert(priority, key, value) => {
-                return self.insert((priority, key, value), stamps, changes);
+                return self.insert((priority, key, value), edit);
             }
-            QueueWrite::Extend(items) => return self.extend(items, stamps, changes),
+            QueueWrite::Extend(items) => return self.extend(items, edit),
             QueueWrite::UpdatePriority(key, priority) => {
-                let before = self.update_priority(&key, priority, stamps, changes);
+                let before = self.update_priority(&key, priority, edit);
                 return QueueWrote::Priority(before);
             }
             QueueWrite::UpdateValue(key, value) => {
-                return QueueWrote::Value(self.update_value(&key, value, stamps, changes));
+                return QueueWrote::Value(self.update_value(&key, value, edit));
             }
             QueueWrite::Remove(key) => {
-                let old = self.remove(&key, stamps, changes);
+                let old = self.remove(&key, edit);
                 return QueueWrote::Removed(
                     old.map(|old| (old.priority.clone(), old.value.clone())),
                 );
             }
-            QueueWrite::Pop(end) => return QueueWrote::Popped(self.pop(end, stamps, changes)),
-            QueueWrite::RemoveRange(span) => self.remove_range(&span, stamps, changes),
-            QueueWrite::Clear => self.clear(stamps, changes),
-            QueueWrite::SetLimit(limit) => self.set_limit(limit, stamps, changes),
+            QueueWrite::Pop(end) => return QueueWrote::Popped(self.pop(end, edit)),
+            QueueWrite::RemoveRange(span) => self.remove_range(&span, edit),
+            QueueWrite::Clear => self.clear(edit),
+            QueueWrite::SetLimit(limit) => self.set_limit(limit, edit),
         };
         QueueWrote::Count(count as u64)
     }

@@ -4,11 +4,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::collections::state::{
     Key, State,
-    changes::Changes,
+    changes::Edit,
     codec::{self, Ascending, Each, Gather, Gathered, InvalidSnapshot},
     journal::JournaledHashTrie,
     read_set::Seen,
-    stamp::{Stamp, Stamps},
+    stamp::Stamp,
     table::{Span, Table as _},
 };
 
@@ -100,19 +100,18 @@ impl<T: Key> SetState<T> {
     fn insert_all(
         &mut self,
         elements: impl IntoIterator<Item = T>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<SetChange<T>>,
+        edit: &mut Edit<'_, SetChange<T>>,
     ) -> usize {
         let before = self.len();
         for element in elements {
             if !self.contains(&element) {
-                changes.record(|| SetChange::Inserted(element.clone()));
+                edit.changes.record(|| SetChange::Inserted(element.clone()));
                 self.elements.insert(element, ());
             }
         }
         let inserted = self.len() - before;
         if inserted > 0 {
-            self.changed = stamps.take();
+            self.changed = edit.stamps.take();
         }
         inserted
     }
@@ -120,28 +119,27 @@ impl<T: Key> SetState<T> {
     fn remove_all(
         &mut self,
         elements: impl IntoIterator<Item = T>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<SetChange<T>>,
+        edit: &mut Edit<'_, SetChange<T>>,
     ) -> usize {
         let before = self.len();
         for element in elements {
             if self.elements.remove(&element).is_some() {
-                changes.record(|| SetChange::Removed(element));
+                edit.changes.record(|| SetChange::Removed(element));
             }
         }
         let removed = before - self.len();
         if removed > 0 {
-            self.changed = stamps.take();
+            self.changed = edit.stamps.take();
         }
         removed
     }
 
-    fn clear(&mut self, stamps: &mut Stamps, changes: &mut Changes<SetChange<T>>) -> usize {
+    fn clear(&mut self, edit: &mut Edit<'_, SetChange<T>>) -> usize {
         let removed = self.len();
         if removed > 0 {
             self.elements.clear();
-            self.changed = stamps.take();
-            changes.record(|| SetChange::Cleared);
+            self.changed = edit.stamps.take();
+            edit.changes.record(|| SetChange::Cleared);
         }
         removed
     }
@@ -161,28 +159,19 @@ impl<T: Key> State for SetState<T> {
     type Read = SetRead<T>;
     type Change = SetChange<T>;
 
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote {
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         let count = match write {
             SetWrite::Insert(element) => {
-                return SetWrote::Did(self.insert_all([element], stamps, changes) > 0);
+                return SetWrote::Did(self.insert_all([element], edit) > 0);
             }
             SetWrite::Remove(element) => {
-                return SetWrote::Did(self.remove_all([element], stamps, changes) > 0);
+                return SetWrote::Did(self.remove_all([element], edit) > 0);
             }
-            SetWrite::Extend(elements) => self.insert_all(elements, stamps, changes),
-            SetWrite::RemoveMany(elements) => self.remove_all(elements, stamps, changes),
-            SetWrite::RemoveRange(span) => {
-                self.remove_all(self.elements.keys_in(&span), stamps, changes)
-            }
-            SetWrite::RetainRange(span) => {
-                self.remove_all(self.elements.keys_outside(&span), stamps, changes)
-            }
-            SetWrite::Clear => self.clear(stamps, changes),
+            SetWrite::Extend(elements) => self.insert_all(elements, edit),
+            SetWrite::RemoveMany(elements) => self.remove_all(elements, edit),
+            SetWrite::RemoveRange(span) => self.remove_all(self.elements.keys_in(&span), edit),
+            SetWrite::RetainRange(span) => self.remove_all(self.elements.keys_outside(&span), edit),
+            SetWrite::Clear => self.clear(edit),
         };
         SetWrote::Count(count as u64)
     }

@@ -1,5 +1,14 @@
 //! Records the changes that writes make, for the change feeds.
 
+use super::stamp::Stamps;
+
+/// The parts of a store that a write uses besides its own state.
+#[derive(Debug)]
+pub struct Edit<'a, C> {
+    pub(crate) stamps: &'a mut Stamps,
+    pub(crate) changes: &'a mut Changes<C>,
+}
+
 /// Collects the changes that writes make. If recording is off, the changes are not even
 /// constructed.
 #[derive(Debug)]
@@ -18,6 +27,13 @@ impl<C> Changes<C> {
 
     pub(crate) fn ignored() -> Self {
         Self(None)
+    }
+
+    pub(crate) fn edit<'a>(&'a mut self, stamps: &'a mut Stamps) -> Edit<'a, C> {
+        Edit {
+            stamps,
+            changes: self,
+        }
     }
 
     pub(crate) fn is_recording(&self) -> bool {

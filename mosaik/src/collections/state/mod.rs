@@ -16,7 +16,7 @@ use std::hash::Hash;
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use changes::Changes;
+use changes::Edit;
 use stamp::{Stamp, Stamps};
 use ttl::Expiry;
 
@@ -63,12 +63,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
     type Change: Clone + Send + Sync + 'static;
 
     /// Applies a write. A write without effect takes no stamp and records no change.
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote;
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote;
 
     /// Returns the size in bytes of the largest item in a bulk write, or `None` for other writes.
     fn largest(_write: &Self::Write) -> Option<usize> {
@@ -77,7 +72,7 @@ pub trait State: Clone + Default + Send + Sync + Serialize + DeserializeOwned + 
 
     /// Removes the values that have expired by the time of the current command, up to a limit per
     /// command. Returns the number removed.
-    fn expire(&mut self, _stamps: &mut Stamps, _changes: &mut Changes<Self::Change>) -> usize {
+    fn expire(&mut self, _edit: &mut Edit<'_, Self::Change>) -> usize {
         0
     }
 

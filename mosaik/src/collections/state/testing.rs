@@ -97,7 +97,7 @@ impl<S: State> Replica<S> {
         let before = (encode(&self.state), encode(&self.stamps));
         let mut changes = Changes::recording();
         let write = decode(&encode(write)).unwrap();
-        let wrote = self.state.write(write, &mut self.stamps, &mut changes);
+        let wrote = self.state.write(write, &mut changes.edit(&mut self.stamps));
         let changes = changes.take();
         if changes.is_empty() {
             assert_eq!((encode(&self.state), encode(&self.stamps)), before);
@@ -121,7 +121,7 @@ impl<S: State> Replica<S> {
         self.stamps.begin(now);
         let mut changes = Changes::recording();
         let is_due = self.state.expiry().is_due(now);
-        let expired = self.state.expire(&mut self.stamps, &mut changes);
+        let expired = self.state.expire(&mut changes.edit(&mut self.stamps));
         let changes = changes.take();
         assert_eq!((expired > 0, changes.len()), (is_due, expired));
         changes
@@ -131,7 +131,7 @@ impl<S: State> Replica<S> {
     pub(crate) fn elapse_unseen(&mut self, now: u64) {
         self.stamps.begin(at(now));
         let ignored = &mut Changes::ignored();
-        self.state.expire(&mut self.stamps, ignored);
+        self.state.expire(&mut ignored.edit(&mut self.stamps));
     }
 
     /// Checks that none of the writes makes or reports a change.
@@ -146,7 +146,8 @@ impl<S: State> Replica<S> {
     pub(crate) fn write_all(&mut self, writes: &[S::Write]) {
         for write in writes {
             let ignored = &mut Changes::ignored();
-            self.state.write(write.clone(), &mut self.stamps, ignored);
+            self.state
+                .write(write.clone(), &mut ignored.edit(&mut self.stamps));
         }
     }
 
@@ -206,8 +207,10 @@ fn check_double_buffer<S: State>(writes: &[S::Write], choices: usize, expected: 
     for (n, write) in (0u32..).zip(writes) {
         stamps.begin(at(2 * u64::from(n)));
         let ignored = &mut Changes::ignored();
-        buffer.write().expire(&mut stamps, ignored);
-        buffer.write().write(write.clone(), &mut stamps, ignored);
+        buffer.write().expire(&mut ignored.edit(&mut stamps));
+        buffer
+            .write()
+            .write(write.clone(), &mut ignored.edit(&mut stamps));
         let choices = choices.rotate_right(5 * n);
         if choices & 1 != 0 {
             shown = buffer.share();

@@ -101,7 +101,7 @@ impl<S: State> Draft<S, S::Read> {
         let pushed = self.writes.push::<S>(&self.rules, self.number, &write);
         self.writes.fault = self.writes.fault.take().or(pushed.err());
         let ignored = &mut Changes::ignored();
-        self.now.write(write, &mut self.stamps, ignored)
+        self.now.write(write, &mut ignored.edit(&mut self.stamps))
     }
 
     /// Returns the read set and the writes as a replica would decode them from the log.

@@ -71,7 +71,9 @@ fn check<C: Stored, T>(
         let mut applied = replica.clone();
         for write in writes.clone() {
             let stamps = &mut applied.stamps;
-            applied.state.write(write, stamps, &mut Changes::ignored());
+            applied
+                .state
+                .write(write, &mut Changes::ignored().edit(stamps));
         }
         assert_eq!(content(&applied.state), content(draft.now()));
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::collections::state::{
     State, Value,
-    changes::Changes,
+    changes::Edit,
     codec::{self, Each, Gather, Gathered, InvalidSnapshot, Newest},
     read_set::Seen,
     shared::Stamped,
@@ -208,15 +208,9 @@ impl<T: Value> VecState<T> {
         value
     }
 
-    fn put(
-        &mut self,
-        place: usize,
-        value: T,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
-    ) {
-        let value = self.stamped(value, stamps);
-        changes.record(|| VecChange::Inserted {
+    fn put(&mut self, place: usize, value: T, edit: &mut Edit<'_, VecChange<T>>) {
+        let value = self.stamped(value, edit.stamps);
+        edit.changes.record(|| VecChange::Inserted {
             index: place as u64,
             value: value.clone(),
         });
@@ -227,36 +221,29 @@ impl<T: Value> VecState<T> {
         &mut self,
         index: u64,
         value: T,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
+        edit: &mut Edit<'_, VecChange<T>>,
     ) -> Result<(), OutOfBounds> {
         let place = self.place(index, self.len().saturating_add(1))?;
-        self.put(place, value, stamps, changes);
+        self.put(place, value, edit);
         Ok(())
     }
 
     fn extend(
         &mut self,
         values: impl IntoIterator<Item = T>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
+        edit: &mut Edit<'_, VecChange<T>>,
     ) -> VecWrote<Stamped<T>> {
         for value in values {
-            self.put(self.elements.len(), value, stamps, changes);
+            self.put(self.elements.len(), value, edit);
         }
         VecWrote::Done
     }
 
-    fn remove(
-        &mut self,
-        index: u64,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
-    ) -> Option<Stamped<T>> {
+    fn remove(&mut self, index: u64, edit: &mut Edit<'_, VecChange<T>>) -> Option<Stamped<T>> {
         let place = self.place(index, self.len()).ok()?;
         let old = self.elements.remove(place);
-        self.changed = stamps.take();
-        changes.record(|| VecChange::Removed {
+        self.changed = edit.stamps.take();
+        edit.changes.record(|| VecChange::Removed {
             index,
             old: old.clone(),
         });
@@ -267,15 +254,14 @@ impl<T: Value> VecState<T> {
         &mut self,
         one: u64,
         other: u64,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
+        edit: &mut Edit<'_, VecChange<T>>,
     ) -> Result<(), OutOfBounds> {
         let len = self.len();
         let places = (self.place(one, len)?, self.place(other, len)?);
         if one != other {
             self.elements.swap(places.0, places.1);
-            self.changed = stamps.take();
-            changes.record(|| VecChange::Swapped(one, other));
+            self.changed = edit.stamps.take();
+            edit.changes.record(|| VecChange::Swapped(one, other));
         }
         Ok(())
     }
@@ -284,13 +270,12 @@ impl<T: Value> VecState<T> {
         &mut self,
         index: u64,
         value: T,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
+        edit: &mut Edit<'_, VecChange<T>>,
     ) -> Result<Stamped<T>, OutOfBounds> {
         let place = self.place(index, self.len())?;
-        let new = self.stamped(value, stamps);
+        let new = self.stamped(value, edit.stamps);
         let old = self.elements.set(place, new.clone());
-        changes.record(|| VecChange::Updated {
+        edit.changes.record(|| VecChange::Updated {
             index,
             old: old.clone(),
             new,
@@ -298,19 +283,14 @@ impl<T: Value> VecState<T> {
         Ok(old)
     }
 
-    fn truncate(
-        &mut self,
-        len: u64,
-        stamps: &mut Stamps,
-        changes: &mut Changes<VecChange<T>>,
-    ) -> u64 {
+    fn truncate(&mut self, len: u64, edit: &mut Edit<'_, VecChange<T>>) -> u64 {
         let before = self.len();
         let Ok(place) = self.place(len, before) else {
             return 0;
         };
         self.elements.truncate(place);
-        self.changed = stamps.take();
-        changes.record(|| VecChange::Truncated(len));
+        self.changed = edit.stamps.take();
+        edit.changes.record(|| VecChange::Truncated(len));
         before - len
     }
 }
@@ -329,34 +309,25 @@ impl<T: Value> State for VecState<T> {
     type Read = VecRead;
     type Change = VecChange<T>;
 
-    fn write(
-        &mut self,
-        write: Self::Write,
-        stamps: &mut Stamps,
-        changes: &mut Changes<Self::Change>,
-    ) -> Self::Wrote {
+    fn write(&mut self, write: Self::Write, edit: &mut Edit<'_, Self::Change>) -> Self::Wrote {
         match write {
-            VecWrite::PushBack(value) => self.extend([value], stamps, changes),
+            VecWrite::PushBack(value) => self.extend([value], edit),
             VecWrite::PushFront(value) => {
-                self.put(0, value, stamps, changes);
+                self.put(0, value, edit);
                 VecWrote::Done
             }
-            VecWrite::Extend(values) => self.extend(values, stamps, changes),
+            VecWrite::Extend(values) => self.extend(values, edit),
             VecWrite::PopBack => {
                 let last = self.len().checked_sub(1);
-                VecWrote::Old(last.and_then(|last| self.remove(last, stamps, changes)))
+                VecWrote::Old(last.and_then(|last| self.remove(last, edit)))
             }
-            VecWrite::PopFront => VecWrote::Old(self.remove(0, stamps, changes)),
-            VecWrite::Insert(index, value) => {
-                VecWrote::Moved(self.insert(index, value, stamps, changes))
-            }
-            VecWrite::Remove(index) => VecWrote::Old(self.remove(index, stamps, changes)),
-            VecWrite::Swap(one, other) => VecWrote::Moved(self.swap(one, other, stamps, changes)),
-            VecWrite::Set(index, value) => {
-                VecWrote::Replaced(self.set(index, value, stamps, changes))
-            }
-            VecWrite::Truncate(len) => VecWrote::Count(self.truncate(len, stamps, changes)),
-            VecWrite::Clear => VecWrote::Count(self.truncate(0, stamps, changes)),
+            VecWrite::PopFront => VecWrote::Old(self.remove(0, edit)),
+            VecWrite::Insert(index, value) => VecWrote::Moved(self.insert(index, value, edit)),
+            VecWrite::Remove(index) => VecWrote::Old(self.remove(index, edit)),
+            VecWrite::Swap(one, other) => VecWrote::Moved(self.swap(one, other, edit)),
+            VecWrite::Set(index, value) => VecWrote::Replaced(self.set(index, value, edit)),
+            VecWrite::Truncate(len) => VecWrote::Count(self.truncate(len, edit)),
+            VecWrite::Clear => VecWrote::Count(self.truncate(0, edit)),
         }
     }
 

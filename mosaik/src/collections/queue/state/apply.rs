@@ -5,9 +5,9 @@ use std::{cmp::Ordering, sync::Arc};
 use super::{End, Limit, QueueChange, QueuePosition, QueueState, QueueWrote, Queued};
 use crate::collections::state::{
     Key, Value,
-    changes::Changes,
+    changes::{Changes, Edit},
     shared::Stamped,
-    stamp::{Stamp, Stamps},
+    stamp::Stamp,
     table::{self, Span},
 };
 
@@ -59,8 +59,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     pub(super) fn insert(
         &mut self,
         (priority, key, value): (P, K, V),
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> QueueWrote<P, K, Stamped<V>> {
         let old = self.take_out(&key);
         if old.is_none() && self.is_refused(&priority) {
@@ -70,7 +69,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
                 evicted,
             };
         }
-        let stamp = stamps.take();
+        let stamp = edit.stamps.take();
         self.changed = stamp;
         let place = old
             .as_ref()
@@ -82,11 +81,11 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
             value: Stamped::new(stamp, value),
         });
         self.put_in(Arc::clone(&new));
-        changes.record(|| match old.clone() {
+        edit.changes.record(|| match old.clone() {
             Some(old) => QueueChange::Updated { old, new },
             None => QueueChange::Inserted(new),
         });
-        let evicted = self.evict(changes);
+        let evicted = self.evict(edit.changes);
         QueueWrote::Inserted {
             replaced: old.map(|old| (old.priority.clone(), old.value.clone())),
             evicted: evicted.as_deref().map(whole),
@@ -96,15 +95,14 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     pub(super) fn extend(
         &mut self,
         items: Vec<(P, K, V)>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> QueueWrote<P, K, Stamped<V>> {
         let (mut inserted, mut evicted) = (0, 0);
         for item in items {
             let is_new = !self.by_key.contains_key(&item.1);
             let is_refused = is_new && self.is_refused(&item.0);
             let before = self.len();
-            self.insert(item, stamps, changes);
+            self.insert(item, edit);
             inserted += u64::from(is_new && !is_refused);
             evicted += u64::from(is_new && self.len() == before);
         }
@@ -115,15 +113,14 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         &mut self,
         key: &K,
         priority: P,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> Option<P> {
         let before = &self.get(key)?.priority;
         if is_equal(before, &priority) {
             return Some(before.clone());
         }
         let old = self.take_out(key)?;
-        self.changed = stamps.take();
+        self.changed = edit.stamps.take();
         let new = Arc::new(Queued {
             key: old.key.clone(),
             priority,
@@ -132,7 +129,7 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         });
         self.put_in(Arc::clone(&new));
         let before = old.priority.clone();
-        changes.record(|| QueueChange::Updated { old, new });
+        edit.changes.record(|| QueueChange::Updated { old, new });
         Some(before)
     }
 
@@ -140,11 +137,10 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         &mut self,
         key: &K,
         value: V,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> Option<Stamped<V>> {
         let old = self.take_out(key)?;
-        self.changed = stamps.take();
+        self.changed = edit.stamps.take();
         let new = Arc::new(Queued {
             key: old.key.clone(),
             priority: old.priority.clone(),
@@ -153,57 +149,51 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
         });
         self.put_in(Arc::clone(&new));
         let before = old.value.clone();
-        changes.record(|| QueueChange::Updated { old, new });
+        edit.changes.record(|| QueueChange::Updated { old, new });
         Some(before)
     }
 
     pub(super) fn remove(
         &mut self,
         key: &K,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> Option<Arc<Queued<P, K, V>>> {
         let old = self.take_out(key)?;
-        self.changed = stamps.take();
-        changes.record(|| QueueChange::Removed(Arc::clone(&old)));
+        self.changed = edit.stamps.take();
+        edit.changes
+            .record(|| QueueChange::Removed(Arc::clone(&old)));
         Some(old)
     }
 
     pub(super) fn pop(
         &mut self,
         end: End,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> Option<(P, K, Stamped<V>)> {
         let key = self.first_at(end)?.key.clone();
-        self.remove(&key, stamps, changes).as_deref().map(whole)
+        self.remove(&key, edit).as_deref().map(whole)
     }
 
     pub(super) fn remove_range(
         &mut self,
         span: &Span<P>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> usize {
         let items = self.range(table::as_ref(span));
         let keys: Vec<K> = items.map(|item| item.key.clone()).collect();
         for key in &keys {
-            self.remove(key, stamps, changes);
+            self.remove(key, edit);
         }
         keys.len()
     }
 
-    pub(super) fn clear(
-        &mut self,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
-    ) -> usize {
+    pub(super) fn clear(&mut self, edit: &mut Edit<'_, QueueChange<P, K, V>>) -> usize {
         let removed = self.len();
         if removed > 0 {
             self.by_key.clear();
             self.by_position.clear();
-            self.changed = stamps.take();
-            changes.record(|| QueueChange::Cleared);
+            self.changed = edit.stamps.take();
+            edit.changes.record(|| QueueChange::Cleared);
         }
         removed
     }
@@ -211,17 +201,16 @@ impl<P: Key, K: Key, V: Value> QueueState<P, K, V> {
     pub(super) fn set_limit(
         &mut self,
         limit: Option<Limit>,
-        stamps: &mut Stamps,
-        changes: &mut Changes<QueueChange<P, K, V>>,
+        edit: &mut Edit<'_, QueueChange<P, K, V>>,
     ) -> usize {
         if limit == self.limit {
             return 0;
         }
         self.limit = limit;
-        self.changed = stamps.take();
-        changes.record(|| QueueChange::Limited(limit));
+        self.changed = edit.stamps.take();
+        edit.changes.record(|| QueueChange::Limited(limit));
         let before = self.len();
-        while self.evict(changes).is_some() {}
+        while self.evict(edit.changes).is_some() {}
         before - self.len()
     }
 }
