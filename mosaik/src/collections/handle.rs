@@ -221,11 +221,27 @@ pub(super) fn check_item_size<S: State>(write: &S::Write, len: usize) -> Result<
 }
 
 /// Generates the constructors, methods and trait implementations that all collections share.
+///
+/// The anonymous constant keeps the imports out of the caller's module.
 macro_rules! collection {
     (
         $Type:ident $(<$($T:ident: $Bound:ident),+>)?, $State:ty,
         $Writer:ident, $Reader:ident, $View:ident, $Transaction:ident, $Change:ty, $what:literal
-    ) => {
+    ) => { const _: () = {
+        use std::{fmt, ops::Deref, sync::Arc};
+
+        use futures::stream::BoxStream;
+        use $crate::{
+            collections::{
+                Builder, Collection, Store, Stored,
+                feed::{feed, feed_from},
+                state::State,
+                store_layout::{DraftOf, HandleOf},
+                transaction::{Outcome, transact_alone},
+            },
+            groups::{Cursor, Groups, Version},
+        };
+
         impl<$($($T: $Bound),+)?> $Type<$($($T),+)?> {
             #[doc = concat!("Opens a read-write handle to ", $what, " with this name, in a store of its own with")]
             /// default options. This node joins the store's group as a member that may become a
@@ -265,7 +281,7 @@ macro_rules! collection {
         impl<$($($T: $Bound),+)?> Stored for $Type<$($($T),+)?> {
             type State = $State;
 
-            fn reader(handle: Handle<$State, <$State as State>::Change>) -> Self::Reader {
+            fn reader(handle: HandleOf<Self>) -> Self::Reader {
                 $Reader(handle)
             }
 
@@ -285,11 +301,11 @@ macro_rules! collection {
                 <$Change>::reset(view)
             }
 
-            fn begin(draft: Draft<$State, <$State as State>::Read>) -> Self::Transaction {
+            fn begin(draft: DraftOf<Self>) -> Self::Transaction {
                 $Transaction::new(draft)
             }
 
-            fn end(transaction: Self::Transaction) -> Draft<$State, <$State as State>::Read> {
+            fn end(transaction: Self::Transaction) -> DraftOf<Self> {
                 transaction.draft
             }
         }
@@ -331,10 +347,9 @@ macro_rules! collection {
             /// always starts with a `Reset`.
             pub fn changes_from(
                 &self,
-                cursor: $crate::groups::Cursor,
-            ) -> $crate::collections::Changes<$Change> {
-                let changes = $crate::collections::feed::feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor);
-                $crate::collections::Changes::new(changes)
+                cursor: Cursor,
+            ) -> Changes<$Change> {
+                Changes::new(feed_from::<$Type<$($($T),+)?>>(self.0.clone(), cursor))
             }
         }
 
@@ -407,6 +422,18 @@ macro_rules! collection {
                 f.debug_tuple(stringify!($Reader)).field(&self.0).finish()
             }
         }
-    };
+
+        impl<$($($T),+)?> Clone for $View<$($($T),+)?> {
+            fn clone(&self) -> Self {
+                Self(self.0.clone())
+            }
+        }
+
+        impl<$($($T),+)?> fmt::Debug for $Transaction<$($($T),+)?> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.draft.fmt(f)
+            }
+        }
+    };};
 }
 pub(super) use collection;

@@ -3,25 +3,18 @@
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{fmt, marker::PhantomData, ops::Deref, sync::Arc};
-
-use futures::stream::BoxStream;
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    Builder, Value,
-    feed::feed,
+    Value,
     handle::{Handle, collection},
     state::{
-        State,
         exchange::{self, Exchanged},
         shared::Stamped,
         stamp::Mark,
     },
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{CellState, CellWrite, CellWrote};
 use transaction::CellTransaction;
 
@@ -227,12 +220,6 @@ impl<T: Value> CellView<T> {
     /// Returns the value, or `None` if the cell was empty.
     pub fn get(&self) -> Option<&T> {
         self.0.get().map(Stamped::value)
-    }
-}
-
-impl<T> Clone for CellView<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 

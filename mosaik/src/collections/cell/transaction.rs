@@ -1,7 +1,5 @@
 //! Cells in a transaction.
 
-use std::fmt;
-
 use super::state::{CellRead, CellState, CellWrite};
 use crate::collections::{Value, state::shared::Stamped, transaction::Draft};
 
@@ -53,11 +51,5 @@ impl<T: Value> CellTransaction<T> {
     /// Removes the value, if any. Reads nothing.
     pub fn clear(&mut self) {
         self.draft.write(CellWrite::Clear);
-    }
-}
-
-impl<T> fmt::Debug for CellTransaction<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }

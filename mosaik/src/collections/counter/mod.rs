@@ -3,20 +3,10 @@
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{fmt, ops::Deref, sync::Arc};
+use std::sync::Arc;
 
-use futures::stream::BoxStream;
-
-use super::{
-    Builder,
-    feed::feed,
-    handle::{Handle, collection},
-    state::State,
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
-};
-use crate::groups::{GroupError, Groups, Version};
+use super::handle::{Handle, collection};
+use crate::groups::GroupError;
 use state::{CounterState, CounterWrite, CounterWrote};
 use transaction::CounterTransaction;
 
@@ -56,7 +46,7 @@ pub struct CounterWriter(CounterReader);
 pub struct CounterReader(Handle<CounterState, state::CounterChange>);
 
 /// A snapshot of a [`Counter`], unaffected by later writes. Cloning is cheap.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct CounterView(Arc<CounterState>);
 
 /// A change to a [`Counter`].

@@ -1,7 +1,5 @@
 //! A counter in a transaction.
 
-use std::fmt;
-
 use super::state::{CounterRead, CounterState, CounterWrite};
 use crate::collections::transaction::Draft;
 
@@ -39,11 +37,5 @@ impl CounterTransaction {
         let old = self.get();
         self.set(number);
         old
-    }
-}
-
-impl fmt::Debug for CounterTransaction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }

@@ -5,25 +5,14 @@ mod guard;
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{fmt, ops::Deref, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture};
 use tokio::sync::oneshot;
 
 pub use self::guard::LockGuard;
-use super::{
-    Builder,
-    feed::feed,
-    handle::{Handle, collection},
-    state::State,
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
-};
-use crate::{
-    groups::{GroupError, Groups, Version},
-    id::PeerId,
-};
+use super::handle::{Handle, collection};
+use crate::{groups::GroupError, id::PeerId};
 use state::{Holder, LockState, LockWrite};
 use transaction::LockTransaction;
 
@@ -87,7 +76,7 @@ pub struct LockWriter(LockReader);
 pub struct LockReader(Handle<LockState, state::LockChange>);
 
 /// A snapshot of a [`Lock`], unaffected by later writes. Cloning is cheap.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct LockView(Arc<LockState>);
 
 /// The holder of a [`Lock`].

@@ -1,7 +1,5 @@
 //! A lock in a transaction.
 
-use std::fmt;
-
 use super::state::{LockRead, LockState};
 use crate::collections::{lock::LockHolder, transaction::Draft};
 
@@ -26,11 +24,5 @@ impl LockTransaction {
     pub fn holder(&self) -> Option<LockHolder> {
         let holder = self.draft.track_read(|_, base, read| base.read(read));
         holder.map(LockHolder::of)
-    }
-}
-
-impl fmt::Debug for LockTransaction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }

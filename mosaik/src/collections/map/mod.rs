@@ -6,29 +6,24 @@ pub(crate) mod transaction;
 use std::{
     fmt,
     marker::PhantomData,
-    ops::{Bound, Deref, RangeBounds},
+    ops::{Bound, RangeBounds},
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key, Value,
-    feed::feed,
+    Key, Value,
     handle::{Handle, collection},
     state::{
-        State,
         exchange::{self, Exchanged},
         shared::Stamped,
         stamp::Mark,
         table::Span,
     },
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{MapState, MapWrite, MapWrote, SortedMapState};
 use transaction::{MapTransaction, SortedMapTransaction};
 
@@ -482,12 +477,6 @@ macro_rules! map {
             /// All entries, by ascending key.
             pub fn ascending(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
                 self.0.ascending().map(|(key, value)| (key, value.value()))
-            }
-        }
-
-        impl<K, V> Clone for $View<K, V> {
-            fn clone(&self) -> Self {
-                Self(self.0.clone())
             }
         }
 

@@ -1,6 +1,6 @@
 //! A map in a transaction.
 
-use std::{fmt, ops::RangeBounds, time::Duration};
+use std::{ops::RangeBounds, time::Duration};
 
 use super::state::{MapRead, MapState, MapWrite, MapWrote, SortedMapState};
 use crate::collections::{
@@ -137,12 +137,6 @@ macro_rules! map {
             /// Removes all keys. Reads nothing.
             pub fn clear(&mut self) {
                 self.draft.write(MapWrite::Clear);
-            }
-        }
-
-        impl<K, V> fmt::Debug for $Transaction<K, V> {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.draft.fmt(f)
             }
         }
     };

@@ -3,20 +3,14 @@
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{fmt, marker::PhantomData, ops::Deref, sync::Arc};
-
-use futures::stream::BoxStream;
+use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    Builder, Value,
-    feed::feed,
+    Value,
     handle::{Handle, collection},
-    state::{State, shared::Stamped},
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
+    state::shared::Stamped,
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{OnceState, OnceWrite, OnceWrote};
 use transaction::OnceTransaction;
 
@@ -117,12 +111,6 @@ impl<T: Value> OnceView<T> {
     /// Returns the value, or `None` if it was not set yet.
     pub fn get(&self) -> Option<&T> {
         self.0.get().map(Stamped::value)
-    }
-}
-
-impl<T> Clone for OnceView<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 

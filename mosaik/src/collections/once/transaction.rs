@@ -1,7 +1,5 @@
 //! A `Once` in a transaction.
 
-use std::fmt;
-
 use super::state::{OnceState, OnceWrite, OnceWrote};
 use crate::collections::{
     Value, cell::state::CellRead, state::shared::Stamped, transaction::Draft,
@@ -40,11 +38,5 @@ impl<T: Value> OnceTransaction<T> {
             base.read(read);
             now.get()
         })
-    }
-}
-
-impl<T> fmt::Debug for OnceTransaction<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }

@@ -3,26 +3,16 @@
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{
-    fmt,
-    marker::PhantomData,
-    ops::{Deref, RangeBounds},
-    sync::Arc,
-};
+use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key, Value,
-    feed::feed,
+    Key, Value,
     handle::{Handle, collection},
     map::span,
-    state::State,
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{End, Limit, QueueChange, QueueState, QueueWrite, QueueWrote, Queued};
 use transaction::PriorityQueueTransaction;
 
@@ -436,12 +426,6 @@ impl<P: Key, K: Key, V: Value> PriorityQueueView<P, K, V> {
         let (start, end) = span(&range);
         let items: Vec<_> = self.0.range((start.as_ref(), end.as_ref())).collect();
         items.into_iter().map(parts)
-    }
-}
-
-impl<P, K, V> Clone for PriorityQueueView<P, K, V> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 

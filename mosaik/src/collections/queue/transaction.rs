@@ -1,6 +1,6 @@
 //! A priority queue in a transaction.
 
-use std::{cell::RefCell, fmt, ops::RangeBounds};
+use std::{cell::RefCell, ops::RangeBounds};
 
 use super::state::{QueueRead, QueueState, QueueWrite, QueueWrote, Queued, ReadCursors};
 use crate::collections::{End, Key, Limit, Value, map::span, transaction::Draft};
@@ -196,12 +196,6 @@ impl<P: Key, K: Key, V: Value> PriorityQueueTransaction<P, K, V> {
     pub fn set_limit(&mut self, limit: Option<Limit>) {
         self.was_limited |= limit.is_some();
         self.draft.write(QueueWrite::SetLimit(limit));
-    }
-}
-
-impl<P, K, V> fmt::Debug for PriorityQueueTransaction<P, K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }
 

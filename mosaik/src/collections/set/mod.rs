@@ -3,26 +3,16 @@
 pub(crate) mod state;
 pub(crate) mod transaction;
 
-use std::{
-    fmt,
-    marker::PhantomData,
-    ops::{Deref, RangeBounds},
-    sync::Arc,
-};
+use std::{fmt, marker::PhantomData, ops::RangeBounds, sync::Arc};
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Key,
-    feed::feed,
+    Key,
     handle::{Handle, collection},
     map::span,
-    state::State,
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{SetState, SetWrite, SetWrote};
 use transaction::SetTransaction;
 
@@ -283,12 +273,6 @@ impl<T: Key> SetView<T> {
     /// Whether the two sets have no element in common.
     pub fn is_disjoint(&self, other: &Self) -> bool {
         self.intersection(other).next().is_none()
-    }
-}
-
-impl<T> Clone for SetView<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 

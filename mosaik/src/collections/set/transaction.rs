@@ -1,6 +1,6 @@
 //! A set in a transaction.
 
-use std::{fmt, ops::RangeBounds};
+use std::ops::RangeBounds;
 
 use super::state::{SetRead, SetState, SetWrite};
 use crate::collections::{Key, map::span, transaction::Draft};
@@ -89,11 +89,5 @@ impl<T: Key> SetTransaction<T> {
     /// Removes all elements. Reads nothing.
     pub fn clear(&mut self) {
         self.draft.write(SetWrite::Clear);
-    }
-}
-
-impl<T> fmt::Debug for SetTransaction<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }

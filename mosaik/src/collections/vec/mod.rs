@@ -6,22 +6,18 @@ pub(crate) mod transaction;
 use std::{
     fmt,
     marker::PhantomData,
-    ops::{Bound, Deref, RangeBounds},
+    ops::{Bound, RangeBounds},
     sync::Arc,
 };
 
-use futures::{FutureExt as _, future::BoxFuture, stream::BoxStream};
+use futures::{FutureExt as _, future::BoxFuture};
 
 use super::{
-    Builder, Value,
-    feed::feed,
+    Value,
     handle::{Handle, collection},
-    state::{State, shared::Stamped},
-    store::Store,
-    store_layout::{Collection, Stored},
-    transaction::{Draft, Outcome, transact_alone},
+    state::shared::Stamped,
 };
-use crate::groups::{GroupError, Groups, Version};
+use crate::groups::GroupError;
 use state::{OutOfBounds, VecState, VecWrite, VecWrote};
 use transaction::VecTransaction;
 
@@ -406,12 +402,6 @@ impl<T: Value> VecView<T> {
         T: PartialEq,
     {
         index_of(&self.0, value)
-    }
-}
-
-impl<T> Clone for VecView<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
     }
 }
 

@@ -1,6 +1,6 @@
 //! A vector in a transaction.
 
-use std::{cmp::Ordering, fmt};
+use std::cmp::Ordering;
 
 use super::state::{VecRead, VecState, VecWrite, VecWrote};
 use crate::collections::{OutOfBounds, Value, state::shared::Stamped, transaction::Draft};
@@ -236,11 +236,5 @@ impl<T: Value> VecTransaction<T> {
             VecWrote::Old(old) => old.map(|old| old.value().clone()),
             _ => None,
         }
-    }
-}
-
-impl<T> fmt::Debug for VecTransaction<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.draft.fmt(f)
     }
 }
