@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::collections::state::{
     State, Value,
     changes::{Changes, Edit},
-    codec::{InvalidSnapshot, Newest},
+    codec::Newest,
     exchange::{self, Exchanged},
     shared::Stamped,
     stamp::{Mark, Stamp},
@@ -14,7 +14,7 @@ use crate::collections::state::{
 /// The replicated state of a cell: an optional value.
 #[derive(Clone, Debug)]
 pub struct CellState<T> {
-    value: Option<Stamped<T>>,
+    pub(in crate::collections) value: Option<Stamped<T>>,
 }
 
 /// A write command for a cell.
@@ -67,26 +67,14 @@ pub enum CellChange<T> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CellRead(Option<Option<Stamp>>);
 
-impl CellRead {
-    /// Records a read of `value`. Only the first read is kept.
-    pub(crate) fn record_read<T>(&mut self, value: Option<&Stamped<T>>) {
-        self.0.get_or_insert(value.map(Stamped::stamp));
-    }
-
-    /// Whether the recorded read is still valid, given the current `value`.
-    pub(crate) fn is_valid<T>(&self, value: Option<&Stamped<T>>) -> bool {
-        self.0.is_none_or(|seen| seen == value.map(Stamped::stamp))
-    }
-}
-
 impl<T: Value> CellState<T> {
     pub(crate) fn get(&self) -> Option<&Stamped<T>> {
         self.value.as_ref()
     }
 
-    /// Returns the value and records the read in the read set.
+    /// Returns the value and records the read in the read set. Only the first read is kept.
     pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Stamped<T>> {
-        read.record_read(self.get());
+        read.0.get_or_insert(self.get().map(Stamped::stamp));
         self.get()
     }
 
@@ -149,7 +137,8 @@ impl<T: Value> State for CellState<T> {
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_valid(self.get())
+        let stamp = self.get().map(Stamped::stamp);
+        read.0.is_none_or(|seen| seen == stamp)
     }
 
     fn last_stamp(&self) -> Stamp {
@@ -166,38 +155,20 @@ impl<T> Default for CellState<T> {
 /// Encodes the stamp and the value, if there is one.
 impl<T: Serialize> Serialize for CellState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serialize(self.value.as_ref(), serializer)
+        let value = self.value.as_ref().map(|value| (value.stamp(), value));
+        value.serialize(serializer)
     }
 }
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for CellState<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = deserialize(deserializer)?;
+        let read = <Option<(Stamp, T)>>::deserialize(deserializer)?;
+        if let Some((stamp, _)) = &read {
+            Newest::default().check(*stamp).map_err(de::Error::custom)?;
+        }
+        let value = read.map(|(stamp, value)| Stamped::new(stamp, value));
         Ok(Self { value })
     }
-}
-
-/// Encodes the stamp and the value, if there is one.
-pub(crate) fn serialize<T: Serialize, S: Serializer>(
-    value: Option<&Stamped<T>>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    let value = value.map(|value| (value.stamp(), value));
-    value.serialize(serializer)
-}
-
-/// The inverse of [`serialize`].
-pub(crate) fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
-    deserializer: D,
-) -> Result<Option<Stamped<T>>, D::Error> {
-    let read = <Option<(Stamp, T)>>::deserialize(deserializer)?;
-    let checked = read.map(|(stamp, value)| {
-        Newest::default().check(stamp)?;
-        Ok(Stamped::new(stamp, value))
-    });
-    checked
-        .transpose()
-        .map_err(|error: InvalidSnapshot| de::Error::custom(error))
 }
 
 #[cfg(test)]

@@ -1,17 +1,16 @@
 //! The state machine of a `Once`.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::collections::{
-    cell::state::{self, CellRead},
+    cell::state::{CellRead, CellState},
     state::{State, Value, changes::Edit, shared::Stamped, stamp::Stamp},
 };
 
 /// The replicated state of a `Once`: a value that never changes after it is set.
-#[derive(Clone, Debug)]
-pub struct OnceState<T> {
-    value: Option<Stamped<T>>,
-}
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct OnceState<T>(pub(super) CellState<T>);
 
 /// A write command for a `Once`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,13 +29,7 @@ pub struct OnceChange<T>(pub(crate) Stamped<T>);
 
 impl<T: Value> OnceState<T> {
     pub(crate) fn get(&self) -> Option<&Stamped<T>> {
-        self.value.as_ref()
-    }
-
-    /// Returns the value and records the read in the read set.
-    pub(crate) fn read(&self, read: &mut CellRead) -> Option<&Stamped<T>> {
-        read.record_read(self.get());
-        self.get()
+        self.0.get()
     }
 }
 
@@ -59,41 +52,27 @@ impl<T: Value> State for OnceState<T> {
         OnceWrite::Set(value): Self::Write,
         edit: &mut Edit<'_, Self::Change>,
     ) -> Self::Wrote {
-        if self.value.is_some() {
+        if self.get().is_some() {
             return OnceWrote(Err(value));
         }
         let value = Stamped::new(edit.stamps.take(), value);
         edit.changes.record(|| OnceChange(value.clone()));
-        self.value = Some(value);
+        self.0.value = Some(value);
         OnceWrote(Ok(()))
     }
 
     fn reads_still_valid(&self, read: &Self::Read) -> bool {
-        read.is_valid(self.get())
+        self.0.reads_still_valid(read)
     }
 
     fn last_stamp(&self) -> Stamp {
-        self.get().map_or(Stamp::NEVER, Stamped::stamp)
+        self.0.last_stamp()
     }
 }
 
 impl<T> Default for OnceState<T> {
     fn default() -> Self {
-        Self { value: None }
-    }
-}
-
-/// Uses the same encoding as a cell.
-impl<T: Serialize> Serialize for OnceState<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        state::serialize(self.value.as_ref(), serializer)
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for OnceState<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = state::deserialize(deserializer)?;
-        Ok(Self { value })
+        Self(CellState::default())
     }
 }
 
@@ -146,7 +125,7 @@ mod tests {
             writes in writes(), later in writes(), probes in prop::collection::vec(Just(()), 0..2),
         ) {
             let read = |state: &OnceState<u8>, (): &(), read: &mut CellRead| {
-                let value = state.read(read);
+                let value = state.0.read(read);
                 (value.map(Stamped::stamp), value.map(|value| **value))
             };
             testing::check_reads(&writes, &later, &probes, read);

@@ -35,7 +35,7 @@ impl<T: Value> OnceTransaction<T> {
 
     fn read(&self) -> Option<&Stamped<T>> {
         self.draft.track_read(|now, base, read| {
-            base.read(read);
+            base.0.read(read);
             now.get()
         })
     }
