@@ -25,7 +25,7 @@ use crate::rt;
 const MAX_RETAINED_LAG: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The current state and the older copy that it was derived from.
-pub struct DoubleBuffer<S> {
+pub(super) struct DoubleBuffer<S> {
     now: Arc<S>,
     /// The contents of `now` at the start of its journal.
     before: Option<Arc<S>>,

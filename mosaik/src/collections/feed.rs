@@ -116,7 +116,7 @@ impl<C> Ring<C> {
 struct Missing;
 
 /// The source of a collection's change feeds. Clones share the same ring.
-pub struct Feed<S, C>(Arc<FeedInner<S, C>>);
+pub(super) struct Feed<S, C>(Arc<FeedInner<S, C>>);
 
 struct FeedInner<S, C> {
     last: Mutex<FeedState<S, C>>,

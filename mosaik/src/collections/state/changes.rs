@@ -12,7 +12,7 @@ pub struct Edit<'a, C> {
 /// Collects the changes that writes make. If recording is off, the changes are not even
 /// constructed.
 #[derive(Debug)]
-pub struct Changes<C>(Option<Vec<C>>);
+pub(crate) struct Changes<C>(Option<Vec<C>>);
 
 impl<C> Default for Changes<C> {
     fn default() -> Self {
