@@ -22,6 +22,41 @@ pub use network::ParseNetworkIdError;
 /// Number of hexadecimal digits in the short form of an id, as log lines print it.
 const SHORT_LEN: usize = 10;
 
+/// Generates the conversions and the printed forms of a type that wraps 32 bytes.
+macro_rules! hexadecimal {
+    ($name:ident) => {
+        impl $name {
+            /// Wraps raw bytes, without hashing or checking them.
+            pub const fn from_bytes(bytes: [u8; 32]) -> Self {
+                Self(bytes)
+            }
+
+            /// Returns the raw bytes.
+            pub const fn as_bytes(&self) -> &[u8; 32] {
+                &self.0
+            }
+
+            /// Returns the first 10 hexadecimal digits, for logs and messages.
+            pub fn short(&self) -> String {
+                $crate::id::short(&self.0)
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&HEXLOWER.encode(&self.0))
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, concat!(stringify!($name), "({})"), self.short())
+            }
+        }
+    };
+}
+pub(crate) use hexadecimal;
+
 macro_rules! digest_id {
     ($(#[$meta:meta])* $name:ident, $context:literal) => {
         digest_id! { $(#[$meta])* $name, $context, name_digest }
@@ -36,22 +71,9 @@ macro_rules! digest_id {
             pub fn from_name(name: &str) -> Self {
                 Self($digest($context, name))
             }
-
-            /// Creates an id from its raw bytes, without hashing them.
-            pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-                Self(bytes)
-            }
-
-            /// Returns the raw bytes of the id.
-            pub const fn as_bytes(&self) -> &[u8; 32] {
-                &self.0
-            }
-
-            /// Returns the first 10 hexadecimal digits, for logs and messages.
-            pub fn short(&self) -> String {
-                short(&self.0)
-            }
         }
+
+        hexadecimal!($name);
 
         impl From<&str> for $name {
             fn from(name: &str) -> Self {
@@ -68,18 +90,6 @@ macro_rules! digest_id {
         impl From<&String> for $name {
             fn from(name: &String) -> Self {
                 Self::from_name(name)
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&HEXLOWER.encode(&self.0))
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self.short())
             }
         }
     };
@@ -119,44 +129,20 @@ digest_id! {
 
 /// Identifies a peer by its Ed25519 public key.
 ///
-/// Prints as 64 hexadecimal digits and parses from them.
+/// Prints as 64 hexadecimal digits and parses from them. Only parsing checks that the key is a point
+/// on the curve.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerId([u8; 32]);
 
+hexadecimal!(PeerId);
+
 impl PeerId {
-    /// Creates an id from a public key, without checking that `bytes` is a point on the curve.
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// Returns the bytes of the public key.
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
-
-    /// Returns the first 10 hexadecimal digits, for logs and messages.
-    pub fn short(&self) -> String {
-        short(&self.0)
-    }
-
     /// Returns `true` if `signature` is this peer's valid signature of `message`.
     pub fn verify(&self, message: &[u8], signature: &[u8; 64]) -> bool {
         iroh::PublicKey::from_bytes(&self.0).is_ok_and(|key| {
             key.verify(message, &iroh::Signature::from_bytes(signature))
                 .is_ok()
         })
-    }
-}
-
-impl fmt::Display for PeerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&HEXLOWER.encode(&self.0))
-    }
-}
-
-impl fmt::Debug for PeerId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PeerId({})", self.short())
     }
 }
 
@@ -256,7 +242,7 @@ fn random_bytes() -> [u8; 32] {
     bytes
 }
 
-fn short(bytes: &[u8; 32]) -> String {
+pub(crate) fn short(bytes: &[u8; 32]) -> String {
     let mut hex = HEXLOWER.encode(bytes);
     hex.truncate(SHORT_LEN);
     hex
