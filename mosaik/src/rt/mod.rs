@@ -46,7 +46,7 @@ pub use stream::StreamEnded;
 pub(crate) use stream::{next_method, wrapped_stream};
 pub(crate) use tasks::Tasks;
 #[cfg(test)]
-pub(crate) use testing::simulated;
+pub(crate) use testing::{PrintOnPanic, at_every_change, simulated};
 pub(crate) use tokio::time::{Instant, error::Elapsed};
 
 /// Locks `mutex`, ignoring poisoning. Use only for state that is consistent at every point.

@@ -1,6 +1,10 @@
 //! Runs unit tests on one simulated machine.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    fmt::Debug,
+    net::{IpAddr, Ipv4Addr},
+    ops::Range,
+};
 
 use tokio::sync::mpsc;
 
@@ -22,4 +26,38 @@ pub(crate) fn simulated<F: Future>(seed: u64, scenario: impl FnOnce(Machine) -> 
         let _outside = Outside(Machine::set_outside(Some(machine.clone())));
         scenario(machine).await
     })
+}
+
+/// Runs `inject` with a fault after 0, 1, 2 … disk changes, until `inject` returns that the fault no
+/// longer strikes. `inject` receives the seed and that number, which must come to exceed `least`.
+pub(crate) fn at_every_change<F: Debug + Copy>(
+    fault: F,
+    seeds: Range<u64>,
+    least: u64,
+    inject: impl AsyncFn(&Machine, u64, F, u64) -> bool,
+) {
+    for seed in seeds {
+        let strikes = |after: &u64| {
+            let _named = PrintOnPanic(fault, seed, *after);
+            let seed = seed * 1000 + after;
+            simulated(seed, async |machine| {
+                inject(&machine, seed, fault, *after).await
+            })
+        };
+        let changes = (0..).take_while(strikes).count() as u64;
+        assert!(changes > least, "only {changes} disk changes were tested");
+    }
+}
+
+/// Prints the fault, the seed and the number of disk changes of a run that panics.
+pub(crate) struct PrintOnPanic<F: Debug>(pub(crate) F, pub(crate) u64, pub(crate) u64);
+
+impl<F: Debug> Drop for PrintOnPanic<F> {
+    #[expect(clippy::print_stderr, reason = "identifies the failing run")]
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let Self(fault, seed, after) = self;
+            eprintln!("{fault:?} after {after} changes, with seed {seed}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use crate::{
         proto::journal::SavedEvents,
         storage::{Op, Storage},
     },
-    rt::{Tasks, machine::Machine, simulated},
+    rt::{Tasks, at_every_change, machine::Machine, simulated},
 };
 
 const DIR: &str = "d";
@@ -122,7 +122,7 @@ enum Fault {
 
 /// Injects `fault` after `after` disk changes, then cuts the power. Returns whether the fault was
 /// triggered.
-async fn strike(machine: &Machine, fault: Fault, after: u64) -> bool {
+async fn strike(machine: &Machine, _seed: u64, fault: Fault, after: u64) -> bool {
     let mut known = DurableIndices::default();
     // Create the database first. Faults during its creation are tested elsewhere.
     let tasks = Tasks::new(tracing::Span::none());
@@ -196,42 +196,14 @@ fn cancelled_publish_loses_no_snapshot() {
     }
 }
 
-/// Prints the parameters of a run if it fails.
-struct RunLabel(Fault, u64, u64);
-
-impl Drop for RunLabel {
-    #[expect(clippy::print_stderr, reason = "identifies the failed run")]
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let Self(fault, seed, after) = self;
-            eprintln!("{fault:?} after {after} changes, with seed {seed}");
-        }
-    }
-}
-
-fn at_every_change(fault: Fault, seeds: Range<u64>) {
-    for seed in seeds {
-        let mut after = 0;
-        loop {
-            let _named = RunLabel(fault, seed, after);
-            let seed = seed * 1000 + after;
-            if !simulated(seed, async |machine| strike(&machine, fault, after).await) {
-                break;
-            }
-            after += 1;
-        }
-        assert!(after > 50, "only {after} disk changes were tested");
-    }
-}
-
 #[test]
 #[ignore = "long"]
 fn power_cut_leaves_snapshot_intact() {
-    at_every_change(Fault::Cut, 0..3);
+    at_every_change(Fault::Cut, 0..3, 50, strike);
 }
 
 #[test]
 #[ignore = "long"]
 fn full_disk_leaves_snapshot_intact() {
-    at_every_change(Fault::Fail, 0..1);
+    at_every_change(Fault::Fail, 0..1, 50, strike);
 }

@@ -1,11 +1,11 @@
 //! Injects a power cut or an I/O error at every disk change.
 
-use std::{io, ops::Range, path::Path};
+use std::{io, path::Path};
 
 use super::{DIR, History, Run, simulated};
 use crate::{
     groups::storage::{Failure, WriteError},
-    rt::machine::Machine,
+    rt::{PrintOnPanic, at_every_change, machine::Machine},
 };
 
 /// Number of writes per group.
@@ -126,35 +126,6 @@ async fn inject(machine: &Machine, seed: u64, fault: Fault, after: u64) -> bool 
     triggered
 }
 
-/// Prints the parameters of a run that panics.
-struct PrintOnPanic(Fault, u64, u64);
-
-impl Drop for PrintOnPanic {
-    #[expect(clippy::print_stderr, reason = "identifies the failing run")]
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let Self(fault, seed, after) = self;
-            eprintln!("{fault:?} after {after} changes, with seed {seed}");
-        }
-    }
-}
-
-fn at_every_change(fault: Fault, seeds: Range<u64>) {
-    for seed in seeds {
-        let mut after = 0;
-        loop {
-            let _named = PrintOnPanic(fault, seed, after);
-            let seed = seed * 1000 + after;
-            let inject = async |machine| inject(&machine, seed, fault, after).await;
-            if !simulated(seed, inject) {
-                break;
-            }
-            after += 1;
-        }
-        assert!(after > 100, "the workload made only {after} changes");
-    }
-}
-
 /// Without faults, the engine holds exactly the data that was written.
 #[test]
 fn writes_without_faults_are_read_back() {
@@ -176,17 +147,17 @@ fn writes_without_faults_are_read_back() {
 #[test]
 #[ignore = "long"]
 fn acked_writes_survive_any_power_cut() {
-    at_every_change(Fault::Cut, 0..3);
+    at_every_change(Fault::Cut, 0..3, 100, inject);
 }
 
 #[test]
 fn acked_writes_survive_persistent_errors() {
-    at_every_change(Fault::Fail, 0..1);
+    at_every_change(Fault::Fail, 0..1, 100, inject);
 }
 
 #[test]
 fn acked_writes_survive_transient_error() {
-    at_every_change(Fault::FailOnce, 0..1);
+    at_every_change(Fault::FailOnce, 0..1, 100, inject);
 }
 
 #[test]
