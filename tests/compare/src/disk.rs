@@ -2,13 +2,14 @@
 
 use std::{
     io::{Seek as _, Write as _},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use crate::measure::quantile;
+use crate::{
+    measure::quantile,
+    sampling::{self, SYNCED_BYTES},
+};
 
-/// Bytes of one write.
-const WRITE: usize = 100;
 /// Number of timed syncs.
 const SYNCS: usize = 200;
 
@@ -19,17 +20,10 @@ pub(crate) async fn sync() -> anyhow::Result<Duration> {
     let syncing = tokio::task::spawn_blocking(|| {
         // Use a named file, as the members do.
         let mut file = tempfile::NamedTempFile::new()?;
-        file.write_all(&[0; WRITE * SYNCS])?;
+        file.write_all(&[0; SYNCED_BYTES * SYNCS])?;
         file.rewind()?;
         file.as_file().sync_all()?;
-        let mut times = Vec::with_capacity(SYNCS);
-        for _ in 0..SYNCS {
-            let started = Instant::now();
-            file.write_all(&[7; WRITE])?;
-            file.as_file().sync_data()?;
-            times.push(started.elapsed());
-        }
-        anyhow::Ok(times)
+        sampling::syncs(file.as_file(), SYNCS)
     });
     Ok(quantile(&mut syncing.await??, 0.5))
 }

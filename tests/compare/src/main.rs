@@ -25,6 +25,8 @@ mod peers;
 mod plan;
 mod process;
 mod round;
+#[path = "../../src/bin/bench/sampling.rs"]
+mod sampling;
 mod seat;
 mod table;
 

@@ -8,6 +8,8 @@ use std::{
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::sampling::calls;
+
 /// The results of a load.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Load {
@@ -31,7 +33,7 @@ where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let started = Instant::now();
-    let callers = (0..callers).map(|_| tokio::spawn(sequential(started + span, call.clone())));
+    let callers = (0..callers).map(|_| tokio::spawn(calls(started + span, call.clone())));
     let times = try_join_all(callers).await?;
     let took = started.elapsed();
     let times: Vec<_> = times.into_iter().collect::<anyhow::Result<_>>()?;
@@ -42,22 +44,6 @@ where
         p50: quantile(&mut times, 0.5),
         p99: quantile(&mut times, 0.99),
     })
-}
-
-/// Makes sequential calls up to the deadline, at least one, and returns their latencies.
-async fn sequential<F>(until: Instant, call: impl Fn() -> F) -> anyhow::Result<Vec<Duration>>
-where
-    F: Future<Output = anyhow::Result<()>>,
-{
-    let mut times = vec![];
-    loop {
-        let started = Instant::now();
-        if started >= until && !times.is_empty() {
-            return Ok(times);
-        }
-        call().await?;
-        times.push(started.elapsed());
-    }
 }
 
 /// Returns the quantile `share` (0 to 1), or zero if `times` is empty.

@@ -5,6 +5,8 @@ use std::{fs, ops::Add};
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::sampling;
+
 /// Memory usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {
@@ -26,15 +28,9 @@ impl Add for Memory {
 }
 
 pub(crate) fn memory(id: u32) -> anyhow::Result<Memory> {
-    let status = fs::read_to_string(format!("/proc/{id}/status")).context("only Linux tells")?;
-    let bytes = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        let kibibytes = line.with_context(|| format!("no {name}"))?.trim();
-        anyhow::Ok(kibibytes.trim_end_matches(" kB").parse::<u64>()? * 1024)
-    };
     Ok(Memory {
-        resident: bytes("VmRSS:")?,
-        anonymous: bytes("RssAnon:")?,
+        resident: sampling::memory(id, "VmRSS:")?,
+        anonymous: sampling::memory(id, "RssAnon:")?,
     })
 }
 

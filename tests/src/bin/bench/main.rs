@@ -22,6 +22,7 @@ mod nodes;
 mod plan;
 mod process;
 mod raw;
+mod sampling;
 mod sections;
 mod streams;
 mod table;

@@ -7,6 +7,8 @@ use std::{
 
 use futures::future::try_join_all;
 
+use crate::sampling;
+
 /// The results of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
@@ -42,24 +44,12 @@ where
 /// Makes sequential calls on one task for `span`, and returns their latencies.
 pub(crate) async fn sequential<F>(
     span: Duration,
-    mut call: impl FnMut() -> F + Send + 'static,
+    call: impl FnMut() -> F + Send + 'static,
 ) -> anyhow::Result<Vec<Duration>>
 where
-    F: Future<Output = anyhow::Result<()>> + Send,
+    F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
-    let calling = tokio::spawn(async move {
-        let until = Instant::now() + span;
-        let mut times = vec![];
-        loop {
-            let started = Instant::now();
-            if started >= until && !times.is_empty() {
-                return anyhow::Ok(times);
-            }
-            call().await?;
-            times.push(started.elapsed());
-        }
-    });
-    calling.await?
+    tokio::spawn(sampling::calls(Instant::now() + span, call)).await?
 }
 
 /// Returns the median, or zero if `values` is empty.

@@ -4,6 +4,8 @@ use std::{fs, time::Duration};
 
 use anyhow::Context as _;
 
+use crate::sampling;
+
 /// Clock ticks per second, the unit in which Linux reports processor time.
 const TICKS: u32 = 100;
 
@@ -20,20 +22,12 @@ pub(crate) fn cpu() -> anyhow::Result<Duration> {
 
 /// Resident memory of this process, in bytes.
 pub(crate) fn memory() -> anyhow::Result<u64> {
-    status("VmRSS:")
+    sampling::memory(std::process::id(), "VmRSS:")
 }
 
 /// Peak resident memory of this process, in bytes.
 pub(crate) fn peak() -> anyhow::Result<u64> {
-    status("VmHWM:")
-}
-
-/// Reads a size from `/proc/self/status`, in bytes.
-fn status(name: &str) -> anyhow::Result<u64> {
-    let status = fs::read_to_string("/proc/self/status").context("only Linux tells")?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name));
-    let kibibytes = line.with_context(|| format!("no {name}"))?.trim();
-    Ok(kibibytes.trim_end_matches(" kB").parse::<u64>()? * 1024)
+    sampling::memory(std::process::id(), "VmHWM:")
 }
 
 /// Bytes that the loopback interface has sent so far, for all processes.
