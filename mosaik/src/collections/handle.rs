@@ -231,16 +231,15 @@ macro_rules! collection {
         use std::{fmt, ops::Deref, sync::Arc};
 
         use futures::stream::BoxStream;
-        use $crate::{
-            collections::{
-                Builder, Collection, Store, Stored,
-                feed::{feed, feed_from},
-                state::State,
-                store_layout::{DraftOf, HandleOf},
-                transaction::{Outcome, transact_alone},
-            },
-            groups::{Cursor, Groups, Version},
+
+        use crate::collections::{
+            Builder, Collection, Store, Stored,
+            feed::{feed, feed_from},
+            state::State,
+            store_layout::{DraftOf, HandleOf},
+            transaction::{Outcome, transact_alone},
         };
+        use crate::groups::{Cursor, Groups, Version};
 
         impl<$($($T: $Bound),+)?> $Type<$($($T),+)?> {
             #[doc = concat!("Opens a read-write handle to ", $what, " with this name, in a store of its own with")]
@@ -343,7 +342,7 @@ macro_rules! collection {
             /// Streams the changes after `cursor`, each with the cursor to resume from.
             ///
             /// The stream starts with a `Reset` unless this node holds exactly the later changes of
-            /// the same history. So [`Cursor::START`](crate::groups::Cursor::START)
+            /// the same history. So [`START`](crate::groups::Cursor::START)
             /// always starts with a `Reset`.
             pub fn changes_from(
                 &self,
