@@ -38,7 +38,7 @@ macro_rules! hexadecimal {
 
             /// Returns the first 10 hexadecimal digits, for logs and messages.
             pub fn short(&self) -> String {
-                $crate::id::short(&self.0)
+                short(&self.0)
             }
         }
 
@@ -55,7 +55,6 @@ macro_rules! hexadecimal {
         }
     };
 }
-pub(crate) use hexadecimal;
 
 macro_rules! digest_id {
     ($(#[$meta:meta])* $name:ident, $context:literal) => {
@@ -242,7 +241,7 @@ fn random_bytes() -> [u8; 32] {
     bytes
 }
 
-pub(crate) fn short(bytes: &[u8; 32]) -> String {
+fn short(bytes: &[u8; 32]) -> String {
     let mut hex = HEXLOWER.encode(bytes);
     hex.truncate(SHORT_LEN);
     hex

@@ -37,6 +37,9 @@ pub const MAX_SCHEMA: usize = 64 * 1024;
 /// Longest name of a type, field or variant in a schema, in bytes.
 const MAX_NAME: usize = 256;
 
+/// Number of hexadecimal digits in the short form of a fingerprint.
+const SHORT_LEN: usize = 10;
+
 /// The wire layout of a datum.
 ///
 /// A schema is traced from the type. If tracing is impossible, the author states a version instead.
@@ -324,7 +327,36 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint([u8; 32]);
 
-crate::id::hexadecimal!(Fingerprint);
+impl Fingerprint {
+    /// Creates a fingerprint from a raw digest.
+    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
+        Self(bytes)
+    }
+
+    /// Returns the raw digest.
+    pub const fn as_bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+
+    /// Returns the first ten hexadecimal digits, for display.
+    pub fn short(&self) -> String {
+        let mut digits = HEXLOWER.encode(&self.0);
+        digits.truncate(SHORT_LEN);
+        digits
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&HEXLOWER.encode(&self.0))
+    }
+}
+
+impl fmt::Debug for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Fingerprint({})", self.short())
+    }
+}
 
 /// A schema cannot be traced, read or used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
