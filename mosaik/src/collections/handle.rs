@@ -233,7 +233,7 @@ macro_rules! collection {
         use futures::stream::BoxStream;
 
         use crate::collections::{
-            Builder, Collection, Store, Stored,
+            Builder, Changes, Collection, Store, Stored,
             feed::{feed, feed_from},
             state::State,
             store_layout::{DraftOf, HandleOf},
