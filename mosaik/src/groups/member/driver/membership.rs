@@ -10,7 +10,7 @@ use std::{
 use futures::future::BoxFuture;
 use tracing::{debug, info};
 
-use super::{run::Driver, versions::Programs};
+use super::{run::Driver, types::versions::Programs};
 use crate::{
     groups::{
         common::error::Refusal,

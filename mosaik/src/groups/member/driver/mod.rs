@@ -5,16 +5,15 @@
 //! [membership](crate::groups::proto::membership) changes. It also publishes the group's status to
 //! the handles.
 
-mod base_schema;
+mod arbiter;
 mod catch_up;
-mod charter_request;
 mod clock;
 mod damaged_snapshot;
+mod data_loss;
 mod describe;
 mod health;
 mod health_state;
 mod leave;
-mod lost_commands;
 mod membership;
 mod power_cut;
 mod quiesce;
@@ -22,17 +21,13 @@ mod quorum_contact;
 mod recover;
 mod repair;
 mod replica_events;
+mod rivals;
 mod roll_call;
 mod run;
 mod running;
 mod save_state;
-mod schema_survey;
-mod split_brain;
 mod stopped;
 mod timing;
 mod types;
-mod upgrade;
-mod upgrade_state;
-mod versions;
 
 pub(crate) use run::{Driver, DriverExit, DriverParts, MakeMachine, Stop};

@@ -29,8 +29,8 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
+    rivals::SplitBrain,
     run::{Driver, DriverExit, founding_note, new_charter_id},
-    split_brain::SplitBrain,
 };
 use crate::{
     groups::{

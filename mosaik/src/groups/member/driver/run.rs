@@ -16,13 +16,12 @@ use super::{
     quiesce::QuiesceState,
     recover::Recovery,
     repair::Repair,
+    rivals::SplitBrain,
     running::Running,
-    schema_survey::Survey,
-    split_brain::SplitBrain,
     timing::Measured,
-    types,
-    upgrade_state::Upgrading,
-    versions::Versions,
+    types::survey::Survey,
+    types::upgrade_state::Upgrading,
+    types::versions::Versions,
 };
 use crate::{
     groups::{
@@ -262,7 +261,7 @@ impl Driver {
             (log, _) = parts.open().await?;
         }
         let state = log.state();
-        let stored = types::open(&parts, &log, record.as_ref()).await?;
+        let stored = super::types::file::open(&parts, &log, record.as_ref()).await?;
         let me = MemberId {
             peer: parts.shared.peer(),
             boot: state.boot,

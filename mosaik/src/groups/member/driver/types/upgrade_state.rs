@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use futures::{StreamExt as _, stream::BoxStream};
 use tokio::sync::oneshot;
 
-use super::schema_survey::Survey;
+use super::survey::Survey;
 use crate::{
     groups::{member::local_member::SwitchOrder, proto::upgrade::Countdown, schema::SchemaId},
     rt::Instant,
@@ -13,27 +13,27 @@ use crate::{
 
 /// The state of a pending switch.
 #[derive(Default)]
-pub(super) struct Upgrading {
-    pub(super) survey: Survey,
+pub(crate) struct Upgrading {
+    pub(crate) survey: Survey,
     /// The ids of the local program.
-    pub(super) program: Option<(SchemaId, Option<SchemaId>)>,
-    pub(super) countdown: Countdown,
+    pub(crate) program: Option<(SchemaId, Option<SchemaId>)>,
+    pub(crate) countdown: Countdown,
     /// The origin of the countdown's clock.
-    pub(super) began: Option<Instant>,
+    pub(crate) began: Option<Instant>,
     /// When a leader was first known.
-    pub(super) led: Option<Instant>,
-    pub(super) orders: Vec<SwitchOrder>,
+    pub(crate) led: Option<Instant>,
+    pub(crate) orders: Vec<SwitchOrder>,
     /// Receives the failure of the attempt in flight.
-    pub(super) attempt: Option<oneshot::Receiver<String>>,
+    pub(crate) attempt: Option<oneshot::Receiver<String>>,
     /// Why the last attempt failed. Only an order starts another attempt.
-    pub(super) failure: Option<String>,
+    pub(crate) failure: Option<String>,
     /// Counts the early values, if the state can have any. The mutex exists only because the stream is not `Sync`.
-    pub(super) counting: Option<Mutex<BoxStream<'static, ()>>>,
+    pub(crate) counting: Option<Mutex<BoxStream<'static, ()>>>,
 }
 
 impl Upgrading {
     /// Waits until a peer has answered, or a count has changed. This method is cancel safe.
-    pub(super) async fn news(&mut self) {
+    pub(crate) async fn news(&mut self) {
         let Some(counting) = &mut self.counting else {
             return self.survey.answered().await;
         };
@@ -46,14 +46,14 @@ impl Upgrading {
     }
 
     /// Resets the state, because the group writes the program's types.
-    pub(super) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         self.answer(&Ok(()));
         if self.began.is_some() {
             *self = Self::default();
         }
     }
 
-    pub(super) fn collect_failure(&mut self) {
+    pub(crate) fn collect_failure(&mut self) {
         if let Some(Ok(why)) = self.attempt.as_mut().map(oneshot::Receiver::try_recv) {
             self.answer(&Err(why.clone()));
             self.failure = Some(why);

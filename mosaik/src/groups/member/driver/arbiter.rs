@@ -5,9 +5,9 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::{
+    rivals::SplitBrain,
     run::{Driver, DriverExit},
     running::Running,
-    split_brain::SplitBrain,
 };
 use crate::groups::{
     client::charter_requests::{CharterRequest, QueuedRequest},

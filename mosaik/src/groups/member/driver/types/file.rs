@@ -11,7 +11,7 @@ use std::{
 
 use tracing::warn;
 
-use super::run::{Driver, DriverExit, DriverParts};
+use super::super::run::{Driver, DriverExit, DriverParts};
 use crate::{
     groups::{
         common::error::Refusal,
@@ -66,7 +66,7 @@ impl Lost {
 
 impl Driver {
     /// Copies the stored schemas into the log, once it holds values. Until then, the base may change.
-    pub(super) async fn copy_types(&mut self) -> Result<(), DriverExit> {
+    pub(crate) async fn copy_types(&mut self) -> Result<(), DriverExit> {
         let has_values = self.parts.shared.program().schemas().upgrade().has_values;
         let is_due = has_values && self.parts.dir.is_some();
         let running = self.running.as_mut();
@@ -92,7 +92,7 @@ impl Driver {
 ///
 /// # Errors
 /// Fails if stored values would be misread, or on a disk error.
-pub(super) async fn open(
+pub(crate) async fn open(
     parts: &DriverParts,
     log: &GroupLog,
     record: Option<&Record>,
@@ -157,7 +157,7 @@ fn path(parts: &DriverParts) -> Option<PathBuf> {
 }
 
 /// Replaces the file, if the group is durable.
-pub(super) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result<(), DriverExit> {
+pub(crate) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result<(), DriverExit> {
     let Some((dir, path)) = parts.dir.clone().zip(path(parts)) else {
         return Ok(());
     };
@@ -223,7 +223,7 @@ fn by_fingerprint(
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
-pub(super) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
+pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     let state = log.state();
     if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);

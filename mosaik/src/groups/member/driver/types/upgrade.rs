@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tracing::{debug, error, info};
 
-use super::{run::Driver, upgrade_state::Upgrading};
+use super::{super::run::Driver, upgrade_state::Upgrading};
 use crate::{
     groups::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
@@ -28,7 +28,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 impl Driver {
     /// Publishes what the switch waits for. If it is due and this member leads, proposes it.
-    pub(super) fn upgrade(&mut self) {
+    pub(crate) fn upgrade(&mut self) {
         let schemas = self.parts.shared.program().schemas().clone();
         let now = schemas.get();
         self.upgrading

@@ -8,9 +8,9 @@ use std::{cmp::Ordering, sync::Arc};
 use tracing::{info, warn};
 
 use super::{
-    run::{Driver, DriverExit},
-    schema_survey::Survey,
-    types,
+    super::run::{Driver, DriverExit},
+    file,
+    survey::Survey,
 };
 use crate::{
     groups::{
@@ -22,7 +22,7 @@ use crate::{
 
 impl Driver {
     /// Stores new commands and switches, and examines the peers that have another base.
-    pub(super) async fn agree_on_base(&mut self) -> Result<(), DriverExit> {
+    pub(crate) async fn agree_on_base(&mut self) -> Result<(), DriverExit> {
         self.store_schemas().await?;
         self.copy_types().await?;
         let strangers = self.local_member.strangers();
@@ -78,7 +78,7 @@ impl Driver {
             base: base.clone(),
             state: now.state.clone(),
         };
-        types::store(&self.parts, &self.stored).await?;
+        file::store(&self.parts, &self.stored).await?;
         schemas.set_base(base);
         if let Some(running) = &mut self.running {
             running.has_copied_types = false;
@@ -91,7 +91,7 @@ impl Driver {
             return Ok(());
         };
         let schemas = self.parts.shared.program().schemas().clone();
-        let has_values = types::holds_values(&self.log).await?;
+        let has_values = file::holds_values(&self.log).await?;
         schemas.upgrade().has_values = has_values;
         let joined = schemas.preview(&theirs.base, &theirs.state);
         if let Err(why) = &joined.runs {
@@ -158,8 +158,8 @@ impl Driver {
         self.stop_running().await;
         // An empty write completes after all earlier appends.
         self.write(Vec::new()).await?;
-        if !(needs_empty_log && types::holds_values(&self.log).await?) {
-            types::store(&self.parts, &schemas).await?;
+        if !(needs_empty_log && file::holds_values(&self.log).await?) {
+            file::store(&self.parts, &schemas).await?;
             self.local_member.set_base(schemas.base.clone());
             self.stored = schemas;
             self.strangers = Survey::default();
@@ -173,12 +173,12 @@ impl Driver {
     }
 
     /// Whether this member may still take the base of a refused peer.
-    pub(super) fn is_examining(&self, peer: &PeerId) -> bool {
+    pub(crate) fn is_examining(&self, peer: &PeerId) -> bool {
         self.local_member.strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
     }
 
     /// Returns status messages about the peers' types and the next switch.
-    pub(super) fn schema_notes(&self) -> Vec<String> {
+    pub(crate) fn schema_notes(&self) -> Vec<String> {
         let misfits = self
             .misfits
             .iter()

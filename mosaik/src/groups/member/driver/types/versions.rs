@@ -9,8 +9,8 @@ use futures::FutureExt as _;
 use tracing::{info, warn};
 
 use super::{
-    membership::Change,
-    run::{Driver, DriverExit},
+    super::membership::Change,
+    super::run::{Driver, DriverExit},
 };
 use crate::{
     groups::{
@@ -33,7 +33,7 @@ use crate::{
 const MAX_OUTDATED: usize = 1024;
 
 /// The program status of each member and candidate member.
-pub(super) type Programs = BTreeMap<MemberId, Program>;
+pub(crate) type Programs = BTreeMap<MemberId, Program>;
 
 /// The commands that the members support.
 #[derive(Default)]
@@ -64,7 +64,7 @@ struct GateInputs {
 
 impl Versions {
     /// Restores the versions from the log metadata.
-    pub(super) fn restore(state: &GroupState) -> Self {
+    pub(crate) fn restore(state: &GroupState) -> Self {
         let kept = state.metadata.get(&log_metadata::VERSIONS_KEY);
         let kept = match kept.map(|bytes| wire::decode::<StoredVersions>(bytes)) {
             Some(Ok(kept)) => kept,
@@ -95,7 +95,7 @@ impl Versions {
     }
 
     /// Forces an update for a newly started replica.
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.seen = None;
         self.outdated.clear();
     }
@@ -140,7 +140,7 @@ fn covers(knows: Option<&Arc<[u64]>>, commands: &[u64]) -> bool {
 
 impl Driver {
     /// Updates the supported commands, and persists the members' versions if they have changed.
-    pub(super) async fn compare_versions(&mut self) -> Result<(), DriverExit> {
+    pub(crate) async fn compare_versions(&mut self) -> Result<(), DriverExit> {
         self.set_gate();
         if !std::mem::take(&mut self.versions.news) {
             return Ok(());
@@ -157,7 +157,7 @@ impl Driver {
 
     /// Records new announcements and updates the commands that the replica may propose. All voters
     /// of the log's last membership, and all members being promoted, must support such a command.
-    pub(super) fn set_gate(&mut self) {
+    pub(crate) fn set_gate(&mut self) {
         let program = self.parts.shared.program();
         if !program.is_named() {
             return;
@@ -221,7 +221,7 @@ impl Driver {
 
     /// Classifies the programs of all members and connected peers. Warns once for each peer that
     /// cannot vote because it lacks a used command.
-    pub(super) fn programs(&mut self, membership: &Membership) -> Programs {
+    pub(crate) fn programs(&mut self, membership: &Membership) -> Programs {
         let mut programs = Programs::new();
         let Some(running) = self.running.as_ref() else {
             return programs;
@@ -264,7 +264,7 @@ impl Driver {
     /// A promoted member may lack a command whose first use was admitted just before the promotion
     /// began. The promotion then waits until all admitted items are applied. It fails if the member
     /// lacks a command used by then.
-    pub(super) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
+    pub(crate) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
         let selection = self.parts.shared.program().schemas().get();
         let own = selection.announced.commands.numbers();
         let by_member = |member| self.versions.by_member.commands(member).cloned();
@@ -289,7 +289,7 @@ impl Driver {
     }
 
     /// Returns status messages about version mismatches, if this member leads.
-    pub(super) fn version_trouble(&self) -> Vec<String> {
+    pub(crate) fn version_trouble(&self) -> Vec<String> {
         let running = self.running.as_ref();
         if running.and_then(|running| running.leader()) != Some(self.local_member.me()) {
             return Vec::new();

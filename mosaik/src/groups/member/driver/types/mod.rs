@@ -1,0 +1,12 @@
+//! Lets programs with different types be members of one group.
+//!
+//! [`base`] agrees on the first schema of the group, and [`file`](mod@file) keeps the schemas on disk.
+//! [`versions`] admits a command once every voter has it. [`upgrade`] proposes the switch to newer
+//! types. [`survey`] asks the peers for their schemas.
+
+pub(super) mod base;
+pub(super) mod file;
+pub(super) mod survey;
+pub(super) mod upgrade;
+pub(super) mod upgrade_state;
+pub(super) mod versions;
