@@ -1,23 +1,40 @@
-//! Handles admin requests to end or resume the charter.
+//! Ends or resumes the local charter, at an operator's request or in favour of a rival.
+//!
+//! A charter ends through an entry in its own log, which its leader proposes according to the
+//! [rules](crate::groups::proto::founding::verdict).
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
-use tracing::warn;
+use futures::future::BoxFuture;
+use tokio::sync::oneshot;
+use tracing::{info, warn};
 
-use super::{
-    rivals::SplitBrain,
-    run::{Driver, DriverExit},
-    running::Running,
-};
+use super::{host::Host, rivals::Rivals, running::Running};
 use crate::groups::{
     client::charter_requests::{CharterRequest, QueuedRequest},
     common::error::CharterError,
     machine::Item,
+    message::result::SubmitResult,
 };
 
 /// How long a charter must lack a quorum before a member may discard its replica. Much longer than
 /// a reconnect or an election takes.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(10);
+
+/// Proposes one end or resumption at a time.
+#[derive(Default)]
+pub(super) struct Arbiter {
+    committing: Option<Committing>,
+}
+
+/// An in-flight proposal to end or resume the local charter.
+struct Committing {
+    proposal: BoxFuture<'static, SubmitResult>,
+    operator: Option<Operator>,
+}
+
+/// The channel for the result of an admin request.
+pub(super) type Operator = oneshot::Sender<Result<(), CharterError>>;
 
 /// The immediate action for an admin request.
 enum RequestAction {
@@ -29,12 +46,54 @@ enum RequestAction {
     Done(Result<(), CharterError>),
 }
 
-impl Driver {
-    pub(crate) async fn handle_charter_requests(&mut self) -> Result<(), DriverExit> {
-        while !self.conflicts.is_committing()
-            && let Some(ordered) = self.parts.shared.charter_requests().next()
+impl Arbiter {
+    /// Waits until the proposal in flight completes. Stays pending if there is none.
+    pub(super) async fn completed(&mut self) {
+        let Some(committing) = &mut self.committing else {
+            return pending().await;
+        };
+        let result = (&mut committing.proposal).await;
+        let operator = self.committing.take().and_then(|done| done.operator);
+        let outcome = result.map(drop).map_err(|failed| {
+            info!(
+                ?failed,
+                "ending or resuming the charter is not committed yet"
+            );
+            CharterError::NotCommitted
+        });
+        if let Some(operator) = operator {
+            // An operator that has disconnected can check the group's status later.
+            let _ = operator.send(outcome);
+        }
+    }
+
+    /// Ends the local charter in favour of another charter, if this member leads and the rules
+    /// require it.
+    pub(super) fn arbitrate(&mut self, host: &Host, rivals: &Rivals) {
+        if rivals.is_empty() || self.committing.is_some() {
+            return;
+        }
+        let claim = host.member().claim();
+        let Some(ours) = claim.filter(|ours| !ours.served.is_zero() && host.leads()) else {
+            return;
+        };
+        let other = rivals.yields_to(host, ours.charter.charter_id, ours.commands);
+        let other = other.filter(|other| rivals.is_confirmed(other));
+        let Some(winner) = other.map(|other| Box::new(other.charter.clone())) else {
+            return;
+        };
+        warn!(winner = %winner.charter_id, "ending the charter in favour of another");
+        let empty = !ours.commands;
+        self.commit(host, Item::End { winner, empty }, None);
+    }
+
+    /// Serves the operators' requests. If a request needs the replica to be discarded, returns its
+    /// operator, who waits for the answer.
+    pub(super) fn serve_requests(&mut self, host: &Host, rivals: &Rivals) -> Option<Operator> {
+        while self.committing.is_none()
+            && let Some(ordered) = host.shared().charter_requests().next()
         {
-            let outcome = self.judge(&ordered);
+            let outcome = judge(host, rivals, &ordered);
             let QueuedRequest {
                 order,
                 charter,
@@ -43,62 +102,69 @@ impl Driver {
             let done = match outcome {
                 RequestAction::Commits(item) => {
                     warn!(%charter, ?order, "proposing an operator's charter request");
-                    self.commit(item, Some(operator));
+                    self.commit(host, item, Some(operator));
                     continue;
                 }
                 RequestAction::GivesUp => {
                     warn!(%charter, "discarding the replica at an operator's request");
-                    self.conflicts = SplitBrain::default();
-                    self.replace_boot(None).await?;
-                    Ok(())
+                    return Some(operator);
                 }
                 RequestAction::Done(done) => done,
             };
             // An operator that has disconnected can check the group's status later.
             let _ = operator.send(done);
         }
-        Ok(())
+        None
     }
 
-    fn judge(&self, ordered: &QueuedRequest) -> RequestAction {
-        let refuse = |why| RequestAction::Done(Err(why));
-        let running = self.running.as_ref();
-        let runs = |running: &&Running| {
-            running.charter().charter_id == ordered.charter && running.raft().is_some()
-        };
-        let Some(running) = running.filter(runs) else {
-            return refuse(CharterError::NotMember);
-        };
-        let machine = running.machine();
-        let ended = machine.superseded.is_some();
-        let lacks_quorum = running.lacks_quorum_for();
-        let item = match ordered.order {
-            CharterRequest::End if ended => return RequestAction::Done(Ok(())),
-            CharterRequest::Resume if !ended => return RequestAction::Done(Ok(())),
-            CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
-                return RequestAction::GivesUp;
-            }
-            // The other members may be electing a leader.
-            CharterRequest::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
-            CharterRequest::End => match self.conflicts.successor() {
-                Some(other) => Item::End {
-                    winner: Box::new(other.charter.clone()),
-                    empty: false,
-                },
-                None => return refuse(CharterError::NoOther),
-            },
-            CharterRequest::Resume
-                if self.yields_to(ordered.charter, machine.commands).is_some() =>
-            {
-                return refuse(CharterError::EndsAgain);
-            }
-            CharterRequest::Resume => Item::Resume,
-        };
-        if self.leads() {
-            RequestAction::Commits(item)
-        } else {
-            let leader = self.leader().map(|leader| leader.peer);
-            refuse(CharterError::NotLeader { leader })
+    /// Proposes an item that ends or resumes the local charter.
+    fn commit(&mut self, host: &Host, item: Item, operator: Option<Operator>) {
+        self.committing = host.replica().cloned().map(|replica| Committing {
+            proposal: Box::pin(async move { replica.submit(item).await }),
+            operator,
+        });
+    }
+}
+
+fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction {
+    let refuse = |why| RequestAction::Done(Err(why));
+    let running = host.running();
+    let runs =
+        |running: &&Running| running.charter().charter_id == ordered.charter && running.has_raft();
+    let Some(running) = running.filter(runs) else {
+        return refuse(CharterError::NotMember);
+    };
+    let machine = running.machine();
+    let ended = machine.superseded.is_some();
+    let lacks_quorum = running.lacks_quorum_for();
+    let item = match ordered.order {
+        CharterRequest::End if ended => return RequestAction::Done(Ok(())),
+        CharterRequest::Resume if !ended => return RequestAction::Done(Ok(())),
+        CharterRequest::End if lacks_quorum.is_some_and(|lacks| lacks >= GIVES_UP_AFTER) => {
+            return RequestAction::GivesUp;
         }
+        // The other members may be electing a leader.
+        CharterRequest::End if lacks_quorum.is_some() => return refuse(CharterError::JustLost),
+        CharterRequest::End => match rivals.successor() {
+            Some(other) => Item::End {
+                winner: Box::new(other.charter.clone()),
+                empty: false,
+            },
+            None => return refuse(CharterError::NoOther),
+        },
+        CharterRequest::Resume
+            if rivals
+                .yields_to(host, ordered.charter, machine.commands)
+                .is_some() =>
+        {
+            return refuse(CharterError::EndsAgain);
+        }
+        CharterRequest::Resume => Item::Resume,
+    };
+    if host.leads() {
+        RequestAction::Commits(item)
+    } else {
+        let leader = host.leader().map(|leader| leader.peer);
+        refuse(CharterError::NotLeader { leader })
     }
 }

@@ -12,6 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use tracing::debug;
 
+use super::host::Host;
 use crate::{
     groups::{
         GroupError,
@@ -29,6 +30,8 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct CatchUp {
     asked: Option<CatchUpRequest>,
+    /// Whether the last status that the driver has published named no obstacle.
+    was_available: bool,
 }
 
 #[derive(Debug)]
@@ -65,9 +68,19 @@ impl CatchUp {
         self.ask(joined, shared, tasks);
     }
 
+    /// Catches up again after any time in which this member was not available.
+    pub(super) fn note_availability(&mut self, is_available: bool, host: &Host) {
+        let was_available = std::mem::replace(&mut self.was_available, is_available);
+        // A turn that took too long has published an obstacle too.
+        let was_blocked = || host.shared().status().borrow().unavailable.is_some();
+        if was_available && (!is_available || was_blocked()) {
+            self.begin_again(host.shared(), &host.parts().tasks);
+        }
+    }
+
     /// Requests a new target after the leader is lost, to cover entries committed in the meantime.
     /// Does nothing if a request is pending, because that request is retried anyway.
-    pub(super) fn begin_again(&mut self, shared: &Arc<GroupInner>, tasks: &Tasks) {
+    fn begin_again(&mut self, shared: &Arc<GroupInner>, tasks: &Tasks) {
         let answered = self.asked.as_ref();
         let answered = answered.filter(|asked| asked.committed.borrow().is_some());
         if let Some(joined) = answered.map(|asked| asked.joined) {
@@ -145,7 +158,11 @@ mod tests {
             committed: receiver,
             tasks,
         };
-        (CatchUp { asked: Some(asked) }, committed_tx)
+        let catch_up = CatchUp {
+            asked: Some(asked),
+            was_available: false,
+        };
+        (catch_up, committed_tx)
     }
 
     #[tokio::test]

@@ -1,171 +1,155 @@
-//! Takes a member out of service if the group continues without entries that the member has applied.
+//! Keeps a member out of service after its disk was rolled back, or the group has lost entries that the
+//! member has applied.
 //!
-//! That happens only if a majority lacked acknowledged entries at an election, because a disk lost
-//! them. The local state is then the last copy of those commands, and belongs to another history. The
+//! The group loses entries only if a majority lacked acknowledged entries at an election, because a disk
+//! lost them. The local state is then the last copy of those commands, and belongs to another history. The
 //! member saves the state as an export, and then rejoins like a member whose disk was rolled back.
 
-use std::{future::ready, io, path::PathBuf, time::Duration};
+use std::{fmt::Display, path::PathBuf, sync::Arc};
 
-use futures::{FutureExt as _, future::BoxFuture};
 use tracing::error;
 
-use super::{
-    run::{Driver, DriverExit, Stop},
-    running::Running,
-};
-use crate::{
-    groups::{
-        common::error::Unavailable,
-        member::replica::Replica,
-        proto::{founding::charter::CharterId, log_id::LogId},
-        raft::Contradiction,
-        snapshot::image::Image,
-    },
-    rt,
+use super::host::Host;
+use crate::groups::{
+    common::error::Unavailable, member::replica::Replica, proto::log_id::LogId, raft::Contradiction,
 };
 
-/// Mean delay before the state is saved again after a failure.
-const RETRY: Duration = Duration::from_secs(10);
 /// The number of attempts after which files that cannot be read count as damaged.
 const MAX_READS: u32 = 6;
 
-impl Driver {
-    /// If a leader has contradicted the replica, stops the replica and saves its state.
-    pub(super) async fn check_history(&mut self) -> Result<(), DriverExit> {
-        let Some(running) = &self.running else {
-            return Ok(());
-        };
-        let Some(contradiction) = running.contradiction() else {
-            return Ok(());
-        };
-        let charter_id = running.charter().charter_id;
-        let is_member = running.raft().is_some();
-        let replica = running.replica().clone();
-        let lost = format!("acknowledged commands were lost: {contradiction}");
-        error!("{lost}");
-        self.lost_commands.1.clone_from(&lost);
-        self.rolled_back = Some(lost.clone());
-        self.local_member.serving().send_replace(None);
-        self.parts.shared.set_route(None);
-        self.describe();
-        let last = self.stop_applying(&contradiction).await;
-        self.local_member.set_claim(None);
-        self.parts.shared.discard_events();
+/// The losses of data that this member has met.
+#[derive(Default)]
+pub(super) struct DataLoss {
+    /// Describes the loss that excludes this incarnation.
+    excluded: Option<String>,
+    /// The number of detected rollbacks, and the last description.
+    rollbacks: (u32, String),
+    /// The number of times that the group has lost entries which this member had applied, and the last
+    /// description.
+    lost_commands: (u32, String),
+}
 
-        let said = Box::pin(self.save_states(&replica, last, lost)).await?;
-        // The events of a replay are of the lost history too.
-        self.parts.shared.discard_events();
+impl DataLoss {
+    /// Whether this incarnation must not run a replica again.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.excluded.is_some()
+    }
+
+    /// Ends the exclusion, because the member has a new incarnation.
+    pub(super) fn readmit(&mut self) {
+        self.excluded = None;
+    }
+
+    /// Records that a peer has detected a rollback of this member's disk.
+    pub(super) fn note_rollback(&mut self, why: String) {
+        if !self.is_excluded() {
+            self.rollbacks = (self.rollbacks.0.saturating_add(1), why.clone());
+        }
+        self.excluded = Some(why);
+    }
+
+    /// Logs and records the latest description of a loss of commands.
+    pub(super) fn note_lost_commands(&mut self, said: String) {
         error!("{said}");
-        self.lost_commands = (self.lost_commands.0.saturating_add(1), said.clone());
-        self.rolled_back = Some(said);
-        self.describe();
-        if !is_member {
-            return self.replace_boot(Some(charter_id)).await;
-        }
-        // The log stays until a leader with a quorum of other voters removes this incarnation.
-        self.local_member.set_rolled_back();
-        self.parts.peer_table.present_again(&self.local_member);
-        Ok(())
+        self.lost_commands.1.clone_from(&said);
+        self.excluded = Some(said);
     }
 
-    /// Stops the replica between two entries, and returns the last entry that it has applied.
-    async fn stop_applying(&mut self, contradiction: &Contradiction) -> LogId {
-        let running = self.running.as_ref();
-        // Raft takes an image only after the entries in flight. A follower has already stopped.
-        let image = match running.and_then(|running| running.replica().node().cloned()) {
-            Some(node) => node.image().await.ok().flatten(),
-            None => None,
-        };
-        let last = image.map_or(contradiction.ours, |image| image.last());
-        self.stop_running().await;
-        last
+    /// Counts a loss of commands, once the [`Rescue`] has ended.
+    pub(super) fn count_lost_commands(&mut self) {
+        self.lost_commands.0 = self.lost_commands.0.saturating_add(1);
     }
 
-    /// Saves the applied state. If the log continues after `last`, also saves the state at its end: the
-    /// commit index on disk lags behind the acknowledgements. Returns `lost` with the paths.
-    async fn save_states(
-        &mut self,
-        replica: &Replica,
-        last: LogId,
-        lost: String,
-    ) -> Result<String, DriverExit> {
-        let charter_id = replica.charter_id();
-        let applied = || ready(Ok(Some(replica.image_at(last)))).boxed();
-        let Ok(Some(path)) = self.save_until_done(charter_id, &applied, &lost).await? else {
-            return Ok(lost);
-        };
-        let mut said = format!("{lost}; this node's state is saved in {}", path.display());
-        let end = LogId::behind(self.log.ends().1);
-        if end > last.index + 1 {
-            let files = self.stopped(charter_id, Ok(replica.store().clone()));
-            let whole = || files.image_before(end).boxed();
-            let saved = self.save_until_done(charter_id, &whole, &lost).await?;
-            if let Err(why) = &saved {
-                said = format!("{said}; the later entries of its log cannot be read: {why}");
-            }
-            if let Ok(Some(path)) = saved {
-                let path = path.display();
-                said = format!(
-                    "{said}, and with the later entries of its log, which may have been acknowledged too, in {path}"
-                );
-            }
-        }
-        Ok(said)
-    }
-
-    /// Saves a state of the stopped replica. The driver does nothing else meanwhile, so nothing can
-    /// erase the log. The inner error says why the state cannot be read from the files.
-    async fn save_until_done<'a>(
-        &mut self,
-        charter_id: CharterId,
-        image: &(dyn Fn() -> BoxFuture<'a, Result<Option<Image>, String>> + Sync),
-        lost: &str,
-    ) -> Result<Result<Option<PathBuf>, String>, DriverExit> {
-        let mut reads = 0;
-        loop {
-            let image = image().await;
-            reads += u32::from(image.is_err());
-            let saved = match image {
-                Ok(Some(image)) => self.parts.save_state(charter_id, image).await,
-                Ok(None) => Ok(None),
-                Err(why) if reads >= MAX_READS => return Ok(Err(why)),
-                Err(why) => Err(io::Error::other(why)),
-            };
-            let error = match saved {
-                Ok(path) => return Ok(Ok(path)),
-                Err(error) => error,
-            };
-            let said = format!("{lost}; this node's state cannot be saved yet: {error}");
-            error!("{said}");
-            self.lost_commands.1.clone_from(&said);
-            self.rolled_back = Some(said);
-            self.describe();
-            let stopped = self.parts.stop.wait_for(|stop| *stop != Stop::No);
-            if rt::timeout(rt::jitter(RETRY), stopped).await.is_ok() {
-                return Err(DriverExit::Asked);
-            }
-        }
+    /// The rollbacks and the losses of commands, each with the last description.
+    pub(super) fn counts(&self) -> ((u32, String), (u32, String)) {
+        (self.rollbacks.clone(), self.lost_commands.clone())
     }
 
     /// The reason why this member is unavailable, until it has rejoined.
-    pub(super) fn waits_after_loss(&self) -> Option<Unavailable> {
-        let why = self.rolled_back.as_ref();
-        let why = why.filter(|why| **why == self.lost_commands.1)?;
-        Some(Unavailable::CommandsLost(why.clone()))
+    pub(super) fn why_excluded(&self) -> Option<Unavailable> {
+        let why = self.excluded.clone()?;
+        Some(match why == self.lost_commands.1 {
+            true => Unavailable::CommandsLost(why),
+            false => Unavailable::RolledBack(why),
+        })
     }
 
-    /// Describes the last loss, once this member has rejoined.
-    pub(super) fn loss_note(&self) -> Option<String> {
+    /// Describes the last loss of commands, once this member has rejoined.
+    pub(super) fn note(&self) -> Option<String> {
         let (count, said) = &self.lost_commands;
-        (*count > 0 && self.waits_after_loss().is_none()).then(|| said.clone())
+        (*count > 0 && self.excluded.as_ref() != Some(said)).then(|| said.clone())
     }
 }
 
-impl Running {
-    fn contradiction(&self) -> Option<Contradiction> {
-        match self.replica().node() {
-            Some(node) => node.status().borrow().contradiction,
-            None => self.followed().contradiction,
+/// Saves the state of a replica that a leader has contradicted.
+pub(super) struct Rescue {
+    replica: Arc<Replica>,
+    /// The last entry that the replica has applied.
+    last: LogId,
+    /// Describes the loss.
+    lost: String,
+    /// The file with the applied state, once it is written.
+    saved: Option<PathBuf>,
+    failed_reads: u32,
+}
+
+impl Rescue {
+    /// Waits until the replica is between two entries. The caller must then stop the replica.
+    pub(super) async fn new(replica: Arc<Replica>, found: &Contradiction, lost: String) -> Self {
+        // Raft takes an image only after the entries in flight. A follower has already stopped.
+        let image = match replica.node() {
+            Some(node) => node.image().await.ok().flatten(),
+            None => None,
+        };
+        let last = image.map_or(found.ours, |image| image.last());
+        Self {
+            replica,
+            last,
+            lost,
+            saved: None,
+            failed_reads: 0,
         }
+    }
+
+    /// Saves the applied state. If the log continues after it, also saves the state at the log's end: the
+    /// commit index on disk lags behind the acknowledgements.
+    ///
+    /// Both results describe the loss. After an error, the next call continues with the step that failed.
+    pub(super) async fn save(&mut self, host: &Host) -> Result<String, String> {
+        let (lost, charter_id) = (&self.lost, self.replica.charter_id());
+        let not_yet =
+            |error: &dyn Display| format!("{lost}; this node's state cannot be saved yet: {error}");
+        let save = |image| host.parts().save_state(charter_id, image);
+        if self.saved.is_none() {
+            let saved = save(self.replica.image_at(self.last)).await;
+            self.saved = saved.map_err(|error| not_yet(&error))?;
+        }
+        let Some(path) = &self.saved else {
+            return Ok(lost.clone());
+        };
+        let said = format!("{lost}; this node's state is saved in {}", path.display());
+        let end = LogId::behind(host.log().ends().1);
+        if end <= self.last.index + 1 {
+            return Ok(said);
+        }
+        let files = host.files(charter_id, Ok(self.replica.store().clone()));
+        let image = files.image_before(end).await;
+        self.failed_reads += u32::from(image.is_err());
+        let path = match image {
+            Ok(Some(image)) => save(image).await.map_err(|error| not_yet(&error))?,
+            Ok(None) => None,
+            Err(why) if self.failed_reads < MAX_READS => return Err(not_yet(&why)),
+            Err(why) => {
+                return Ok(format!(
+                    "{said}; the later entries of its log cannot be read: {why}"
+                ));
+            }
+        };
+        let Some(path) = path.as_ref().map(|path| path.display()) else {
+            return Ok(said);
+        };
+        Ok(format!(
+            "{said}, and with the later entries of its log, which may have been acknowledged too, in {path}"
+        ))
     }
 }

@@ -1,6 +1,18 @@
-//! Publishes the group's status to its handles.
+//! Describes the group for its handles, from the state of all concerns.
 
-use super::run::Driver;
+use super::{
+    catch_up::CatchUp,
+    data_loss::DataLoss,
+    founding::Founding,
+    health::Checkup,
+    host::Host,
+    membership::MembershipChanges,
+    recover::Recovery,
+    repair::Repair,
+    rivals::Rivals,
+    timing::Measured,
+    types::{base::BaseSchema, versions::Versions},
+};
 use crate::{
     groups::{
         common::{
@@ -8,7 +20,7 @@ use crate::{
             status::{GroupStatus, PeerRefusal, Phase},
         },
         proto::{
-            founding::{charter::CharterId, status::Status as Founding},
+            founding::{charter::CharterId, status::Status as Stage},
             membership::{Membership, quorum},
         },
     },
@@ -18,83 +30,77 @@ use crate::{
 /// A replica that has caught up stays online while it lags by fewer entries than this.
 const MAX_ONLINE_LAG: u64 = 1024;
 
-impl Driver {
-    /// Publishes the group's status if it has changed.
-    pub(super) fn describe(&mut self) {
-        let membership = self.membership();
-        let (leader, term) = self.leader_and_term();
-        let behind = self.behind();
+/// The concerns that a status describes.
+pub(super) struct Concerns<'a> {
+    pub(super) host: &'a Host,
+    pub(super) founding: &'a Founding,
+    pub(super) data_loss: &'a DataLoss,
+    pub(super) base: &'a BaseSchema,
+    pub(super) versions: &'a Versions,
+    pub(super) repair: &'a Repair,
+    pub(super) rivals: &'a Rivals,
+    pub(super) recovery: &'a Recovery,
+    pub(super) measured: &'a Measured,
+    pub(super) changes: &'a MembershipChanges,
+    pub(super) health: &'a Checkup,
+    pub(super) is_quiesced: bool,
+}
+
+impl Concerns<'_> {
+    /// Returns the group's status.
+    pub(super) fn describe(&self, catch_up: &mut CatchUp) -> GroupStatus {
+        let (host, running) = (self.host, self.host.running());
+        let membership = host.membership();
+        let (leader, term) = leader_and_term(host);
+        let behind = behind(host);
         let unavailable = self.why_unavailable(membership.as_ref(), leader);
-        self.note_availability(unavailable.is_none());
-        let applied = self.parts.shared.progress().get();
-        let is_caught_up = applied.is_some() && self.catch_up.is_done(applied);
+        catch_up.note_availability(unavailable.is_none(), host);
+        let applied = host.shared().progress().get();
+        let is_caught_up = applied.is_some() && catch_up.is_done(applied);
         // An observer does not run the founding protocol, so also check the followed charter.
-        let superseded = matches!(
-            self.local_member.status(),
-            Some(Founding::Superseded { .. })
-        ) || self.follows_ended().is_some();
-        let me = self.local_member.me();
-        let mut refusals = self.local_member.refusals();
-        let refused = self.membership_changes.refused.clone();
-        refusals.extend(refused.map(|why| (me.peer, PeerRefusal::Sent(why))));
+        let superseded = matches!(host.member().status(), Some(Stage::Superseded { .. }))
+            || follows_ended(host).is_some();
+        let me = host.me();
+        let mut refusals = host.member().refusals();
+        let refused = self.founding.refused().cloned();
+        refusals.extend(refused.map(|why| (me.peer, why)));
         let is_current = is_caught_up && behind < MAX_ONLINE_LAG;
         let online = unavailable.is_none() && is_current && !superseded;
-        let status = GroupStatus {
+        let (differences, repairs) = self.repair.counts();
+        let (rollbacks, lost_commands) = self.data_loss.counts();
+        let recovery = self.recovery.waits().filter(|_| !online);
+        GroupStatus {
             me: Some(me),
             phase: self.phase(membership.as_ref()),
             online,
             leader,
             term,
             is_doubtful: self.is_doubtful(unavailable.as_ref(), leader),
-            missing: self.missing(membership.as_ref()),
-            sickness: self.health.sickness.clone().filter(|_| !online),
+            missing: self.health.missing(host, membership.as_ref()),
+            sickness: self.health.sickness().cloned().filter(|_| !online),
             unavailable,
             behind: if is_current { 0 } else { behind },
-            joining: self.running.is_some() && !is_caught_up && !superseded,
+            joining: running.is_some() && !is_caught_up && !superseded,
             membership_notes: self.notes(membership.as_ref()),
             membership,
             refusals,
-            conflicts: self.conflicts.others(),
-            development: self.parts.resolved.founders == 1,
-            durable: self.parts.resolved.durable,
-            recovery: self
-                .recovery
-                .waits()
-                .filter(|_| !online)
-                .map(ToOwned::to_owned)
-                .or_else(|| self.waits_for_charter()),
+            conflicts: self.rivals.others(),
+            development: host.resolved().founders == 1,
+            durable: host.resolved().durable,
+            recovery: recovery
+                .map(String::from)
+                .or_else(|| waits_for_charter(host)),
             refounded: self.recovery.refounded(),
             unfenced: peers(self.recovery.unfenced()),
-            differences: self.repair.alarms.clone(),
-            repairs: self.repair.repairs,
-            rebuilds: self.all_rebuilds,
-            rollbacks: self.rollbacks.clone(),
-            lost_commands: self.lost_commands.clone(),
-            resting: self.is_quiesced(),
-            clock: self.clock_trouble(),
-            full: self
-                .running
-                .as_ref()
-                .and_then(|running| running.machine().full),
-            timing: self
-                .running
-                .as_ref()
-                .map(|running| self.measured.timing(running.charter())),
-        };
-        if let Some(running) = self.running.as_ref().filter(|_| status.online) {
-            self.kept = Some(running.charter().charter_id);
-        }
-        self.parts.shared.set_status(status);
-    }
-
-    /// Makes this member catch up again after any time in which it was not available.
-    fn note_availability(&mut self, is_available: bool) {
-        let was_available = std::mem::replace(&mut self.was_available, is_available);
-        // A turn that took too long has published an obstacle too.
-        let was_blocked = || self.parts.shared.status().borrow().unavailable.is_some();
-        if was_available && (!is_available || was_blocked()) {
-            self.catch_up
-                .begin_again(&self.parts.shared, &self.parts.tasks);
+            differences,
+            repairs,
+            rebuilds: host.rebuilds(),
+            rollbacks,
+            lost_commands,
+            resting: self.is_quiesced,
+            clock: running.and_then(|running| running.clock_trouble()),
+            full: running.and_then(|running| running.machine().full),
+            timing: running.map(|running| self.measured.timing(running.charter())),
         }
     }
 
@@ -104,91 +110,40 @@ impl Driver {
         match unavailable {
             Some(Unavailable::NoQuorum { .. }) => false,
             Some(_) => leader.is_some(),
-            None => self.health.judged.is_doubtful,
+            None => self.health.is_doubtful(),
         }
     }
 
     fn notes(&self, membership: Option<&Membership>) -> Vec<String> {
-        let reasons = self.membership_changes.reasons.iter();
+        let host = self.host;
         (self.repair.notes())
-            .chain(reasons.map(ToString::to_string))
-            .chain(self.link_notes(membership))
-            .chain(self.version_trouble())
-            .chain(self.schema_notes())
-            .chain(self.power_cut_note())
-            .chain(self.loss_note())
-            .chain(self.parts.founding_ban())
+            .chain(self.changes.notes())
+            .chain(self.health.link_notes(host, membership))
+            .chain(self.versions.notes(host))
+            .chain(self.base.notes(host))
+            .chain(host.node().and_then(|node| node.caution()))
+            .chain(self.data_loss.note())
+            .chain(host.parts().founding_ban())
             .collect()
     }
 
-    /// The charter that a node outside the membership follows although it has ended.
-    fn follows_ended(&self) -> Option<CharterId> {
-        let running = self.running.as_ref()?;
-        let charter_id = running.charter().charter_id;
-        let ended = running.is_following(charter_id) && running.machine().superseded.is_some();
-        ended.then_some(charter_id)
-    }
-
-    /// Describes the wait of a node outside the membership whose charter has ended or lacks a quorum.
-    /// No new charter is founded while that charter is announced.
-    fn waits_for_charter(&self) -> Option<String> {
-        if let Some(charter) = self.follows_ended() {
-            return Some(format!(
-                "charter {charter} has ended. This node joins another one as soon as it is connected to one that has a quorum"
-            ));
-        }
-        let running = self.running.as_ref()?;
-        let followed = running.followed();
-        followed.lacks?;
-        let (charter, source) = (running.charter().charter_id, followed.source?);
-        Some(format!(
-            "charter {charter}, held by {source}, has no quorum as far as that member knows; `mosaik group show {}` \
-             asks all members",
-            self.parts.shared.name()
-        ))
-    }
-
-    /// Reads both from one status, so that a deposed leader never sees itself with the next term.
-    fn leader_and_term(&self) -> (Option<MemberId>, Option<u64>) {
-        let running = self.running.as_ref();
-        match running.and_then(|running| running.raft_status()) {
-            Some(raft) => (raft.leader, Some(raft.term)),
-            None => (running.and_then(|running| running.leader()), None),
-        }
-    }
-
-    /// The number of entries that are known to be committed but are not applied locally.
-    fn behind(&self) -> u64 {
-        let Some(running) = &self.running else {
-            return 0;
-        };
-        let known = match running.raft_status() {
-            Some(status) => status.committed.map(|at| at.index + 1),
-            None => running.followed().applied.map(|index| index + 1),
-        };
-        let applied = self.parts.shared.progress().get();
-        known
-            .unwrap_or(0)
-            .saturating_sub(applied.map_or(0, |index| index + 1))
-    }
-
     fn phase(&self, membership: Option<&Membership>) -> Phase {
-        let me = self.local_member.me();
-        match self.local_member.status() {
-            Some(Founding::Superseded { .. }) => return Phase::Superseded,
-            Some(Founding::Established { .. } | Founding::Joining { .. }) | None => {}
+        let (host, me) = (self.host, self.host.me());
+        match host.member().status() {
+            Some(Stage::Superseded { .. }) => return Phase::Superseded,
+            Some(Stage::Established { .. } | Stage::Joining { .. }) | None => {}
             Some(status) => {
-                let ban = self.parts.founding_ban();
+                let ban = host.parts().founding_ban();
                 return Phase::Founding(ban.unwrap_or_else(|| status.to_string()));
             }
         }
-        match &self.running {
-            Some(running) if running.is_following(running.charter().charter_id) => {
+        match host.running() {
+            Some(running) if !running.has_raft() => {
                 let source = running.followed().source;
                 return Phase::Following { source };
             }
-            None if self.rolled_back.is_some() => return Phase::RolledBack,
-            None if !self.recovery.is_bound() && !self.repair.is_needed() => {
+            None if self.data_loss.is_excluded() => return Phase::RolledBack,
+            None if !host.is_suspended() && !self.repair.is_needed() => {
                 let waits = "no member that holds the state was heard of yet";
                 return Phase::Founding(waits.into());
             }
@@ -206,26 +161,25 @@ impl Driver {
         membership: Option<&Membership>,
         leader: Option<MemberId>,
     ) -> Option<Unavailable> {
-        if let Some(why) = &self.rolled_back {
-            let rolled_back = || Unavailable::RolledBack(why.clone());
-            return Some(self.waits_after_loss().unwrap_or_else(rolled_back));
-        }
-        if let Some(why) = self.why_withheld() {
+        let host = self.host;
+        let excluded = self.data_loss.why_excluded();
+        if let Some(why) = excluded.or_else(|| self.repair.why_withheld(host)) {
             return Some(why);
         }
-        let running = self.running.as_ref();
-        if running.is_none() && !self.recovery.is_bound() {
+        let running = host.running();
+        if running.is_none() && !host.is_suspended() {
             return Some(Unavailable::NotFounded);
         }
         if let Some(lacks) = running.and_then(|running| running.followed().lacks) {
             return Some(lacks.into());
         }
-        let me = self.local_member.me();
-        let follows = running.is_some_and(|running| running.raft_status().is_none());
-        let is_vouched_for = || leader.is_some_and(|leader| self.is_vouched_for(leader));
-        let lacks_quorum = |it: &&Membership| !follows && !self.has_quorum(it) && !is_vouched_for();
+        let me = host.me();
+        let follows = running.is_some_and(|running| !running.has_raft());
+        let is_vouched_for =
+            || leader.is_some_and(|leader| self.health.is_vouched_for(host, leader));
+        let lacks_quorum = |it: &&Membership| !follows && !host.has_quorum(it) && !is_vouched_for();
         if let Some(membership) = membership.filter(lacks_quorum) {
-            let quorum = quorum(membership, &self.live());
+            let quorum = quorum(membership, &host.live());
             if !membership.voters.is_empty() && !quorum.reached() {
                 return Some(Unavailable::NoQuorum {
                     have: quorum.have,
@@ -244,9 +198,62 @@ impl Driver {
         {
             return Some(Unavailable::NoProgress(why.into()));
         }
-        match leader.filter(|leader| *leader == me || self.local_member.is_connected(leader)) {
-            Some(leader) => self.why_no_progress(leader).map(Unavailable::NoProgress),
+        match leader.filter(|leader| *leader == me || host.member().is_connected(leader)) {
+            Some(leader) => self
+                .health
+                .why_no_progress(host, leader)
+                .map(Unavailable::NoProgress),
             None => Some(Unavailable::NoLeader),
         }
     }
+}
+
+/// The charter that a node outside the membership follows although it has ended.
+fn follows_ended(host: &Host) -> Option<CharterId> {
+    let running = host.running()?;
+    let charter_id = running.charter().charter_id;
+    let ended = !running.has_raft() && running.machine().superseded.is_some();
+    ended.then_some(charter_id)
+}
+
+/// Describes the wait of a node outside the membership whose charter has ended or lacks a quorum.
+/// No new charter is founded while that charter is announced.
+fn waits_for_charter(host: &Host) -> Option<String> {
+    if let Some(charter) = follows_ended(host) {
+        return Some(format!(
+            "charter {charter} has ended. This node joins another one as soon as it is connected to one that has a quorum"
+        ));
+    }
+    let running = host.running()?;
+    let followed = running.followed();
+    followed.lacks?;
+    let (charter, source) = (running.charter().charter_id, followed.source?);
+    Some(format!(
+        "charter {charter}, held by {source}, has no quorum as far as that member knows; `mosaik group show {}` \
+         asks all members",
+        host.shared().name()
+    ))
+}
+
+/// Reads both from one status, so that a deposed leader never sees itself with the next term.
+fn leader_and_term(host: &Host) -> (Option<MemberId>, Option<u64>) {
+    match host.raft_status() {
+        Some(raft) => (raft.leader, Some(raft.term)),
+        None => (host.leader(), None),
+    }
+}
+
+/// The number of entries that are known to be committed but are not applied locally.
+fn behind(host: &Host) -> u64 {
+    let Some(running) = host.running() else {
+        return 0;
+    };
+    let known = match running.raft_status() {
+        Some(status) => status.committed.map(|at| at.index + 1),
+        None => running.followed().applied.map(|index| index + 1),
+    };
+    let applied = host.shared().progress().get();
+    known
+        .unwrap_or(0)
+        .saturating_sub(applied.map_or(0, |index| index + 1))
 }

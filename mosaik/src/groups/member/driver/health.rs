@@ -3,18 +3,20 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::run::Driver;
+use super::{
+    host::Host, quiesce::Quiescence, repair::Repair, roll_call::RollCall, timing::Measured,
+};
 use crate::{
     groups::{
         message::peer::Control,
         proto::{
-            health::{Facts, Fault, Health, Judgement, Verdict, blame_leader},
+            health::{Facts, Fault, Health, Judgement, Monitor, Verdict, blame_leader},
             links,
             membership::{Membership, Reach},
             timing::Timing,
         },
     },
-    id::MemberId,
+    id::{MemberId, PeerId},
     rt::{self, Instant},
 };
 
@@ -28,44 +30,104 @@ const RETURNS_WITHIN: Duration = Duration::from_secs(7);
 /// online earlier.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
-impl Driver {
+/// The driver's state for the judgement.
+pub(super) struct Checkup {
+    began: Instant,
+    monitor: Monitor,
+    judged: Judgement,
+    /// On a leader, the time from which the lead may move to a voter with better links.
+    moves_at: Option<Instant>,
+    /// The health as the other members know it.
+    sent: Arc<Health>,
+    /// Whether the health was ever sent. A peer that had no session then may have missed it.
+    has_sent: bool,
+    /// The sickness that has ended the last driver, until this member has recovered.
+    sickness: Option<String>,
+    roll_call: RollCall,
+}
+
+impl Checkup {
+    pub(super) fn new(sickness: Option<String>) -> Self {
+        Self {
+            began: rt::now(),
+            monitor: Monitor::default(),
+            judged: Judgement::default(),
+            moves_at: None,
+            sent: Arc::default(),
+            has_sent: false,
+            sickness,
+            roll_call: RollCall::new(),
+        }
+    }
+
+    /// The time by which the driver must take its next turn.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.judged.deadline.map(|at| self.began + at)
+    }
+
+    /// Forgets the progress that the members have made beside an earlier replica.
+    pub(super) fn reset(&mut self) {
+        self.monitor = Monitor::default();
+    }
+
+    pub(super) fn sickness(&self) -> Option<&String> {
+        self.sickness.as_ref()
+    }
+
+    pub(super) fn is_doubtful(&self) -> bool {
+        self.judged.is_doubtful
+    }
+
+    pub(super) fn call_roll(&mut self, host: &Host, has_new_peers: bool) {
+        self.roll_call.call(host, has_new_peers);
+    }
+
+    /// The other voters that are not connected or do not work, each with the reason.
+    pub(super) fn missing(
+        &self,
+        host: &Host,
+        members: Option<&Membership>,
+    ) -> Vec<(PeerId, String)> {
+        self.roll_call.missing(host, &self.judged.verdict, members)
+    }
+
     /// Judges the group, and sends this member's health if it has changed.
-    pub(super) fn check_health(&mut self) {
-        self.health.judged = self.judge_members().unwrap_or_default();
-        self.health.moves_at = self.plan_move();
-        self.send_health();
-        let is_recovered = || {
-            self.parts.shared.status().borrow().online
-                || self.health.began.elapsed() >= RECOVERED_AFTER
-        };
-        if self.health.sickness.is_some() && is_recovered() {
-            self.health.sickness = None;
-            let group = self.local_member.group();
-            self.parts.peer_table.set_sickness(group, None);
+    pub(super) fn check(
+        &mut self,
+        host: &Host,
+        measured: &Measured,
+        repair: &Repair,
+        quiescence: Option<&mut Quiescence>,
+        has_new_peers: bool,
+    ) {
+        // A quiesced group wakes if a node heartbeat is missing.
+        let awake = quiescence.filter(|it| !it.is_quiesced());
+        let judged = awake.and_then(|it| self.judge(host, measured, it.take_rest()));
+        self.judged = judged.unwrap_or_default();
+        self.moves_at = self.plan_move(host, repair);
+        self.send_health(host, measured, has_new_peers);
+        let is_recovered = || host.is_online() || self.began.elapsed() >= RECOVERED_AFTER;
+        if self.sickness.is_some() && is_recovered() {
+            self.sickness = None;
+            let group = host.group();
+            host.peer_table().set_sickness(group, None);
         }
     }
 
     /// Returns `None` if there is nothing to judge.
-    fn judge_members(&mut self) -> Option<Judgement> {
-        // A quiesced group wakes if a node heartbeat is missing.
-        if self.is_quiesced() {
-            return None;
-        }
-        let has_rested = self.running.as_mut()?.quiesce_mut().take_rest();
-        let began = self.health.began;
+    fn judge(&mut self, host: &Host, measured: &Measured, has_rested: bool) -> Option<Judgement> {
+        let began = self.began;
         let time = |at: Instant| at.saturating_duration_since(began);
         if has_rested {
             // A connection that has closed has woken the group just now.
-            let session = |member: &MemberId| self.local_member.peer_session(member);
+            let session = |member: &MemberId| host.member().peer_session(member);
             let contact =
                 |member: &MemberId| session(member).map_or(rt::now(), |it| it.conn.last_contact());
-            self.health
-                .monitor
-                .resume(|member| Some(time(contact(member))));
+            self.monitor.resume(|member| Some(time(contact(member))));
         }
-        let running = self.running.as_ref()?;
+        let running = host.running()?;
         let (node, me) = (running.replica().node()?, running.replica().me());
-        let timing = self.leader_timing(running.leader()?)?;
+        let timing = measured.leader_timing(host, running.leader()?)?;
         let status = running.raft_status()?;
         let leader = status.leader?;
         let contact = |member: &MemberId| match leader == me {
@@ -73,8 +135,8 @@ impl Driver {
             false => node.last_led(member).map(time),
         };
         // Raft reports a whole batch at once.
-        let applied = self.parts.shared.progress().get();
-        Some(self.health.monitor.judge(&Facts {
+        let applied = host.shared().progress().get();
+        Some(self.monitor.judge(&Facts {
             now: time(rt::now()),
             me,
             leader,
@@ -88,136 +150,116 @@ impl Driver {
         }))
     }
 
-    /// The timing with which a leader sends its heartbeats.
-    pub(super) fn leader_timing(&self, leader: MemberId) -> Option<Timing> {
-        let running = self.running.as_ref()?;
-        let (charter, own) = (running.charter(), self.measured.timing(running.charter()));
-        if leader == running.replica().me() || charter.timing <= Timing::default() {
-            return Some(own);
-        }
-        let health = self.health_of(&leader);
-        Some(health.map_or(charter.timing, |it| own.max(it.timing.unwrap_or_default())))
-    }
-
-    /// The health that another member has sent under the running charter.
-    fn health_of(&self, member: &MemberId) -> Option<Arc<Health>> {
-        let charter_id = self.running.as_ref()?.charter().charter_id;
-        self.local_member.health(member, charter_id)
-    }
-
-    fn send_health(&mut self) {
-        let Some(running) = &self.running else {
+    fn send_health(&mut self, host: &Host, measured: &Measured, has_new_peers: bool) {
+        let Some(running) = host.running() else {
             return;
         };
         let me = running.replica().me();
         let leads = running.leader() == Some(me);
-        let unreached = self.roll_call.unreached.clone();
-        let is_unled = !unreached.is_empty() && !self.parts.shared.is_led();
-        let timing = self.measured.timing(running.charter());
+        let unreached = self.roll_call.unreached().clone();
+        let is_unled = !unreached.is_empty() && !host.shared().is_led();
+        let timing = measured.timing(running.charter());
         let health = Health {
             unreached,
             last: (running.raft_status().filter(|_| is_unled)).and_then(|status| status.last),
             verdict: match leads {
-                true => self.health.judged.verdict.clone(),
+                true => self.judged.verdict.clone(),
                 false => Verdict::default(),
             },
             timing: (leads && timing != Timing::default()).then_some(timing),
         };
-        if health == *self.health.sent && !(self.has_new_peers && self.health.has_sent) {
+        if health == *self.sent && !(has_new_peers && self.has_sent) {
             return;
         }
-        self.health.has_sent = true;
-        self.health.sent = Arc::new(health);
-        let sessions = self.local_member.peer_sessions().into_iter();
+        self.has_sent = true;
+        self.sent = Arc::new(health);
+        let sessions = host.member().peer_sessions().into_iter();
         for session in sessions.filter(|it| it.writer && it.conn.knows_health()) {
             session.conn.send(Control::Health {
-                group: self.local_member.group(),
+                group: host.group(),
                 charter_id: running.charter().charter_id,
                 from: me.boot,
-                health: self.health.sent.clone(),
+                health: self.sent.clone(),
             });
         }
     }
 
     /// Why calls are not served, although the leader and a quorum are connected.
-    pub(super) fn why_no_progress(&self, leader: MemberId) -> Option<String> {
-        let running = self.running.as_ref()?;
-        let (me, charter_id) = (running.replica().me(), running.charter().charter_id);
-        if running.is_following(charter_id) {
-            let route = self.parts.shared.routes().borrow().clone();
+    pub(super) fn why_no_progress(&self, host: &Host, leader: MemberId) -> Option<String> {
+        let running = host.running()?;
+        let me = running.replica().me();
+        if !running.has_raft() {
+            let route = host.shared().routes().borrow().clone();
             let is_silent = route.is_ok_and(|route| route.is_some_and(|it| it.is_silent()));
             return is_silent.then(|| blame_leader(leader, Fault::Silent));
         }
         // The leader's verdict comes first, because a member with a stuck disk takes the leader for silent.
-        let inherited = self.health_of(&leader);
+        let inherited = host.health_of(&leader);
         let inherited = inherited.and_then(|health| health.verdict.obstacle(me, leader));
-        inherited.or_else(|| self.health.judged.verdict.obstacle(me, leader))
+        inherited.or_else(|| self.judged.verdict.obstacle(me, leader))
     }
 
     /// Whether a leader on another node vouches for its majority. This member then needs no connection to
     /// a majority itself.
-    pub(super) fn is_vouched_for(&self, leader: MemberId) -> bool {
-        self.health_of(&leader).is_some() && self.why_no_progress(leader).is_none()
+    pub(super) fn is_vouched_for(&self, host: &Host, leader: MemberId) -> bool {
+        host.health_of(&leader).is_some() && self.why_no_progress(host, leader).is_none()
     }
 
     /// On the leader, compares the links of a voter with its own links. Better links count only once they
     /// have lasted.
-    pub(super) fn reach(&self, voter: &MemberId, membership: &Membership) -> Reach {
-        if !membership.votes(voter) {
-            return Reach::Equal;
-        }
-        let is_due = self.health.moves_at.is_some_and(|at| at <= rt::now());
-        match self.current_reach(voter) {
+    pub(super) fn reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
+        let is_due = self.moves_at.is_some_and(|at| at <= rt::now());
+        match self.current_reach(host, repair, voter) {
             Reach::Better if !is_due => Reach::Equal,
             reach => reach,
         }
     }
 
-    fn current_reach(&self, voter: &MemberId) -> Reach {
-        let is_failing = self.health.judged.verdict.failing.contains_key(voter);
-        if is_failing || self.repair.is_out(voter) || !self.local_member.is_connected(voter) {
+    fn current_reach(&self, host: &Host, repair: &Repair, voter: &MemberId) -> Reach {
+        let is_failing = self.judged.verdict.failing.contains_key(voter);
+        if is_failing || repair.is_out(voter) || !host.member().is_connected(voter) {
             return Reach::Worse;
         }
-        self.health_of(voter).map_or(Reach::Equal, |it| {
-            links::reach(&it.unreached, &self.roll_call.unreached)
+        host.health_of(voter).map_or(Reach::Equal, |it| {
+            links::reach(&it.unreached, self.roll_call.unreached())
         })
     }
 
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
-    fn plan_move(&self) -> Option<Instant> {
-        let (running, unreached) = (self.running.as_ref()?, &self.roll_call.unreached);
+    fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
+        let (running, unreached) = (host.running()?, self.roll_call.unreached());
         if unreached.is_empty() || running.leader() != Some(running.replica().me()) {
             return None;
         }
         let voters = running.membership()?.voters;
         voters
             .iter()
-            .find(|it| self.current_reach(it) == Reach::Better)?;
+            .find(|it| self.current_reach(host, repair, it) == Reach::Better)?;
         let is_just_lost = |voter: &MemberId| {
-            let (lost, ..) = self.local_member.departure(voter);
+            let (lost, ..) = host.member().departure(voter);
             lost.is_some_and(|at| at.elapsed() < BROKEN_FOR)
         };
         let delay = match unreached.iter().any(is_just_lost) {
             true => BROKEN_FOR,
             false => RETURNS_WITHIN,
         };
-        self.health.moves_at.or(Some(rt::now() + delay))
+        self.moves_at.or(Some(rt::now() + delay))
     }
 
     /// Describes the missing links between the voters.
-    pub(super) fn link_notes(&self, membership: Option<&Membership>) -> Vec<String> {
-        let (Some(running), Some(membership)) = (&self.running, membership) else {
+    pub(super) fn link_notes(&self, host: &Host, membership: Option<&Membership>) -> Vec<String> {
+        let (Some(running), Some(membership)) = (host.running(), membership) else {
             return Vec::new();
         };
         let me = running.replica().me();
-        if self.roll_call.unreached.is_empty() && !self.local_member.has_unhealthy_peers() {
+        if self.roll_call.unreached().is_empty() && !host.member().has_unhealthy_peers() {
             return Vec::new();
         }
         let voters = membership.configs().flatten();
         // A sick member's last report is out of date.
-        let voters = voters.filter(|it| !self.roll_call.sick.contains_key(&it.peer));
-        let healths = voters.filter_map(|it| Some((*it, self.health_of(it)?)));
-        let healths: Vec<_> = healths.chain([(me, self.health.sent.clone())]).collect();
+        let voters = voters.filter(|it| !self.roll_call.is_sick(it));
+        let healths = voters.filter_map(|it| Some((*it, host.health_of(it)?)));
+        let healths: Vec<_> = healths.chain([(me, self.sent.clone())]).collect();
         let known: BTreeMap<_, _> = healths
             .iter()
             .map(|(it, health)| (*it, &**health))

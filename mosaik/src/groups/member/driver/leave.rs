@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tracing::{debug, info, warn};
 
-use super::run::{Driver, Stop};
+use super::{host::Host, parts::Stop};
 use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
         storage::{self, LogId},
     },
-    rt,
+    rt::{self, Instant},
 };
 
 /// How long a member that shuts down tries to hand leadership over.
@@ -19,14 +19,24 @@ const HAND_OVER: Duration = Duration::from_secs(1);
 /// How long a member that leaves waits until it is removed.
 const REMOVAL: Duration = Duration::from_secs(10);
 
-impl Driver {
+/// The progress of a shutdown or departure.
+#[derive(Default)]
+pub(super) struct Leaving {
+    began: Option<Instant>,
+}
+
+impl Leaving {
+    pub(super) fn has_begun(&self) -> bool {
+        self.began.is_some()
+    }
+
     /// Advances the shutdown or departure. Returns whether this member may stop now.
-    pub(crate) fn leave(&mut self) -> bool {
-        let stop = *self.parts.stop.borrow();
-        let began = *self.leaving.get_or_insert_with(rt::now);
-        let me = self.local_member.me();
-        let leads = self.running.as_ref().and_then(|running| running.leader()) == Some(me);
-        let membership = self.membership();
+    pub(super) fn advance(&mut self, host: &Host) -> bool {
+        let stop = host.stop_request();
+        let began = *self.began.get_or_insert_with(rt::now);
+        let me = host.me();
+        let leads = host.leads();
+        let membership = host.membership();
         let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
         let late = |limit: Duration| rt::now().duration_since(began) >= limit;
         if leads && others && !late(HAND_OVER) {
@@ -36,9 +46,9 @@ impl Driver {
         if stop == Stop::Leave && !late(REMOVAL) {
             let listed = membership.is_some_and(|m| m.members().contains(&me));
             let alone = !others;
-            if listed && !alone && self.announced.is_some() {
-                let group = self.local_member.group();
-                self.parts.peer_table.broadcast(
+            if listed && !alone && host.is_announced() {
+                let group = host.group();
+                host.peer_table().broadcast(
                     group,
                     &Control::Leaving {
                         group,
@@ -48,81 +58,79 @@ impl Driver {
                 return false;
             }
         }
-        if self.is_needed_for_quorum() {
-            let group = self.parts.shared.name();
+        if is_needed_for_quorum(host) {
+            let group = host.shared().name();
             warn!(group, "this shutdown leaves the group without a quorum");
         }
         info!("member stopping");
         true
     }
+}
 
-    /// Whether the group has a quorum of working voters only with this member. A member without peers
-    /// leaves nobody behind.
-    fn is_needed_for_quorum(&self) -> bool {
-        let (Some(membership), mut live) = (self.membership(), self.live()) else {
-            return false;
-        };
-        let has_peers = live.len() > 1;
-        let missing = self.parts.shared.status().borrow().missing.clone();
-        live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
-        let has_quorum = quorum(&membership, &live).reached();
-        live.remove(&self.local_member.me());
-        has_peers && has_quorum && !quorum(&membership, &live).reached()
-    }
+/// Whether the group has a quorum of working voters only with this member. A member without peers
+/// leaves nobody behind.
+fn is_needed_for_quorum(host: &Host) -> bool {
+    let (Some(membership), mut live) = (host.membership(), host.live()) else {
+        return false;
+    };
+    let has_peers = live.len() > 1;
+    let missing = host.shared().status().borrow().missing.clone();
+    live.retain(|member| missing.iter().all(|(peer, _)| *peer != member.peer));
+    let has_quorum = quorum(&membership, &live).reached();
+    live.remove(&host.me());
+    has_peers && has_quorum && !quorum(&membership, &live).reached()
+}
 
-    /// Returns the last known membership and log id. Entries appended after that id may hold a
-    /// newer membership.
-    pub(crate) fn known_members(&self) -> Option<(LastMembership, LogId)> {
-        let running = self.running.as_ref()?;
-        let status = running.raft()?;
-        let last_membership = LastMembership {
-            charter_id: running.charter().charter_id,
-            membership: status.membership?.log_id,
-        };
-        Some((last_membership, status.last?))
-    }
+/// Returns the last known membership and log id. Entries appended after that id may hold a
+/// newer membership.
+pub(super) fn known_members(host: &Host) -> Option<(LastMembership, LogId)> {
+    let running = host.running()?;
+    let status = running.raft()?;
+    let last_membership = LastMembership {
+        charter_id: running.charter().charter_id,
+        membership: status.membership?.log_id,
+    };
+    Some((last_membership, status.last?))
+}
 
-    /// Notifies the peers that this member is gone. Raft must already be stopped.
-    pub(crate) async fn announce_departure(&mut self, known: Option<(LastMembership, LogId)>) {
-        let last_membership = match known {
-            Some((known, last)) if !self.parts.resolved.durable => {
-                self.last_membership(known, last).await
-            }
-            _ => None,
-        };
-        let group = self.local_member.group();
-        let leave_reason = match *self.parts.stop.borrow() {
-            Stop::Leave => LeaveReason::Left,
-            Stop::No | Stop::Shutdown => LeaveReason::Shutdown,
-        };
-        let goodbye = Control::Absent {
-            group,
-            boot: self.local_member.me().boot,
-            leave_reason: Some(leave_reason),
-            last_membership,
-        };
-        self.parts.peer_table.broadcast(group, &goodbye);
-    }
+/// Notifies the peers that this member is gone. Raft must already be stopped.
+pub(super) async fn announce_departure(host: &Host, known: Option<(LastMembership, LogId)>) {
+    let last_membership = match known {
+        Some((known, last)) if !host.resolved().durable => last_membership(host, known, last).await,
+        _ => None,
+    };
+    let group = host.group();
+    let leave_reason = match host.stop_request() {
+        Stop::Leave => LeaveReason::Left,
+        Stop::No | Stop::Shutdown => LeaveReason::Shutdown,
+    };
+    let goodbye = Control::Absent {
+        group,
+        boot: host.me().boot,
+        leave_reason: Some(leave_reason),
+        last_membership,
+    };
+    host.peer_table().broadcast(group, &goodbye);
+}
 
-    /// Finds the last membership in the log, given that `known` is the last membership up to entry
-    /// `last`. Returns `None` if the log was truncated since, or cannot be read.
-    async fn last_membership(
-        &mut self,
-        known: LastMembership,
-        last: LogId,
-    ) -> Option<LastMembership> {
-        let records = self.log.read_all(last.index..u64::MAX).await;
-        let records = records
-            .inspect_err(|error| debug!(%error, "cannot read the last membership"))
-            .ok()?;
-        let cut = records.first().map(|record| record.id) != Some(last);
-        let later = records.iter().rev();
-        let later = later.filter(|record| record.kind == storage::Kind::Membership);
-        let later = later.map(|record| record.id).next();
-        let membership = later.unwrap_or(known.membership);
-        (!cut).then_some(LastMembership {
-            membership,
-            ..known
-        })
-    }
+/// Finds the last membership in the log, given that `known` is the last membership up to entry
+/// `last`. Returns `None` if the log was truncated since, or cannot be read.
+async fn last_membership(
+    host: &Host,
+    known: LastMembership,
+    last: LogId,
+) -> Option<LastMembership> {
+    let records = host.log().read_all(last.index..u64::MAX).await;
+    let records = records
+        .inspect_err(|error| debug!(%error, "cannot read the last membership"))
+        .ok()?;
+    let cut = records.first().map(|record| record.id) != Some(last);
+    let later = records.iter().rev();
+    let later = later.filter(|record| record.kind == storage::Kind::Membership);
+    let later = later.map(|record| record.id).next();
+    let membership = later.unwrap_or(known.membership);
+    (!cut).then_some(LastMembership {
+        membership,
+        ..known
+    })
 }

@@ -4,17 +4,20 @@
 //! runs Raft or follows another member's log. On the leader, it executes planned
 //! [membership](crate::groups::proto::membership) changes. It also publishes the group's status to
 //! the handles.
+//!
+//! Read [`run`] first. It holds the loop, and gives the order of the steps. [`host`] owns the log and the
+//! replica. Most other files hold one concern each.
 
 mod arbiter;
 mod catch_up;
-mod clock;
-mod damaged_snapshot;
 mod data_loss;
 mod describe;
+mod founding;
 mod health;
-mod health_state;
+mod host;
 mod leave;
 mod membership;
+mod parts;
 mod power_cut;
 mod quiesce;
 mod quorum_contact;
@@ -26,8 +29,9 @@ mod roll_call;
 mod run;
 mod running;
 mod save_state;
-mod stopped;
+mod start;
 mod timing;
 mod types;
 
-pub(crate) use run::{Driver, DriverExit, DriverParts, MakeMachine, Stop};
+pub(crate) use parts::{DriverExit, DriverParts, MakeMachine, Stop};
+pub(crate) use run::Driver;

@@ -1,20 +1,16 @@
 //! Drives the [quiesce protocol](crate::groups::proto::quiesce), which pauses Raft in an idle
 //! group.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use tracing::debug;
 
-use super::run::{Driver, Stop};
+use super::{host::Host, timing::Measured};
 use crate::{
     groups::{
-        member::{
-            peers::{Awake, PeerTable, WatchGuard},
-            replica::Replica,
-        },
+        member::peers::{Awake, PeerTable, WatchGuard},
         message::peer::Control,
         proto::{
-            founding::charter::CharterId,
             quiesce::{self, Event, Facts, Message, Output, Quiesce, Watch, millis},
             timing::Timing,
         },
@@ -29,7 +25,7 @@ use crate::{
 const MIN_IDLE_HEARTBEATS: u32 = 2;
 
 /// The quiesce state of a replica that runs Raft.
-pub(in crate::groups) struct QuiesceState {
+pub(super) struct Quiescence {
     quiesce: Quiesce,
     /// The idle time before the group quiesces, unless many groups are awake.
     after: Duration,
@@ -43,8 +39,8 @@ pub(in crate::groups) struct QuiesceState {
     has_rested: bool,
 }
 
-impl QuiesceState {
-    pub(crate) fn new(after: Duration, raft: Timing) -> Self {
+impl Quiescence {
+    pub(super) fn new(after: Duration, raft: Timing) -> Self {
         let timing = quiesce::Timing {
             after,
             patience: raft.election_min + raft.election_max,
@@ -60,17 +56,17 @@ impl QuiesceState {
         }
     }
 
-    pub(crate) fn is_quiesced(&self) -> bool {
+    pub(super) fn is_quiesced(&self) -> bool {
         self.quiesce.is_quiesced()
     }
 
     /// Returns whether the group has quiesced since the last call.
-    pub(crate) fn take_rest(&mut self) -> bool {
+    pub(super) fn take_rest(&mut self) -> bool {
         std::mem::take(&mut self.has_rested)
     }
 
     /// The time by which the protocol must be polled again.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn deadline(&self) -> Option<Instant> {
         let at = self.quiesce.deadline()?;
         Some(self.began + Duration::from_millis(at))
     }
@@ -96,79 +92,36 @@ impl QuiesceState {
     fn now(&self) -> u64 {
         millis(rt::now().duration_since(self.began))
     }
-}
 
-impl Driver {
-    /// Checks whether the group may quiesce or must wake.
-    pub(crate) fn poll_quiesce(&mut self) {
-        let stops = *self.parts.stop.borrow() != Stop::No;
-        let node = self.running.as_ref().and_then(|r| r.replica().node());
-        if self.is_quiesced() && (stops || node.is_some_and(Node::is_awake)) {
-            self.wake();
-        } else {
-            self.quiesce(Event::Poll);
+    /// Returns the event of a turn: `Activity` if the group must wake, or else `Poll`.
+    pub(super) fn next_event(&self, host: &Host) -> Event {
+        let is_needed = host.is_stopping() || host.node().is_some_and(Node::is_awake);
+        match self.is_quiesced() && is_needed {
+            true => Event::Activity,
+            false => Event::Poll,
         }
     }
 
-    /// Whether the group is quiesced, as far as this member knows.
-    pub(crate) fn is_quiesced(&self) -> bool {
-        let running = self.running.as_ref();
-        running.is_some_and(|running| running.quiescence().is_quiesced())
-    }
-
-    pub(crate) fn wake(&mut self) {
-        self.quiesce(Event::Activity);
-    }
-
-    /// Wakes this member after missing node heartbeats, and asks the leader for Raft heartbeats. A learner
-    /// sends no pre-vote that would wake the leader.
-    pub(crate) fn on_silence(&mut self) {
-        self.quiesce(Event::Silent);
-        if let Some(running) = &self.running
-            && let Some(leader) = running.leader()
-        {
-            self.send_quiesce_message(running.replica(), leader, Message::WakeUp);
-        }
-    }
-
-    pub(crate) fn on_quiesce_message(
+    /// Passes an event to the protocol and executes the outputs. `is_content` says that the membership
+    /// needs no change.
+    pub(super) fn handle(
         &mut self,
-        charter_id: CharterId,
-        from: MemberId,
-        message: Message,
+        host: &Host,
+        timing: &Measured,
+        is_content: bool,
+        event: Event,
     ) {
-        let ours = self
-            .running
-            .as_ref()
-            .map(|running| running.charter().charter_id);
-        if ours == Some(charter_id) {
-            self.quiesce(Event::Received(from, message));
-        }
-    }
-
-    /// Passes an event to the protocol and executes the outputs.
-    pub(crate) fn quiesce(&mut self, event: Event) {
-        let Some(running) = &self.running else {
+        let (Some(status), Some(node)) = (host.running().and_then(|it| it.raft()), host.node())
+        else {
             return;
         };
-        let (Some(status), Some(node)) = (running.raft(), running.replica().node().cloned()) else {
-            return;
-        };
-        let replica = running.replica().clone();
-        let facts = self.facts(&status, &node);
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        let quiescence = running.quiesce_mut();
-        let now = quiescence.now();
-        let outputs = quiescence.quiesce.handle(now, &facts, event);
-        quiescence.has_rested |= outputs.contains(&Output::Pause);
-        quiescence.count(&self.parts.peer_table);
+        let facts = facts(host, &status, node, is_content);
+        let outputs = self.quiesce.handle(self.now(), &facts, event);
+        self.has_rested |= outputs.contains(&Output::Pause);
+        self.count(host.peer_table());
         for output in outputs {
             match output {
-                Output::Send(member, message) => {
-                    self.send_quiesce_message(&replica, member, message)
-                }
+                Output::Send(member, message) => send(host, member, message),
                 Output::Pause => {
                     debug!("quiescing");
                     node.quiesce();
@@ -180,75 +133,23 @@ impl Driver {
                 Output::Run => node.run(),
             }
         }
-        self.update_node_heartbeats();
-    }
-
-    fn facts(&self, status: &Status, node: &Node) -> Facts {
-        let me = self.local_member.me();
-        let membership = status.membership.as_ref();
-        let mut others = membership.map(|known| known.members()).unwrap_or_default();
-        others.remove(&me);
-        Facts {
-            me,
-            leader: status.leader,
-            term: status.term,
-            last: status.last,
-            committed: status.committed,
-            settled: self.is_settled(status, &others),
-            others,
-            asked: node.asked(),
-        }
-    }
-
-    /// Whether the group has no pending work: the membership needs no change, and all members hold
-    /// the whole log.
-    fn is_settled(&self, status: &Status, others: &BTreeSet<MemberId>) -> bool {
-        let last = status.last.map(|last| last.index);
-        let holds = |member: &MemberId| {
-            self.local_member.is_connected(member)
-                && status.replication.get(member).copied().flatten() == last
-        };
-        let is_final = status
-            .membership
-            .as_ref()
-            .is_some_and(|known| known.committed && known.leaving.is_none());
-        is_final
-            && self.announced.is_some()
-            && *self.parts.stop.borrow() == Stop::No
-            && self.membership_changes.is_content()
-            && status.applied == status.last
-            && others.iter().all(holds)
-    }
-
-    fn send_quiesce_message(&self, replica: &Arc<Replica>, to: MemberId, message: Message) {
-        if let Some(peer_session) = self.local_member.peer_session(&to) {
-            peer_session.conn.send(Control::Quiesce {
-                group: self.local_member.group(),
-                charter_id: replica.charter_id(),
-                from: replica.me().boot,
-                to: to.boot,
-                message,
-            });
-        }
+        self.update_node_heartbeats(host, timing);
     }
 
     /// Updates the node heartbeats that replace Raft heartbeats while the group is quiesced.
-    fn update_node_heartbeats(&mut self) {
-        let leader = self.running.as_ref().and_then(|running| running.leader());
-        let led = leader.and_then(|leader| self.leader_timing(leader));
-        let Some(running) = &mut self.running else {
+    fn update_node_heartbeats(&mut self, host: &Host, measured: &Measured) {
+        let watch = self.quiesce.watch();
+        let Some(running) = host.running().filter(|_| watch != self.watch) else {
             return;
         };
-        let timing = self.measured.timing(running.charter());
-        let quiescence = running.quiesce_mut();
-        let watch = quiescence.quiesce.watch();
-        if watch == quiescence.watch {
-            return;
-        }
+        let timing = measured.timing(running.charter());
+        let led = running
+            .leader()
+            .and_then(|it| measured.leader_timing(host, it));
         let led = led.unwrap_or(timing);
         let (min, max) = (led.election_min, led.election_max);
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
-            local_member: self.local_member.clone(),
+            local_member: host.member().clone(),
             peers: watch.show.iter().map(|member| member.peer).collect(),
             every: timing.heartbeat,
             // Match the time that a follower waits before it campaigns: the leader lease plus an
@@ -258,9 +159,55 @@ impl Driver {
                 .then(|| max + min + rt::jitter(max - min)),
             since: rt::now(),
         });
-        quiescence.watch = watch;
-        self.parts
-            .peer_table
-            .watch(self.local_member.group(), watched);
+        self.watch = watch;
+        host.peer_table().watch(host.group(), watched);
+    }
+}
+
+fn facts(host: &Host, status: &Status, node: &Node, is_content: bool) -> Facts {
+    let me = host.me();
+    let membership = status.membership.as_ref();
+    let mut others = membership.map(|known| known.members()).unwrap_or_default();
+    others.remove(&me);
+    Facts {
+        me,
+        leader: status.leader,
+        term: status.term,
+        last: status.last,
+        committed: status.committed,
+        settled: is_content && is_settled(host, status, &others),
+        others,
+        asked: node.asked(),
+    }
+}
+
+/// Whether the membership is final, and all members hold the whole log.
+fn is_settled(host: &Host, status: &Status, others: &BTreeSet<MemberId>) -> bool {
+    let last = status.last.map(|last| last.index);
+    let holds = |member: &MemberId| {
+        host.member().is_connected(member)
+            && status.replication.get(member).copied().flatten() == last
+    };
+    let is_final = status
+        .membership
+        .as_ref()
+        .is_some_and(|known| known.committed && known.leaving.is_none());
+    is_final
+        && host.is_announced()
+        && !host.is_stopping()
+        && status.applied == status.last
+        && others.iter().all(holds)
+}
+
+/// Sends a message of the protocol to a member, if a replica runs and the member is connected.
+pub(super) fn send(host: &Host, to: MemberId, message: Message) {
+    if let Some((replica, session)) = host.replica().zip(host.member().peer_session(&to)) {
+        session.conn.send(Control::Quiesce {
+            group: host.group(),
+            charter_id: replica.charter_id(),
+            from: replica.me().boot,
+            to: to.boot,
+            message,
+        });
     }
 }

@@ -29,18 +29,21 @@ use std::{
 use tracing::{info, warn};
 
 use super::{
-    rivals::SplitBrain,
-    run::{Driver, DriverExit, founding_note, new_charter_id},
+    founding::new_charter_id,
+    host::{Host, founding_note},
+    parts::DriverExit,
+    rivals::Rivals,
 };
 use crate::{
     groups::{
+        client::group_inner::RecoveryRequests,
         common::error::RecoverError,
         message::peer::{Control, Report},
         proto::{
             fencing,
             founding::{
                 charter::{Charter, CharterId},
-                message::{Binding, Input, Record},
+                message::{Binding, Record},
                 verdict::Rival,
             },
             membership::{Loss, Membership, Options, RecoveryBlocked, Replica, refound},
@@ -48,7 +51,7 @@ use crate::{
         storage::{GroupState, Op, log_metadata},
     },
     id::MemberId,
-    rt::{self, Instant},
+    rt::{self, Instant, watch},
 };
 
 /// How often a survivor repeats its report.
@@ -66,8 +69,10 @@ const BOUND_FOR: Duration = Duration::from_secs(15);
 const NAMED_FOR: Duration = Duration::from_secs(2);
 
 /// The driver's state for recovery from a lost quorum.
-#[derive(Debug, Default)]
-pub(in crate::groups) struct Recovery {
+#[derive(Debug)]
+pub(super) struct Recovery {
+    /// The operators' requests.
+    asked: watch::Receiver<RecoveryRequests>,
     loss: Option<OngoingLoss>,
     bound: Option<Bound>,
     /// The last report sent, and its time.
@@ -77,6 +82,19 @@ pub(in crate::groups) struct Recovery {
     unfenced: BTreeSet<MemberId>,
     /// The charter that yielded, and the charter that it yielded to.
     yielded: Option<(CharterId, CharterId)>,
+}
+
+/// The change of the replica that recovery asks for.
+pub(super) enum RecoveryRequest {
+    /// Stop the replica, then call [`Recovery::bind`].
+    Bind(Box<Bound>),
+    /// Start Raft again, because no descendant has appeared.
+    Resume(Charter),
+    /// Discard the replica, and join this descendant.
+    Join(CharterId),
+    /// Stop the replica, then call [`Recovery::refound`] with this descendant and the voters that it does
+    /// not fence.
+    Refound(Charter, BTreeSet<MemberId>),
 }
 
 /// An ongoing loss of quorum.
@@ -107,7 +125,7 @@ enum Successor {
 
 /// Raft is stopped, so that another member can found.
 #[derive(Debug)]
-struct Bound {
+pub(super) struct Bound {
     lost: LostCharter,
     founder: MemberId,
     unfenced: BTreeSet<MemberId>,
@@ -133,11 +151,22 @@ struct RecoveryStep {
 
 impl Recovery {
     /// Restores the persisted part of the state after a restart.
-    pub(super) fn restore(state: &GroupState) -> Self {
+    pub(super) fn restore(state: &GroupState, asked: watch::Receiver<RecoveryRequests>) -> Self {
         Self {
+            asked,
+            loss: None,
+            bound: None,
+            reported: None,
+            waits: None,
+            refounded: 0,
+            unfenced: BTreeSet::new(),
             yielded: log_metadata::yielded(&state.metadata),
-            ..Self::default()
         }
+    }
+
+    /// Waits until the operators' requests change.
+    pub(super) async fn news(&mut self) -> bool {
+        self.asked.changed().await.is_ok()
     }
 
     fn yielded_to(&self, ours: CharterId) -> Option<CharterId> {
@@ -149,26 +178,9 @@ impl Recovery {
         self.loss.is_some()
     }
 
-    /// Whether Raft is stopped, so that another member can found.
-    pub(super) fn is_bound(&self) -> bool {
-        self.bound.is_some()
-    }
-
-    /// The membership of the charter whose Raft is stopped.
-    pub(super) fn membership(&self) -> Option<&Membership> {
-        self.bound.as_ref().map(|bound| &bound.lost.membership)
-    }
-
     /// Clears the bound state when the replica is stopped or replaced.
     pub(super) fn release(&mut self) {
         self.bound = None;
-    }
-
-    /// The charter whose Raft is stopped.
-    pub(super) fn bound_to(&self) -> Option<CharterId> {
-        self.bound
-            .as_ref()
-            .map(|bound| bound.lost.charter.charter_id)
     }
 
     /// Restarts the timeout for automatic recovery.
@@ -231,155 +243,89 @@ impl Recovery {
         self.refounded = self.refounded.saturating_add(1);
         self.unfenced = unfenced;
     }
-}
 
-impl Driver {
     /// Advances recovery if the quorum is lost.
-    pub(super) async fn recover(&mut self) -> Result<(), DriverExit> {
-        if self.recovery.is_bound() {
-            return self.stay_bound().await;
+    pub(super) async fn advance(
+        &mut self,
+        host: &mut Host,
+        rivals: &Rivals,
+        is_leaving: bool,
+    ) -> Result<Option<RecoveryRequest>, DriverExit> {
+        if self.bound.is_some() {
+            return Ok(self.stay_bound(host, rivals));
         }
-        let lost = match self.lost() {
+        let lost = match lost(host, is_leaving) {
             Ok(lost) => lost,
             Err(why) => {
                 // Just after a start, Raft does not know its membership yet. That does not end the
                 // loss.
-                let starts = why == RecoverError::NotMember && self.is_losing();
+                let starts = why == RecoverError::NotMember && self.is_losing(host);
                 if !starts {
-                    self.recovery.end();
+                    self.end();
                     if why == RecoverError::QuorumReachable {
-                        self.remember_yield(None).await?;
+                        self.remember_yield(host, None).await?;
                     }
-                    self.answer(Some(why));
+                    self.answer(host, Some(why));
                 }
-                return Ok(());
+                return Ok(None);
             }
         };
-        let lasting = self.recovery.lasting(lost.charter.charter_id);
+        let lasting = self.lasting(lost.charter.charter_id);
         let (since, stopped_for) = (lasting.since, lasting.stopped_for);
-        let reports = self.reports(&lost);
-        let loss = self.loss(&lost, since, &reports);
-        let step = match self.known(&lost.charter, &loss, stopped_for) {
-            Successor::None => self.step(&lost, &loss, &reports),
+        let reports = reports(host, &lost);
+        let loss = self.loss(host, &lost, since, &reports);
+        let step = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
+            Successor::None => step(host, &lost, &loss, &reports),
             Successor::Joins(descendant) => {
-                return self.give_up(*descendant, loss.unfenced()).await;
+                return Ok(Some(self.give_up(&descendant, loss.unfenced())));
             }
             Successor::Waits(waits) => RecoveryStep {
                 names: None,
                 waits: Some(waits),
             },
             Successor::Yields(other) => {
-                self.recovery.postpone();
-                self.remember_yield(Some((lost.charter.charter_id, other)))
+                self.postpone();
+                self.remember_yield(host, Some((lost.charter.charter_id, other)))
                     .await?;
                 RecoveryStep {
                     names: None,
-                    waits: Some(self.why_yields(lost.charter.charter_id, other)),
+                    waits: Some(why_yields(host, rivals, lost.charter.charter_id, other)),
                 }
             }
         };
-        self.report(&lost, step.names, false);
-        let named_for = self.recovery.name(&lost, step.names);
-        self.recovery.waits = step.waits;
-        match step.names {
-            Some(founder) if self.recovery.waits.is_none() => {
-                if founder != self.local_member.me() {
-                    self.bind(lost, founder, loss.unfenced()).await
-                } else if named_for >= NAMED_FOR {
-                    self.refound(lost, loss.unfenced()).await
-                } else {
-                    let waits = "waits for what the others may still say";
-                    self.recovery.waits = Some(waits.into());
-                    Ok(())
-                }
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Returns this member and all connected members that do not run another charter.
-    pub(super) fn live(&self) -> BTreeSet<MemberId> {
-        let sessions = self.local_member.peer_sessions().into_iter();
-        let members = sessions.map(|it| it.member).chain([self.local_member.me()]);
-        members.filter(|member| self.is_live(member)).collect()
-    }
-
-    fn is_live(&self, member: &MemberId) -> bool {
-        let running = self.running.as_ref().map(|it| it.charter().charter_id);
-        self.local_member
-            .is_live(member, running.or(self.recovery.bound_to()))
-    }
-
-    /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
-    pub(super) fn has_quorum(&self, membership: &Membership) -> bool {
-        membership.is_quorum(|member| self.is_live(member))
-    }
-
-    /// Whether Raft runs, and the live members are a quorum.
-    pub(super) fn reaches_quorum(&self) -> bool {
-        let status = self.running.as_ref().and_then(|it| it.raft_status());
-        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
-        membership.is_some_and(|it| self.has_quorum(it))
-    }
-
-    /// Whether the charter whose quorum was lost last is still the one that runs here.
-    fn is_losing(&self) -> bool {
-        let charter_id = self.recovery.loss.as_ref().map(|loss| loss.charter_id);
-        let running = self.running.as_ref();
-        running.is_some_and(|r| r.raft().is_some() && Some(r.charter().charter_id) == charter_id)
-    }
-
-    /// Describes the charter that lost its quorum, or returns why recovery does not apply.
-    fn lost(&self) -> Result<LostCharter, RecoverError> {
-        let running = self.running.as_ref().ok_or(RecoverError::NotMember)?;
-        let charter = running.charter();
-        let status = running.raft_status().ok_or(RecoverError::NotMember)?;
-        let (Some(membership), Some(last)) = (&status.membership, status.last) else {
-            return Err(RecoverError::NotMember);
+        self.report(host, &lost, step.names, false);
+        let named_for = self.name(&lost, step.names);
+        self.waits = step.waits;
+        let Some(founder) = step.names.filter(|_| self.waits.is_none()) else {
+            return Ok(None);
         };
-        if running.machine().superseded.is_some() {
-            return Err(RecoverError::Superseded);
-        }
-        // A member whose log is less durable than the charter requires must not become the only
-        // copy.
-        let durable = self.parts.resolved.durable;
-        let me = self.local_member.me();
-        let member = membership.votes(&me) || membership.learners.contains(&me);
-        if !member || self.leaving.is_some() || charter.terms.durable != durable {
-            return Err(RecoverError::NotMember);
-        }
-        if self.has_quorum(membership) {
-            return Err(RecoverError::QuorumReachable);
-        }
-        let replica = Replica {
-            last,
-            membership: membership.log_id,
-            durable,
-            writer: true,
-        };
-        Ok(LostCharter {
-            charter: charter.clone(),
-            membership: membership.clone(),
-            replica,
+        let unfenced = loss.unfenced();
+        Ok(if founder != host.me() {
+            let since = rt::now();
+            Some(RecoveryRequest::Bind(Box::new(Bound {
+                lost,
+                founder,
+                unfenced,
+                since,
+            })))
+        } else if named_for >= NAMED_FOR {
+            Some(new_descendant(host, &lost, unfenced))
+        } else {
+            self.waits = Some("waits for what the others may still say".into());
+            None
         })
     }
 
-    /// Returns the valid reports of the charter's other connected members.
-    fn reports(&self, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
-        let (now, members) = (rt::now(), lost.membership.members());
-        let sessions = self.local_member.peer_sessions();
-        let reports = sessions.iter().filter_map(|peer_session| {
-            let (at, report) = peer_session.report?;
-            let counts = report.charter_id == lost.charter.charter_id
-                && members.contains(&peer_session.member)
-                && now.duration_since(at) < REPORT_VALID;
-            counts.then_some((peer_session.member, report))
-        });
-        reports.collect()
+    /// Whether the charter whose quorum was lost last is still the one that runs here.
+    fn is_losing(&self, host: &Host) -> bool {
+        let charter_id = self.loss.as_ref().map(|loss| loss.charter_id);
+        let running = host.running();
+        running.is_some_and(|r| r.has_raft() && Some(r.charter().charter_id) == charter_id)
     }
 
     fn loss(
         &self,
+        host: &Host,
         lost: &LostCharter,
         since: Instant,
         reports: &BTreeMap<MemberId, Report>,
@@ -395,92 +341,32 @@ impl Driver {
             (*member, replica)
         });
         let voters = lost.membership.configs().flatten();
-        let dead = voters.filter_map(|voter| Some((*voter, self.local_member.departure(voter).1?)));
+        let dead = voters.filter_map(|voter| Some((*voter, host.member().departure(voter).1?)));
         let dead: BTreeMap<MemberId, _> = dead.collect();
         let last_membership = |(member, _): (&MemberId, _)| {
-            let last_membership = self.local_member.last_membership(member)?;
+            let last_membership = host.member().last_membership(member)?;
             (last_membership.charter_id == lost.charter.charter_id)
                 .then_some((*member, last_membership.membership))
         };
         Loss {
             membership: lost.membership.clone(),
-            survivors: others
-                .chain([(self.local_member.me(), lost.replica)])
-                .collect(),
+            survivors: others.chain([(host.me(), lost.replica)]).collect(),
             last_memberships: dead.iter().filter_map(last_membership).collect(),
             evidence: dead,
             newcomers: BTreeSet::new(),
             lost_for: rt::now().duration_since(since),
-            recover_after: self.parts.resolved.options.recover_after,
+            recover_after: host.resolved().options.recover_after,
             operator: self.is_asked() || reports.values().any(|report| report.operator),
             options: Options {
                 durable,
-                ..self.parts.resolved.voter_options.clone()
+                ..host.resolved().voter_options.clone()
             },
         }
     }
 
-    /// Decides which member may found, and whether this member must act now.
-    fn step(
-        &self,
-        lost: &LostCharter,
-        loss: &Loss,
-        reports: &BTreeMap<MemberId, Report>,
-    ) -> RecoveryStep {
-        let me = self.local_member.me();
-        let wait = |names, waits| RecoveryStep {
-            names,
-            waits: Some(waits),
-        };
-        let founder = match refound(loss) {
-            Ok(descendant) => descendant.founder,
-            Err(waiting) => {
-                // Defer to the member that knows a later membership.
-                let judge = match waiting {
-                    RecoveryBlocked::LaterMembership { member, .. } => reports.get(&member),
-                    _ => None,
-                };
-                match judge.and_then(|judge| judge.names) {
-                    Some(founder) => founder,
-                    None => return wait(None, waiting.to_string()),
-                }
-            }
-        };
-        let live = self.live();
-        let voters: BTreeSet<MemberId> = lost.membership.configs().flatten().copied().collect();
-        let silent = voters.intersection(&live);
-        let silent = silent.filter(|voter| !loss.survivors.contains_key(voter));
-        if let Some(list) = list(silent) {
-            let waits =
-                format!("these are connected and do not report that the quorum is lost: {list}");
-            return wait(None, waits);
-        }
-        let ready = |report: &Report| report.names == Some(founder);
-        if founder == me {
-            let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
-            match list(unbound.map(|(member, _)| member)) {
-                Some(list) => wait(Some(me), format!("these are to stop first: {list}")),
-                None => RecoveryStep {
-                    names: Some(me),
-                    waits: None,
-                },
-            }
-        } else if reports.get(&founder).is_some_and(ready) {
-            RecoveryStep {
-                names: Some(founder),
-                waits: None,
-            }
-        } else {
-            wait(
-                Some(founder),
-                format!("{founder} holds most and is to found"),
-            )
-        }
-    }
-
     /// Sends this member's log position and intent to the other members.
-    fn report(&mut self, lost: &LostCharter, names: Option<MemberId>, bound: bool) {
-        let (me, group, now) = (self.local_member.me(), self.local_member.group(), rt::now());
+    fn report(&mut self, host: &Host, lost: &LostCharter, names: Option<MemberId>, bound: bool) {
+        let (me, group, now) = (host.me(), host.group(), rt::now());
         let report = Report {
             charter_id: lost.charter.charter_id,
             last: lost.replica.last,
@@ -490,15 +376,15 @@ impl Driver {
             operator: self.is_asked(),
         };
         let says = |r: &Report| (r.charter_id, r.names, r.bound, r.operator);
-        if let Some((at, before)) = &self.recovery.reported
+        if let Some((at, before)) = &self.reported
             && says(before) == says(&report)
             && now.duration_since(*at) < REPORT_EVERY
         {
             return;
         }
-        self.recovery.reported = Some((now, report));
+        self.reported = Some((now, report));
         let members = lost.membership.members();
-        for peer_session in self.local_member.peer_sessions() {
+        for peer_session in host.member().peer_sessions() {
             if members.contains(&peer_session.member) {
                 peer_session.conn.send(Control::Survivor {
                     group,
@@ -510,52 +396,44 @@ impl Driver {
         }
     }
 
-    /// Stops Raft, so that `founder` can found.
-    async fn bind(
-        &mut self,
-        lost: LostCharter,
-        founder: MemberId,
-        unfenced: BTreeSet<MemberId>,
-    ) -> Result<(), DriverExit> {
-        self.secure_snapshot().await;
-        self.stop_running().await;
-        let (purged, last) = self.log.ends();
+    /// Tells the founder that Raft has stopped. If the log has grown meanwhile, returns the charter whose
+    /// Raft must start again.
+    pub(super) fn bind(&mut self, host: &mut Host, mut bound: Bound) -> Option<Charter> {
+        let (lost, founder) = (&bound.lost, bound.founder);
+        let (purged, last) = host.log().ends();
         if last.or(purged) != Some(lost.replica.last) {
             // A write was still in flight, and the founder must learn of it first.
-            return self.start_raft(lost.charter, None).await;
+            return Some(bound.lost.charter);
         }
         info!(%founder, "stopping Raft so that a descendant charter can be founded");
-        self.recovery.lasting(lost.charter.charter_id).stopped_for = Some(founder);
-        self.report(&lost, Some(founder), true);
-        self.recovery.bound = Some(Bound {
-            lost,
-            founder,
-            unfenced,
-            since: rt::now(),
-        });
-        Ok(())
+        self.lasting(lost.charter.charter_id).stopped_for = Some(founder);
+        self.report(host, lost, Some(founder), true);
+        host.suspend(lost.charter.charter_id, lost.membership.clone());
+        bound.since = rt::now();
+        self.bound = Some(bound);
+        None
     }
 
     /// Waits for the descendant. Restarts Raft if no descendant appears in time.
-    async fn stay_bound(&mut self) -> Result<(), DriverExit> {
-        let Some(bound) = &self.recovery.bound else {
-            return Ok(());
-        };
+    fn stay_bound(&mut self, host: &Host, rivals: &Rivals) -> Option<RecoveryRequest> {
+        let bound = self.bound.as_ref()?;
         let (lost, founder) = (bound.lost.clone(), bound.founder);
-        if let Some(descendant) = self.descendant(&lost.charter, Some(founder), self.is_asked()) {
+        if let Some(descendant) =
+            self.descendant(rivals, &lost.charter, Some(founder), self.is_asked())
+        {
             let unfenced = bound.unfenced.clone();
-            return self.give_up(descendant, unfenced).await;
+            return Some(self.give_up(&descendant, unfenced));
         }
         let bound_for = rt::now().duration_since(bound.since);
         if bound_for >= BOUND_FOR {
             warn!(%founder, "no descendant was founded in time, restarting Raft");
-            return self.start_raft(lost.charter, None).await;
+            return Some(RecoveryRequest::Resume(lost.charter));
         }
         if bound_for < BOUND_REPORTS {
-            self.report(&lost, Some(founder), true);
+            self.report(host, &lost, Some(founder), true);
         }
-        self.recovery.waits = Some(format!("stopped, so that {founder} can found a descendant"));
-        Ok(())
+        self.waits = Some(format!("stopped, so that {founder} can found a descendant"));
+        None
     }
 
     /// Looks for a charter that takes over from `of`.
@@ -563,25 +441,32 @@ impl Driver {
     /// If the group recovers after a timeout, this member joins a reachable descendant once it
     /// could found one itself. An unreachable descendant is then ignored, like the unreachable
     /// voters.
-    fn known(&self, of: &Charter, loss: &Loss, stopped_for: Option<MemberId>) -> Successor {
+    fn known(
+        &self,
+        host: &Host,
+        rivals: &Rivals,
+        of: &Charter,
+        loss: &Loss,
+        stopped_for: Option<MemberId>,
+    ) -> Successor {
         let any = loss.operator || loss.is_timed_out();
-        if let Some(descendant) = self.descendant(of, stopped_for, any) {
+        if let Some(descendant) = self.descendant(rivals, of, stopped_for, any) {
             return Successor::Joins(Box::new(descendant));
         }
-        if !loss.operator && !self.is_unattended() {
-            let durable = self.parts.resolved.durable;
-            let other = self.conflicts.prevails(of.charter_id, durable);
+        if !loss.operator && !host.is_unattended() {
+            let durable = host.resolved().durable;
+            let other = rivals.prevails(of.charter_id, durable);
             let other = other.map(|other| other.charter.charter_id);
-            if let Some(other) = other.or(self.recovery.yielded_to(of.charter_id)) {
+            if let Some(other) = other.or(self.yielded_to(of.charter_id)) {
                 return Successor::Yields(other);
             }
         }
-        let mut descendants = self.conflicts.descendants(of.charter_id);
+        let mut descendants = rivals.descendants(of.charter_id);
         let counts =
-            |c: &&Charter| !loss.ends_in_time() || self.local_member.is_announced(c.charter_id);
+            |c: &&Charter| !loss.ends_in_time() || host.member().is_announced(c.charter_id);
         match descendants.find(counts) {
             None => Successor::None,
-            Some(Charter { charter_id, .. }) if self.local_member.is_announced(*charter_id) => {
+            Some(Charter { charter_id, .. }) if host.member().is_announced(*charter_id) => {
                 let how = "`recover()` gives the replica here up, and joins it";
                 Successor::Waits(format!(
                     "a descendant of the charter lives on, {charter_id}: {how}"
@@ -600,30 +485,18 @@ impl Driver {
     /// is back.
     async fn remember_yield(
         &mut self,
+        host: &mut Host,
         yielded: Option<(CharterId, CharterId)>,
     ) -> Result<(), DriverExit> {
-        let before = std::mem::replace(&mut self.recovery.yielded, yielded);
+        let before = std::mem::replace(&mut self.yielded, yielded);
         match yielded {
             _ if before == yielded => Ok(()),
-            Some((ours, other)) => self.write(vec![log_metadata::yields(ours, other)]).await,
+            Some((ours, other)) => host.write(vec![log_metadata::yields(ours, other)]).await,
             None => {
-                self.write(vec![Op::SetMetadata(log_metadata::YIELD_KEY, None)])
+                host.write(vec![Op::SetMetadata(log_metadata::YIELD_KEY, None)])
                     .await
             }
         }
-    }
-
-    /// Describes the wait of a charter that has yielded to `other`.
-    fn why_yields(&self, ours: CharterId, other: CharterId) -> String {
-        let name = self.parts.shared.name();
-        let has = match self.conflicts.serves(other) {
-            true => "has a quorum",
-            false => "had a quorum when it was met",
-        };
-        format!(
-            "charter {other} of the group {has}, and this one, {ours}, has none as far as this member knows. An \
-             operator must choose between them; `mosaik group show {name}` asks all members"
-        )
     }
 
     /// Returns a descendant that replaces this member's replica.
@@ -633,6 +506,7 @@ impl Driver {
     /// descendant qualifies. Unless an operator asked, the descendant must have a quorum.
     fn descendant(
         &self,
+        rivals: &Rivals,
         of: &Charter,
         stopped_for: Option<MemberId>,
         any: bool,
@@ -642,49 +516,23 @@ impl Driver {
             (any || founder.as_ref() == Some(&other.charter.founders))
                 && (other.serves() || self.is_asked())
         };
-        let mut descendants = self.conflicts.announced_descendants(of.charter_id);
+        let mut descendants = rivals.announced_descendants(of.charter_id);
         descendants.find(takes).map(|other| other.charter.clone())
     }
 
-    /// Discards this replica in order to join a descendant.
-    async fn give_up(
-        &mut self,
-        descendant: Charter,
-        unfenced: BTreeSet<MemberId>,
-    ) -> Result<(), DriverExit> {
+    fn give_up(&mut self, descendant: &Charter, unfenced: BTreeSet<MemberId>) -> RecoveryRequest {
         warn!(charter_id = %descendant.charter_id, "discarding the replica to join a descendant charter");
-        self.recovery.succeed(unfenced);
-        self.conflicts = SplitBrain::default();
-        self.replace_boot(Some(descendant.charter_id)).await?;
-        self.answer(None);
-        Ok(())
+        self.succeed(unfenced);
+        RecoveryRequest::Join(descendant.charter_id)
     }
 
-    /// Founds a descendant from this replica.
-    async fn refound(
+    /// Turns the log of the stopped replica into the first state of a descendant.
+    pub(super) async fn refound(
         &mut self,
-        lost: LostCharter,
+        host: &mut Host,
+        charter: &Charter,
         unfenced: BTreeSet<MemberId>,
     ) -> Result<(), DriverExit> {
-        let me = self.local_member.me();
-        let round = self.local_member.record().round.max(lost.charter.round);
-        let floor = self
-            .running
-            .as_ref()
-            .map_or(0, |running| running.machine().floor);
-        let epoch = fencing::next_epoch(fencing::epoch(&lost.charter).max(floor));
-        let charter_id = new_charter_id(lost.charter.terms.durable, epoch);
-        let charter = lost
-            .charter
-            .descendant(charter_id, me, round.saturating_add(1));
-        warn!(
-            %charter_id,
-            ancestor = %lost.charter.charter_id,
-            ?unfenced,
-            "quorum lost, founding a descendant charter"
-        );
-        self.secure_snapshot().await;
-        self.stop_running().await;
         // Write the founding record atomically with the log. Otherwise a crash could leave an
         // orphaned log.
         let mut also = Vec::new();
@@ -701,13 +549,11 @@ impl Driver {
                 superseded: None,
             })?);
         }
-        self.descend(&charter, also).await?;
-        self.local_member.set_claim(None);
-        self.local_member.forgive();
-        self.recovery.succeed(unfenced);
-        self.conflicts = SplitBrain::default();
-        self.local_member.send(Input::Refounded(charter));
-        self.answer(None);
+        host.descend(charter, also).await?;
+        host.member().set_claim(None);
+        host.member().forgive();
+        self.succeed(unfenced);
+
         Ok(())
     }
 
@@ -717,8 +563,8 @@ impl Driver {
     }
 
     /// Sends the result to all pending recovery requests.
-    fn answer(&mut self, why_not: Option<RecoverError>) {
-        self.parts.shared.asked().send_if_modified(|asked| {
+    pub(super) fn answer(&mut self, host: &Host, why_not: Option<RecoverError>) {
+        host.shared().asked().send_if_modified(|asked| {
             let (count, _) = asked.answered;
             let asks = asked.waiting > 0;
             if asks {
@@ -730,6 +576,149 @@ impl Driver {
         // The driver's own update must not wake it.
         self.asked.mark_unchanged();
     }
+}
+
+/// Describes the charter that lost its quorum, or returns why recovery does not apply.
+fn lost(host: &Host, is_leaving: bool) -> Result<LostCharter, RecoverError> {
+    let running = host.running().ok_or(RecoverError::NotMember)?;
+    let charter = running.charter();
+    let status = running.raft_status().ok_or(RecoverError::NotMember)?;
+    let (Some(membership), Some(last)) = (&status.membership, status.last) else {
+        return Err(RecoverError::NotMember);
+    };
+    if running.machine().superseded.is_some() {
+        return Err(RecoverError::Superseded);
+    }
+    // A member whose log is less durable than the charter requires must not become the only
+    // copy.
+    let durable = host.resolved().durable;
+    let me = host.me();
+    let member = membership.votes(&me) || membership.learners.contains(&me);
+    if !member || is_leaving || charter.terms.durable != durable {
+        return Err(RecoverError::NotMember);
+    }
+    if host.has_quorum(membership) {
+        return Err(RecoverError::QuorumReachable);
+    }
+    let replica = Replica {
+        last,
+        membership: membership.log_id,
+        durable,
+        writer: true,
+    };
+    Ok(LostCharter {
+        charter: charter.clone(),
+        membership: membership.clone(),
+        replica,
+    })
+}
+
+/// Returns the valid reports of the charter's other connected members.
+fn reports(host: &Host, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
+    let (now, members) = (rt::now(), lost.membership.members());
+    let sessions = host.member().peer_sessions();
+    let reports = sessions.iter().filter_map(|peer_session| {
+        let (at, report) = peer_session.report?;
+        let counts = report.charter_id == lost.charter.charter_id
+            && members.contains(&peer_session.member)
+            && now.duration_since(at) < REPORT_VALID;
+        counts.then_some((peer_session.member, report))
+    });
+    reports.collect()
+}
+
+/// Decides which member may found, and whether this member must act now.
+fn step(
+    host: &Host,
+    lost: &LostCharter,
+    loss: &Loss,
+    reports: &BTreeMap<MemberId, Report>,
+) -> RecoveryStep {
+    let me = host.me();
+    let wait = |names, waits| RecoveryStep {
+        names,
+        waits: Some(waits),
+    };
+    let founder = match refound(loss) {
+        Ok(descendant) => descendant.founder,
+        Err(waiting) => {
+            // Defer to the member that knows a later membership.
+            let judge = match waiting {
+                RecoveryBlocked::LaterMembership { member, .. } => reports.get(&member),
+                _ => None,
+            };
+            match judge.and_then(|judge| judge.names) {
+                Some(founder) => founder,
+                None => return wait(None, waiting.to_string()),
+            }
+        }
+    };
+    let live = host.live();
+    let voters: BTreeSet<MemberId> = lost.membership.configs().flatten().copied().collect();
+    let silent = voters.intersection(&live);
+    let silent = silent.filter(|voter| !loss.survivors.contains_key(voter));
+    if let Some(list) = list(silent) {
+        let waits =
+            format!("these are connected and do not report that the quorum is lost: {list}");
+        return wait(None, waits);
+    }
+    let ready = |report: &Report| report.names == Some(founder);
+    if founder == me {
+        let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
+        match list(unbound.map(|(member, _)| member)) {
+            Some(list) => wait(Some(me), format!("these are to stop first: {list}")),
+            None => RecoveryStep {
+                names: Some(me),
+                waits: None,
+            },
+        }
+    } else if reports.get(&founder).is_some_and(ready) {
+        RecoveryStep {
+            names: Some(founder),
+            waits: None,
+        }
+    } else {
+        wait(
+            Some(founder),
+            format!("{founder} holds most and is to found"),
+        )
+    }
+}
+
+/// Describes the wait of a charter that has yielded to `other`.
+fn why_yields(host: &Host, rivals: &Rivals, ours: CharterId, other: CharterId) -> String {
+    let name = host.shared().name();
+    let has = match rivals.serves(other) {
+        true => "has a quorum",
+        false => "had a quorum when it was met",
+    };
+    format!(
+        "charter {other} of the group {has}, and this one, {ours}, has none as far as this member knows. An \
+         operator must choose between them; `mosaik group show {name}` asks all members"
+    )
+}
+
+/// Makes the charter that this member founds from its replica.
+fn new_descendant(
+    host: &Host,
+    lost: &LostCharter,
+    unfenced: BTreeSet<MemberId>,
+) -> RecoveryRequest {
+    let me = host.me();
+    let round = host.member().record().round.max(lost.charter.round);
+    let floor = host.running().map_or(0, |running| running.machine().floor);
+    let epoch = fencing::next_epoch(fencing::epoch(&lost.charter).max(floor));
+    let charter_id = new_charter_id(lost.charter.terms.durable, epoch);
+    let charter = lost
+        .charter
+        .descendant(charter_id, me, round.saturating_add(1));
+    warn!(
+        %charter_id,
+        ancestor = %lost.charter.charter_id,
+        ?unfenced,
+        "quorum lost, founding a descendant charter"
+    );
+    RecoveryRequest::Refound(charter, unfenced)
 }
 
 /// Formats members as a list. Returns `None` if there are no members.

@@ -16,7 +16,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{info, warn};
 
-use super::run::{Driver, DriverExit};
+use super::{host::Host, parts::DriverExit, running::Request};
 use crate::{
     groups::{
         common::{error::Unavailable, status::REPAIRED},
@@ -55,9 +55,9 @@ pub(super) struct Repair {
     findings: Option<watch::Receiver<Finding>>,
     finding: Finding,
     /// The number of alarms of all replicas, and the text of the last alarm.
-    pub(super) alarms: (u32, String),
+    alarms: (u32, String),
     /// The number of repairs.
-    pub(super) repairs: u32,
+    repairs: u32,
     /// Set once a majority has outvoted this member. Holds the reason.
     outvoted: Option<String>,
     /// The charter whose snapshot is damaged, and the error.
@@ -75,7 +75,38 @@ pub(super) struct Repair {
     has_saved: Arc<AtomicBool>,
     failure: Option<String>,
     /// Whether the next replica starts from a peer's snapshot, while readers still see the old state.
-    pub(super) is_replacing: bool,
+    is_replacing: bool,
+}
+
+/// The change of the replica that a repair asks for.
+pub(super) enum RepairRequest {
+    /// Start Raft, because an operator may have put the damaged file back.
+    Reopen(Charter),
+    /// Stop the replica, call [`Repair::install`], start the replica again, and call [`Installed::answer`].
+    Install(Request, Box<Replacement>),
+}
+
+/// A peer's snapshot, and the part of the repair that must outlive the old replica.
+pub(super) struct Replacement {
+    store: SnapshotStore,
+    snapshot: Snapshot,
+    order: Option<RepairOrder>,
+    /// Why the old replica was withheld.
+    why: Option<String>,
+    was_readable: bool,
+}
+
+/// The operator's order, if any, and whether the snapshot was installed.
+pub(super) struct Installed(Option<RepairOrder>, bool);
+
+impl Installed {
+    pub(super) fn answer(self) {
+        if let Self(Some(order), is_installed) = self {
+            let late = || "its log has moved past the snapshot; try again".to_owned();
+            // The operator may have given up.
+            drop(order.done.send(is_installed.then_some(()).ok_or_else(late)));
+        }
+    }
 }
 
 impl Repair {
@@ -174,100 +205,93 @@ impl Repair {
         }
         self.failure = Some(why);
     }
-}
 
-impl Driver {
-    /// Opens the snapshot store. Returns `None` if the snapshot is damaged, and must come from a peer.
-    pub(super) async fn open_sound_store(
-        &mut self,
-        charter: &Charter,
-    ) -> Result<Option<SnapshotStore>, DriverExit> {
-        let Some(dir) = &self.parts.dir else {
-            return self.open_store(charter.charter_id).await.map(Some);
-        };
-        match SnapshotStore::open(dir, charter.charter_id, &self.log).await {
-            Ok(store) => Ok(Some(store)),
-            Err(error @ OpenError::Damaged { .. }) => {
-                if self.repair.attempts == 0 {
-                    warn!(%error, "the snapshot is damaged, so this member fetches one from a peer");
-                }
-                self.repair.damaged = Some((charter.clone(), error.to_string()));
-                Ok(None)
-            }
-            Err(error) => Err(DriverExit::Halted(error.to_string())),
+    /// The alarms of all replicas with the last text, and the number of repairs.
+    pub(super) fn counts(&self) -> ((u32, String), u32) {
+        (self.alarms.clone(), self.repairs)
+    }
+
+    /// Returns whether the replica that starts now replaces a state that readers still see.
+    pub(super) fn take_replacing(&mut self) -> bool {
+        std::mem::take(&mut self.is_replacing)
+    }
+
+    /// Records that no replica can start until a peer has sent its snapshot.
+    pub(super) fn on_damaged_snapshot(&mut self, charter: Charter, error: &OpenError) {
+        if self.attempts == 0 {
+            warn!(%error, "the snapshot is damaged, so this member fetches one from a peer");
         }
+        self.damaged = Some((charter, error.to_string()));
     }
 
     /// Why the replica answers nothing until it is repaired.
-    pub(super) fn why_withheld(&self) -> Option<Unavailable> {
-        if let (Some((_, why)), Some(dir)) = (&self.repair.damaged, &self.parts.dir) {
+    pub(super) fn why_withheld(&self, host: &Host) -> Option<Unavailable> {
+        if let (Some((_, why)), Some(dir)) = (&self.damaged, &host.parts().dir) {
             return Some(Unavailable::Storage {
                 dir: dir.clone(),
                 why: format!("{why}; this member waits for the snapshot of a peer"),
             });
         }
-        let withheld = self.repair.finding.withheld.clone();
+        let withheld = self.finding.withheld.clone();
         withheld.map(Unavailable::Differs)
     }
 
-    /// Reads the comparison's finding, and advances a repair.
-    pub(super) async fn repair(&mut self) -> Result<(), DriverExit> {
-        self.read_finding();
-        if !self.repair.is_needed() {
-            (self.repair.fetch, self.repair.fetched) = (None, None);
-            return Ok(());
+    /// Reads the comparison's finding. Returns whether a repair is needed.
+    pub(super) fn update(&mut self, host: &mut Host, has_new_peers: bool) -> bool {
+        self.read_finding(host, has_new_peers);
+        if !self.is_needed() {
+            (self.fetch, self.fetched) = (None, None);
         }
-        self.wake();
+        self.is_needed()
+    }
+
+    /// Advances a repair that is needed.
+    pub(super) fn advance(&mut self, host: &Host) -> Option<RepairRequest> {
         let is_early = |(_, at): &(Fetched, Instant)| at.elapsed() < HAND_OVER;
-        if self.repair.fetched.as_ref().is_some_and(is_early) && self.leads() {
-            return Ok(());
+        if self.fetched.as_ref().is_some_and(is_early) && host.leads() {
+            return None;
         }
-        match self.repair.fetched.take() {
-            Some((Ok((store, snapshot)), _)) => return self.install(store, snapshot).await,
-            Some((Err(why), _)) => self.repair.fail(why),
+        match self.fetched.take() {
+            Some((Ok((store, snapshot)), _)) => return self.replace(host, store, snapshot),
+            Some((Err(why), _)) => self.fail(why),
             None => {}
         }
-        let is_due = self.repair.next.is_none_or(|(at, _)| at <= rt::now());
-        if self.repair.fetch.is_some() || !is_due && self.repair.order.is_none() {
-            return Ok(());
+        let is_due = self.next.is_none_or(|(at, _)| at <= rt::now());
+        if self.fetch.is_some() || !is_due && self.order.is_none() {
+            return None;
         }
-        self.repair.attempts += 1;
-        if let Some((charter, source)) = self.source() {
-            self.repair.pause();
-            self.repair.fetch = Some(self.fetch(&charter, source));
-            return Ok(());
+        self.attempts += 1;
+        if let Some((charter, source)) = self.source(host) {
+            self.pause();
+            self.fetch = Some(self.fetch(host, &charter, source));
+            return None;
         }
         let why =
             "no member with the right state is connected; start one, or see `mosaik group repair`";
-        self.repair.fail(why.into());
-        self.repair.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
-        match self.repair.damaged.clone() {
-            // An operator may have put the file back.
-            Some((charter, _)) => self.start_raft(charter, None).await,
-            None => Ok(()),
-        }
+        self.fail(why.into());
+        self.next = Some((rt::now() + MAX_DAMAGED_PAUSE, BACKOFF[0]));
+        let (charter, _) = self.damaged.clone()?;
+        Some(RepairRequest::Reopen(charter))
     }
 
     /// Passes the peers to the comparison, and takes its finding.
-    fn read_finding(&mut self) {
-        let membership = self.membership();
-        let is_online = self.parts.shared.status().borrow().online;
-        let Some(running) = &mut self.running else {
+    fn read_finding(&mut self, host: &mut Host, has_new_peers: bool) {
+        let (member, me) = (host.member().clone(), host.me());
+        let membership = host.membership();
+        let is_online = host.is_online();
+        let Some(running) = host.running_mut() else {
             return;
         };
-        let (me, comparison) = (
-            self.local_member.me(),
-            running.replica().comparison().clone(),
-        );
+        let comparison = running.replica().comparison().clone();
         let is_new = comparison.set_status(membership.as_ref(), is_online);
-        if self.has_new_peers || is_new {
+        if has_new_peers || is_new {
             let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
-            let sessions = self.local_member.peer_sessions().into_iter();
+            let sessions = member.peer_sessions().into_iter();
             let peers = sessions.filter(|session| votes(&me) || votes(&session.member));
             let charter_id = running.charter().charter_id;
             let peers = peers.map(|session| {
                 let header = GroupHeader {
-                    group: self.local_member.group(),
+                    group: member.group(),
                     charter_id,
                     from: me,
                     to: session.member,
@@ -277,63 +301,63 @@ impl Driver {
             });
             running.inform(peers.collect());
         }
-        let repair = &mut self.repair;
-        if let Some(findings) = &mut repair.findings {
+        if let Some(findings) = &mut self.findings {
             let finding = findings.borrow_and_update().clone();
-            let new = finding.alarms.0.saturating_sub(repair.finding.alarms.0);
+            let new = finding.alarms.0.saturating_sub(self.finding.alarms.0);
             if new > 0 {
-                let count = repair.alarms.0.saturating_add(new);
-                repair.alarms = (count, finding.alarms.1.clone());
+                let count = self.alarms.0.saturating_add(new);
+                self.alarms = (count, finding.alarms.1.clone());
             }
-            repair.finding = finding;
+            self.finding = finding;
         }
-        if repair.order.is_none() {
-            repair.order = comparison.next_order();
-            if repair.order.is_some() {
-                (repair.fetch, repair.fetched) = (None, None);
+        if self.order.is_none() {
+            self.order = comparison.next_order();
+            if self.order.is_some() {
+                (self.fetch, self.fetched) = (None, None);
             }
         }
     }
 
     /// Chooses the member to copy from. Attempts take the candidates in turn.
-    fn source(&self) -> Option<(Charter, PeerSession)> {
-        let repair = &self.repair;
-        let charter = match &repair.damaged {
+    fn source(&self, host: &Host) -> Option<(Charter, PeerSession)> {
+        let charter = match &self.damaged {
             Some((charter, _)) => charter,
-            None => self.running.as_ref()?.charter(),
+            None => host.running()?.charter(),
         };
-        let mut sessions = self.local_member.peer_sessions();
-        sessions.retain(|session| match (&repair.order, &repair.finding.sources) {
+        let mut sessions = host.member().peer_sessions();
+        sessions.retain(|session| match (&self.order, &self.finding.sources) {
             (Some(order), _) => session.member.peer == order.from,
             (None, Some(sources)) => sources.contains(&session.member),
             (None, None) => session.announces() == Some(charter.charter_id),
         });
-        let place = repair.attempts.checked_rem(sessions.len())?;
+        let place = self.attempts.checked_rem(sessions.len())?;
         Some((charter.clone(), sessions.swap_remove(place)))
     }
 
     /// Returns a future that saves the local state as an export, and then fetches the snapshot.
-    fn fetch(&mut self, charter: &Charter, source: PeerSession) -> BoxFuture<'static, Fetched> {
-        let (group, charter_id) = (self.local_member.group(), charter.charter_id);
-        let replica = self.running.as_ref().map(|it| it.replica().clone());
-        let applied = replica
-            .as_ref()
-            .map(|it| it.comparison().recorder().position());
-        let purged = self.log.ends().0.map(|purged| purged.index);
+    fn fetch(
+        &self,
+        host: &Host,
+        charter: &Charter,
+        source: PeerSession,
+    ) -> BoxFuture<'static, Fetched> {
+        let (group, charter_id) = (host.group(), charter.charter_id);
+        let replica = host.replica();
+        let applied = replica.map(|it| it.comparison().recorder().position());
+        let purged = host.log().ends().0.map(|purged| purged.index);
         let least = applied.and_then(|it| it.index).max(purged).unwrap_or(0);
         let header = GroupHeader {
             group,
             charter_id,
-            from: self.local_member.me(),
+            from: host.me(),
             to: source.member,
             kind: Kind::Snapshot { least },
         };
-        let (is_ordered, has_saved) = (self.repair.order.is_some(), self.repair.has_saved.clone());
-        let saves =
-            is_ordered || self.repair.saved < MAX_SAVED && !has_saved.load(Ordering::Relaxed);
+        let (is_ordered, has_saved) = (self.order.is_some(), self.has_saved.clone());
+        let saves = is_ordered || self.saved < MAX_SAVED && !has_saved.load(Ordering::Relaxed);
         let image = replica.filter(|_| saves).and_then(|it| it.image());
-        let saving = image.map(|image| self.parts.save_state(charter_id, image));
-        let store = SnapshotStore::fresh(self.parts.dir.as_deref(), group, charter_id);
+        let saving = image.map(|image| host.parts().save_state(charter_id, image));
+        let store = SnapshotStore::fresh(host.parts().dir.as_deref(), group, charter_id);
         async move {
             if let Some(saving) = saving {
                 match saving.await {
@@ -359,54 +383,53 @@ impl Driver {
         .boxed()
     }
 
-    /// Restarts the replica from a peer's snapshot.
-    async fn install(
+    /// Disowns the state of the running replica, and asks for its replacement.
+    fn replace(
         &mut self,
+        host: &Host,
         store: SnapshotStore,
         snapshot: Snapshot,
-    ) -> Result<(), DriverExit> {
-        let (charter, follows) = match (&self.running, &self.repair.damaged) {
-            (Some(running), _) => (running.charter().clone(), running.raft().is_none()),
-            (None, Some((charter, _))) => (charter.clone(), false),
-            (None, None) => return Ok(()),
+    ) -> Option<RepairRequest> {
+        let restart = match host.running() {
+            Some(running) => {
+                let recorder = running.replica().comparison().recorder();
+                recorder.change_gates(|gates| gates.is_replaced = true);
+                running.restart()
+            }
+            None => Request::StartRaft(self.damaged.clone()?.0),
         };
-        let (order, why) = (
-            self.repair.order.take(),
-            self.repair.finding.withheld.clone(),
-        );
-        let was_readable = self.running.is_some();
-        if let Some(running) = &self.running {
-            let recorder = running.replica().comparison().recorder();
-            recorder.change_gates(|gates| gates.is_replaced = true);
-        }
-        self.stop_running().await;
-        let failed = |error: &dyn std::fmt::Display| DriverExit::Storage(error.to_string());
-        let opened = self.parts.storage.open_group(store.group()).await;
-        self.log = opened.map_err(|error| failed(&error))?;
-        let last = snapshot.header().last;
+        let replacement = Replacement {
+            store,
+            snapshot,
+            order: self.order.take(),
+            why: self.finding.withheld.clone(),
+            was_readable: host.running().is_some(),
+        };
+        Some(RepairRequest::Install(restart, Box::new(replacement)))
+    }
+
+    /// Makes a peer's snapshot the start of the stopped replica's log.
+    pub(super) async fn install(
+        &mut self,
+        host: &mut Host,
+        new: Box<Replacement>,
+    ) -> Result<Installed, DriverExit> {
+        host.reopen_log().await?;
+        let last = new.snapshot.header().last;
         // The log must continue the snapshot.
-        let is_installed = LogId::behind(self.log.ends().0) <= last.index + 1;
+        let is_installed = LogId::behind(host.log().ends().0) <= last.index + 1;
         if is_installed {
-            let also = vec![forget_digests(charter.charter_id, order.is_some())];
-            let found = store.found(&self.log, snapshot, also).await;
-            found.map_err(|error| failed(&error))?;
+            let is_ordered = new.order.is_some();
+            let also = vec![forget_digests(new.store.charter_id(), is_ordered)];
+            let found = new.store.found(host.log(), new.snapshot, also).await;
+            found.map_err(DriverExit::storage)?;
             info!(index = last.index, "took the state of a peer");
-            self.snapshots.replace(store);
-            let repair = &mut self.repair;
-            (repair.is_replacing, repair.failure) = (was_readable, None);
-            repair.saved += u32::from(repair.has_saved.swap(false, Ordering::Relaxed));
-            repair.repairs = repair.repairs.saturating_add(1);
-            repair.outvoted = why.or(repair.outvoted.take()).filter(|_| order.is_none());
+            host.replace_snapshots(new.store);
+            (self.is_replacing, self.failure) = (new.was_readable, None);
+            self.saved += u32::from(self.has_saved.swap(false, Ordering::Relaxed));
+            self.repairs = self.repairs.saturating_add(1);
+            self.outvoted = new.why.or(self.outvoted.take()).filter(|_| !is_ordered);
         }
-        match follows {
-            true => self.follow(charter).await?,
-            false => self.start_raft(charter, None).await?,
-        }
-        if let Some(order) = order {
-            let late = || "its log has moved past the snapshot; try again".to_owned();
-            // The operator may have given up.
-            drop(order.done.send(is_installed.then_some(()).ok_or_else(late)));
-        }
-        Ok(())
+        Ok(Installed(new.order, is_installed))
     }
 }

@@ -4,24 +4,56 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{info, warn};
 
-use super::run::Driver;
+use super::host::Host;
 use crate::{
     groups::proto::{
-        absence::{Attendance, Line},
+        absence::{Absences, Attendance, Line},
+        health::Verdict,
+        log_id::LogId,
         membership::Membership,
     },
-    id::PeerId,
+    id::{MemberId, PeerId},
+    rt::{self, Instant},
 };
 
-impl Driver {
+/// The result of the last roll call.
+pub(super) struct RollCall {
+    began: Instant,
+    absences: Absences,
+    /// The membership that was called.
+    called: Option<LogId>,
+    /// The voters to which this member has no connection, unless they are sick.
+    unreached: BTreeSet<MemberId>,
+    /// The voters whose replicas do not run, with the reasons.
+    sick: BTreeMap<PeerId, String>,
+}
+
+impl RollCall {
+    pub(super) fn new() -> Self {
+        Self {
+            began: rt::now(),
+            absences: Absences::default(),
+            called: None,
+            unreached: BTreeSet::new(),
+            sick: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn unreached(&self) -> &BTreeSet<MemberId> {
+        &self.unreached
+    }
+
+    pub(super) fn is_sick(&self, voter: &MemberId) -> bool {
+        self.sick.contains_key(&voter.peer)
+    }
+
     /// Updates the missing voters, if the peers or the membership have changed.
-    pub(super) fn call_roll(&mut self) {
-        let status = self.running.as_ref().and_then(|it| it.raft_status());
+    pub(super) fn call(&mut self, host: &Host, has_new_peers: bool) {
+        let status = host.raft_status();
         let membership = status.as_ref().and_then(|it| it.membership.as_ref());
-        let roll = &mut self.roll_call;
         let called = membership.map(|it| it.log_id);
-        let is_new = std::mem::replace(&mut roll.called, called) != called;
-        if !self.has_new_peers && !is_new && !roll.absences.is_pending() {
+        let is_new = std::mem::replace(&mut self.called, called) != called;
+        if !has_new_peers && !is_new && !self.absences.is_pending() {
             return;
         }
         let voters = membership
@@ -30,31 +62,27 @@ impl Driver {
             .flatten();
         let mut voters: BTreeSet<_> = voters.copied().collect();
         drop(status);
-        let (local_member, me) = (&self.local_member, self.local_member.me());
+        let (local_member, me) = (host.member(), host.me());
         voters.retain(|voter| voter.peer != me.peer);
         let unreached = voters.iter().filter(|it| !local_member.is_connected(it));
-        roll.unreached = unreached.copied().collect();
-        roll.sick.clear();
+        self.unreached = unreached.copied().collect();
+        self.sick.clear();
         if called.is_none() {
             return;
         }
         let voters: BTreeSet<_> = voters.iter().map(|voter| voter.peer).collect();
         let mut peers = voters.clone();
-        peers.extend(roll.absences.retain(|peer| voters.contains(peer)));
+        peers.extend(self.absences.retain(|peer| voters.contains(peer)));
         for peer in peers {
             let mut state = local_member.attendance(&peer);
-            if let Some(why) = self
-                .parts
-                .peer_table
-                .sickness_of(&peer, &local_member.group())
-            {
+            if let Some(why) = host.peer_table().sickness_of(&peer, &host.group()) {
                 // No link is at fault.
-                roll.unreached.retain(|voter| voter.peer != peer);
-                roll.sick.insert(peer, why.clone());
+                self.unreached.retain(|voter| voter.peer != peer);
+                self.sick.insert(peer, why.clone());
                 state = Attendance::Sick(why);
             }
-            let (group, member) = (self.parts.shared.name(), peer.short());
-            for line in roll.absences.note(roll.began.elapsed(), peer, &state) {
+            let (group, member) = (host.shared().name(), peer.short());
+            for line in self.absences.note(self.began.elapsed(), peer, &state) {
                 match line {
                     Line::Missing(why) => warn!(group, %member, why, "a voter is missing"),
                     Line::Back => info!(group, %member, "the voter is back"),
@@ -64,9 +92,14 @@ impl Driver {
     }
 
     /// The other voters that are not connected or do not work, each with the reason.
-    pub(super) fn missing(&self, membership: Option<&Membership>) -> Vec<(PeerId, String)> {
-        let (roll, me) = (&self.roll_call, self.local_member.me());
-        let leads = self.running.as_ref().and_then(|it| it.leader()) == Some(me);
+    pub(super) fn missing(
+        &self,
+        host: &Host,
+        verdict: &Verdict,
+        membership: Option<&Membership>,
+    ) -> Vec<(PeerId, String)> {
+        let me = host.me();
+        let leads = host.leads();
         let mut missing = BTreeMap::new();
         for voter in membership
             .into_iter()
@@ -74,17 +107,11 @@ impl Driver {
             .flatten()
         {
             // A follower cannot tell whether the leader is silent, or its own disk is stuck.
-            let fault = self
-                .health
-                .judged
-                .verdict
-                .failing
-                .get(voter)
-                .filter(|_| leads);
-            let why = match (roll.sick.get(&voter.peer), fault) {
+            let fault = verdict.failing.get(voter).filter(|_| leads);
+            let why = match (self.sick.get(&voter.peer), fault) {
                 _ if voter.peer == me.peer => continue,
                 (Some(why), _) => why.clone(),
-                (None, _) if roll.unreached.contains(voter) => "it is not connected".into(),
+                (None, _) if self.unreached.contains(voter) => "it is not connected".into(),
                 (None, Some(fault)) => format!("it {}", fault.describe()),
                 (None, None) => continue,
             };

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::run::DriverParts;
+use super::parts::DriverParts;
 use crate::{
     groups::{
         proto::{fencing, founding::charter::CharterId},

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tracing::{info, warn};
 
-use super::run::{Driver, DriverExit, Stop};
+use super::{host::Host, parts::DriverExit};
 use crate::{
     groups::{
         proto::{
@@ -21,7 +21,7 @@ use crate::{
         raft::Role,
         storage::{GroupState, Op, log_metadata::ROUND_TRIPS_KEY},
     },
-    id::PeerId,
+    id::{MemberId, PeerId},
     rt::{self, Instant},
     wire,
 };
@@ -37,6 +37,14 @@ pub(super) struct Measured {
     faster: Option<(CharterId, Timing)>,
     /// The round trip to each other voter, as the log metadata has it.
     stored: BTreeMap<PeerId, Duration>,
+}
+
+/// The work that a new timing needs.
+pub(super) enum TimingRequest {
+    /// Restart Raft for this charter.
+    Restart(Charter),
+    /// Wake the group, so that the followers observe the faster heartbeats.
+    Wake,
 }
 
 impl Measured {
@@ -72,47 +80,55 @@ impl Measured {
             .filter(|(charter_id, _)| *charter_id == charter.charter_id);
         faster.map_or(charter.timing, |(_, timing)| timing)
     }
-}
 
-impl Driver {
+    /// The timing with which a leader sends its heartbeats.
+    pub(super) fn leader_timing(&self, host: &Host, leader: MemberId) -> Option<Timing> {
+        let running = host.running()?;
+        let (charter, own) = (running.charter(), self.timing(running.charter()));
+        if leader == running.replica().me() || charter.timing <= Timing::default() {
+            return Some(own);
+        }
+        let health = host.health_of(&leader);
+        Some(health.map_or(charter.timing, |it| own.max(it.timing.unwrap_or_default())))
+    }
+
     /// Switches to another timing if round trips have been much shorter or longer for a while.
-    pub(super) async fn remeasure(&mut self) -> Result<(), DriverExit> {
-        let Some(round_trips) = self.round_trips() else {
-            return Ok(());
+    pub(super) async fn remeasure(
+        &mut self,
+        host: &mut Host,
+    ) -> Result<Option<TimingRequest>, DriverExit> {
+        let Some(round_trips) = self.round_trips(host) else {
+            return Ok(None);
         };
         let measured = round_trips.values().copied().collect::<Option<Vec<_>>>();
         if measured.is_some() {
             let known = round_trips
                 .into_iter()
                 .filter_map(|(peer, it)| Some((peer, it?)));
-            self.store_round_trips(known.collect()).await?;
+            self.store_round_trips(host, known.collect()).await?;
         }
-        let Some(timing) = self.next_timing(measured.map(Timing::measured)) else {
-            return Ok(());
-        };
-        let Some(running) = &self.running else {
-            return Ok(());
+        let timing = self.next_timing(host, measured.map(Timing::measured));
+        let Some((timing, running)) = timing.zip(host.running()) else {
+            return Ok(None);
         };
         let charter = running.charter().clone();
         info!(%timing, "the round trips have changed, and so does the timing");
-        self.measured.faster = Some((charter.charter_id, timing));
+        self.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
-            return self.start_raft(charter, None).await;
+            return Ok(Some(TimingRequest::Restart(charter)));
         }
         if let Some(node) = running.replica().node() {
             node.beat_every(timing.heartbeat);
         }
-        // Wake the group, so that the followers observe the faster heartbeats.
-        self.wake();
-        Ok(())
+        Ok(Some(TimingRequest::Wake))
     }
 
     /// Returns the fresh or else the stored round trip to each other voter. Returns `None` if the timing
     /// cannot change.
-    fn round_trips(&self) -> Option<BTreeMap<PeerId, Option<Duration>>> {
-        let running = self.running.as_ref()?;
-        let is_declared = self.parts.resolved.timing.is_some();
-        let stops = *self.parts.stop.borrow() != Stop::No;
+    fn round_trips(&self, host: &Host) -> Option<BTreeMap<PeerId, Option<Duration>>> {
+        let running = host.running()?;
+        let is_declared = host.resolved().timing.is_some();
+        let stops = host.is_stopping();
         if is_declared || stops || running.charter().timing <= Timing::default() {
             return None;
         }
@@ -120,14 +136,11 @@ impl Driver {
         let membership = running.membership().filter(|it| it.votes(&me))?;
         let others = membership.configs().flatten().filter(|other| **other != me);
         let round_trips = others.map(|other| {
-            let fresh = self
-                .local_member
+            let fresh = host
+                .member()
                 .peer_session(other)
                 .and_then(|it| it.conn.round_trip());
-            (
-                other.peer,
-                fresh.or(self.measured.stored.get(&other.peer).copied()),
-            )
+            (other.peer, fresh.or(self.stored.get(&other.peer).copied()))
         });
         Some(round_trips.collect())
     }
@@ -135,27 +148,28 @@ impl Driver {
     /// Stores the round trips if the voters have changed, or a round trip has doubled or halved.
     async fn store_round_trips(
         &mut self,
+        host: &mut Host,
         now: BTreeMap<PeerId, Duration>,
     ) -> Result<(), DriverExit> {
-        let stored = &self.measured.stored;
+        let stored = &self.stored;
         let is_near = |(a, b): (&Duration, &Duration)| *a.max(b) <= NEGLIGIBLE.max(*a.min(b) * 2);
         if stored.keys().eq(now.keys()) && stored.values().zip(now.values()).all(is_near) {
             return Ok(());
         }
-        let bytes = wire::encode(&now).map_err(|error| DriverExit::Halted(error.to_string()))?;
-        self.measured.stored = now;
-        self.write(vec![Op::SetMetadata(ROUND_TRIPS_KEY, Some(bytes.into()))])
+        let bytes = wire::encode(&now).map_err(DriverExit::halted)?;
+        self.stored = now;
+        host.write(vec![Op::SetMetadata(ROUND_TRIPS_KEY, Some(bytes.into()))])
             .await
     }
 
     /// Returns the timing to switch to, given the timing that the round trips call for.
-    fn next_timing(&mut self, measured: Option<Timing>) -> Option<Timing> {
-        let running = self.running.as_ref()?;
+    fn next_timing(&mut self, host: &Host, measured: Option<Timing>) -> Option<Timing> {
+        let running = host.running()?;
         let (node, me) = (running.replica().node()?, running.replica().me());
         let status = running.raft()?;
         let leads = status.role == Role::Leader;
         let current = match leads {
-            true => self.measured.timing(running.charter()),
+            true => self.timing(running.charter()),
             false => node.timing(),
         };
         let membership = status.membership.as_ref()?;
@@ -175,11 +189,9 @@ impl Driver {
             .flatten()
             .filter(|other| Some(**other) != status.leader);
         let turn = followers.take_while(|other| **other != me).count();
-        let now = rt::now().duration_since(self.measured.began);
+        let now = rt::now().duration_since(self.began);
         let turn = u32::try_from(turn).unwrap_or(u32::MAX);
         let measured = measured.filter(beats);
-        self.measured
-            .remeasure
-            .measured(now, current, measured, turn)
+        self.remeasure.measured(now, current, measured, turn)
     }
 }

@@ -3,65 +3,115 @@
 //! Members with different bases refuse each other. A member whose log holds no values may take the
 //! base of such a peer. Any member may add commands that its own base lacks.
 
-use std::{cmp::Ordering, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 
 use tracing::{info, warn};
 
 use super::{
-    super::run::{Driver, DriverExit},
+    super::{
+        host::Host,
+        parts::{DriverExit, DriverParts},
+    },
     file,
     survey::Survey,
 };
 use crate::{
     groups::{
         member::schema_status::{SchemaStatus, StoredSchemas},
+        proto::founding::message::Record,
         schema::{GroupSchema, Runs, Selection, runs},
+        storage::{GroupLog, Op, log_metadata},
     },
     id::PeerId,
 };
 
-impl Driver {
-    /// Stores new commands and switches, and examines the peers that have another base.
-    pub(crate) async fn agree_on_base(&mut self) -> Result<(), DriverExit> {
-        self.store_schemas().await?;
-        self.copy_types().await?;
-        let strangers = self.local_member.strangers();
+/// The stored schemas, and the peers that have another base.
+pub(crate) struct BaseSchema {
+    /// The schemas in the group's file.
+    stored: StoredSchemas,
+    /// Whether the log of the running replica holds a copy of `stored`.
+    has_copied_types: bool,
+    /// The schemas of the peers that have another base.
+    strangers: Survey,
+    /// Why this program cannot read the types of such a peer.
+    misfits: BTreeMap<PeerId, String>,
+}
+
+/// A request to stop the replica, to call [`BaseSchema::adopt`], and to start the replica again.
+pub(crate) struct Adoption {
+    schemas: StoredSchemas,
+    needs_empty_log: bool,
+}
+
+impl BaseSchema {
+    /// Selects the schemas that the log was written with. See [`file::open`].
+    pub(crate) async fn open(
+        parts: &DriverParts,
+        log: &GroupLog,
+        record: Option<&Record>,
+    ) -> Result<Self, DriverExit> {
+        Ok(Self {
+            stored: file::open(parts, log, record).await?,
+            has_copied_types: false,
+            strangers: Survey::default(),
+            misfits: BTreeMap::new(),
+        })
+    }
+
+    /// Called when a replica starts, because its log may be new.
+    pub(crate) fn reset(&mut self) {
+        self.has_copied_types = false;
+    }
+
+    /// Waits until a peer has answered. This method is cancel safe.
+    pub(crate) async fn news(&mut self) {
+        self.strangers.answered().await;
+    }
+
+    /// Stores new commands and switches, and asks the peers that have another base for their schemas.
+    pub(crate) async fn update(&mut self, host: &mut Host) -> Result<(), DriverExit> {
+        self.store_schemas(host).await?;
+        self.copy_types(host).await?;
+        let strangers = host.member().strangers();
         self.misfits.retain(|peer, _| strangers.contains_key(peer));
         for peer in strangers.keys() {
             // The first release sends no schema, so its digests must do. A later version ends the stream
             // in the same way if its answer times out.
-            let catalog = self.parts.peer_table.catalog();
+            let catalog = host.peer_table().catalog();
             let is_old = catalog.get(peer).is_some_and(|it| it.is_before_0_1_2());
             if is_old && self.strangers.is_dropped(peer) {
-                self.end_doubt(peer);
+                end_doubt(host, peer);
             }
         }
         // A peer's rank can rise.
-        let repeats = !self.parts.shared.program().schemas().upgrade().has_values;
-        self.strangers
-            .ask(self.local_member.group(), strangers, true, repeats);
-        while let Some((peer, status)) = self.strangers.take_full() {
-            Box::pin(self.examine(peer, &status)).await?;
-        }
+        let repeats = !host.schemas().upgrade().has_values;
+        self.strangers.ask(host.group(), strangers, true, repeats);
         Ok(())
     }
 
-    fn end_doubt(&self, peer: &PeerId) {
-        if self.local_member.end_doubt(peer) {
-            self.parts.peer_table.add(&self.local_member);
+    /// Examines the peers' answers, until an answer calls for another base.
+    pub(crate) async fn next_adoption(
+        &mut self,
+        host: &Host,
+    ) -> Result<Option<Adoption>, DriverExit> {
+        while let Some((peer, status)) = self.strangers.take_full() {
+            if let Some(adoption) = Box::pin(self.examine(host, peer, &status)).await? {
+                return Ok(Some(adoption));
+            }
         }
+        Ok(None)
     }
 
-    async fn store_schemas(&mut self) -> Result<(), DriverExit> {
-        let schemas = self.parts.shared.program().schemas().clone();
+    async fn store_schemas(&mut self, host: &Host) -> Result<(), DriverExit> {
+        let schemas = host.schemas().clone();
         // During a replay, the replica passes through earlier schemas.
-        let (Some(running), Some(_)) = (&self.running, self.parts.shared.progress().get()) else {
+        let (Some(running), Some(_)) = (host.running(), host.shared().progress().get()) else {
             return Ok(());
         };
         let (now, machine) = (schemas.get(), running.machine());
         schemas.upgrade().has_values |= machine.commands || machine.switched_at.is_some();
         let mut base = now.extended_base(|number| machine.used.has(number));
-        if now.state.tag.number == 0 && self.parts.shared.status().borrow().online {
+        if now.state.tag.number == 0 && host.is_online() {
             // After a rollback, a command that was never used may return with other types.
             base = base.without_commands(|number| {
                 !schemas.has_command(number) && !machine.used.has(number)
@@ -78,20 +128,44 @@ impl Driver {
             base: base.clone(),
             state: now.state.clone(),
         };
-        file::store(&self.parts, &self.stored).await?;
+        file::store(host.parts(), &self.stored).await?;
         schemas.set_base(base);
-        if let Some(running) = &mut self.running {
-            running.has_copied_types = false;
-        }
+        self.has_copied_types = false;
         Ok(())
     }
 
-    async fn examine(&mut self, peer: PeerId, status: &SchemaStatus) -> Result<(), DriverExit> {
-        let Some(theirs) = &status.schemas else {
+    /// Copies the stored schemas into the log, once it holds values. Until then, the base may change.
+    async fn copy_types(&mut self, host: &mut Host) -> Result<(), DriverExit> {
+        let has_values = host.schemas().upgrade().has_values;
+        let is_due = has_values && host.parts().dir.is_some();
+        let Some(running) = host.running().filter(|_| is_due && !self.has_copied_types) else {
             return Ok(());
         };
-        let schemas = self.parts.shared.program().schemas().clone();
-        let has_values = file::holds_values(&self.log).await?;
+        // A replica that has just joined another charter may have no values yet.
+        let machine = running.machine();
+        if !machine.commands && machine.switched_at.is_none() {
+            return Ok(());
+        }
+        self.has_copied_types = true;
+        let copy = Some(file::encode(&self.stored)?.into());
+        if host.log().metadata(log_metadata::TYPES_KEY) == copy {
+            return Ok(());
+        }
+        host.write(vec![Op::SetMetadata(log_metadata::TYPES_KEY, copy)])
+            .await
+    }
+
+    async fn examine(
+        &mut self,
+        host: &Host,
+        peer: PeerId,
+        status: &SchemaStatus,
+    ) -> Result<Option<Adoption>, DriverExit> {
+        let Some(theirs) = &status.schemas else {
+            return Ok(None);
+        };
+        let schemas = host.schemas().clone();
+        let has_values = file::holds_values(host.log()).await?;
         schemas.upgrade().has_values = has_values;
         let joined = schemas.preview(&theirs.base, &theirs.state);
         if let Err(why) = &joined.runs {
@@ -103,87 +177,62 @@ impl Driver {
                 return Err(DriverExit::Halted(why.clone()));
             }
             // A newer peer without a replica is about to take this member's base.
-            let outranks = self.local_member.schema_status(false).rank > status.rank;
+            let outranks = host.member().schema_status(false).rank > status.rank;
             if !outranks && self.misfits.insert(peer, why.clone()).as_ref() != Some(why) {
                 warn!(peer = %peer.short(), why, "this program cannot read the types of a peer");
             }
-            return Ok(());
+            return Ok(None);
         }
+        let adoption = |base, state, needs_empty_log| {
+            let schemas = StoredSchemas { base, state };
+            Some(Adoption {
+                schemas,
+                needs_empty_log,
+            })
+        };
         let ours = &self.stored.base;
         if ours.fingerprints == theirs.base.fingerprints && !ours.differs_from(&theirs.base) {
             let base = ours.with_commands(&theirs.base, |number| schemas.has_command(number));
-            if Arc::ptr_eq(&base, ours) {
-                self.end_doubt(&peer);
-            } else {
-                self.adopt(
-                    StoredSchemas {
-                        base,
-                        state: self.stored.state.clone(),
-                    },
-                    false,
-                )
-                .await?;
+            if !Arc::ptr_eq(&base, ours) {
+                return Ok(adoption(base, self.stored.state.clone(), false));
             }
+            end_doubt(host, &peer);
         } else if !has_values
-            && yields(
-                (&self.local_member.schema_status(false), ours),
-                status,
-                &joined,
-            )
+            && yields((&host.member().schema_status(false), ours), status, &joined)
         {
             info!(peer = %peer.short(), "taking the schema of a peer");
             let base = joined.extended_base(|_| false);
-            self.adopt(
-                StoredSchemas {
-                    base,
-                    state: theirs.state.clone(),
-                },
-                true,
-            )
-            .await?;
+            return Ok(adoption(base, theirs.state.clone(), true));
+        }
+        Ok(None)
+    }
+
+    /// Changes the base while no replica runs, and compares all peers again.
+    pub(crate) async fn adopt(&mut self, host: &mut Host, new: Adoption) -> Result<(), DriverExit> {
+        // An empty write completes after all earlier appends.
+        host.write(Vec::new()).await?;
+        if !(new.needs_empty_log && file::holds_values(host.log()).await?) {
+            file::store(host.parts(), &new.schemas).await?;
+            host.member().set_base(new.schemas.base.clone());
+            self.stored = new.schemas;
+            self.strangers = Survey::default();
+            host.peer_table().add(host.member());
         }
         Ok(())
     }
 
-    /// Changes the base while no replica runs, and compares all peers again.
-    async fn adopt(
-        &mut self,
-        schemas: StoredSchemas,
-        needs_empty_log: bool,
-    ) -> Result<(), DriverExit> {
-        let ran = self
-            .running
-            .as_ref()
-            .map(|running| (running.charter().clone(), running.raft().is_some()));
-        self.stop_running().await;
-        // An empty write completes after all earlier appends.
-        self.write(Vec::new()).await?;
-        if !(needs_empty_log && file::holds_values(&self.log).await?) {
-            file::store(&self.parts, &schemas).await?;
-            self.local_member.set_base(schemas.base.clone());
-            self.stored = schemas;
-            self.strangers = Survey::default();
-            self.parts.peer_table.add(&self.local_member);
-        }
-        match ran {
-            Some((charter, true)) => self.start_raft(charter, None).await,
-            Some((charter, false)) => self.follow(charter).await,
-            None => Ok(()),
-        }
-    }
-
     /// Whether this member may still take the base of a refused peer.
-    pub(crate) fn is_examining(&self, peer: &PeerId) -> bool {
-        self.local_member.strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
+    pub(crate) fn is_examining(&self, host: &Host, peer: &PeerId) -> bool {
+        host.member().strangers().contains_key(peer) && self.strangers.answer(peer).is_none()
     }
 
     /// Returns status messages about the peers' types and the next switch.
-    pub(crate) fn schema_notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self, host: &Host) -> Vec<String> {
         let misfits = self
             .misfits
             .iter()
             .map(|(peer, why)| format!("cannot read the types of {}: {why}", peer.short()));
-        let upgrade = self.parts.shared.program().schemas().upgrade().clone();
+        let upgrade = host.schemas().upgrade().clone();
         let wait = upgrade.wait.map(|wait| wait.to_string());
         misfits.chain(wait).chain(upgrade.early.notes()).collect()
     }
@@ -210,4 +259,10 @@ fn yields(
     let is_older = runs(&joined.base, None, base).is_ok();
     let loses_tie = (our_id, base.fingerprints) > (their_id, joined.base.fingerprints);
     theirs.program.1 != Some(our_id) && is_newer && (!is_older || loses_tie)
+}
+
+fn end_doubt(host: &Host, peer: &PeerId) {
+    if host.member().end_doubt(peer) {
+        host.peer_table().add(host.member());
+    }
 }

@@ -11,7 +11,7 @@ use std::{
 
 use tracing::warn;
 
-use super::super::run::{Driver, DriverExit, DriverParts};
+use super::super::parts::{DriverExit, DriverParts};
 use crate::{
     groups::{
         common::error::Refusal,
@@ -64,35 +64,11 @@ impl Lost {
     }
 }
 
-impl Driver {
-    /// Copies the stored schemas into the log, once it holds values. Until then, the base may change.
-    pub(crate) async fn copy_types(&mut self) -> Result<(), DriverExit> {
-        let has_values = self.parts.shared.program().schemas().upgrade().has_values;
-        let is_due = has_values && self.parts.dir.is_some();
-        let running = self.running.as_mut();
-        let Some(running) = running.filter(|running| is_due && !running.has_copied_types) else {
-            return Ok(());
-        };
-        // A replica that has just joined another charter may have no values yet.
-        let machine = running.machine();
-        if !machine.commands && machine.switched_at.is_none() {
-            return Ok(());
-        }
-        running.has_copied_types = true;
-        let copy = Some(encode(&self.stored)?.into());
-        if self.log.metadata(log_metadata::TYPES_KEY) == copy {
-            return Ok(());
-        }
-        self.write(vec![Op::SetMetadata(log_metadata::TYPES_KEY, copy)])
-            .await
-    }
-}
-
 /// Selects the schemas that the log was written with. A log without values gets the program's types.
 ///
 /// # Errors
 /// Fails if stored values would be misread, or on a disk error.
-pub(crate) async fn open(
+pub(super) async fn open(
     parts: &DriverParts,
     log: &GroupLog,
     record: Option<&Record>,
@@ -148,16 +124,12 @@ pub(crate) async fn open(
 }
 
 fn path(parts: &DriverParts) -> Option<PathBuf> {
-    Some(
-        parts
-            .dir
-            .as_ref()?
-            .join(format!("{}.types", parts.shared.id())),
-    )
+    let name = format!("{}.types", parts.shared.id());
+    Some(parts.dir.as_ref()?.join(name))
 }
 
 /// Replaces the file, if the group is durable.
-pub(crate) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result<(), DriverExit> {
+pub(super) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result<(), DriverExit> {
     let Some((dir, path)) = parts.dir.clone().zip(path(parts)) else {
         return Ok(());
     };
@@ -166,9 +138,8 @@ pub(crate) async fn store(parts: &DriverParts, stored: &StoredSchemas) -> Result
     stored.map_err(|error| DriverExit::Storage(format!("the types of the state: {error}")))
 }
 
-fn encode(stored: &StoredSchemas) -> Result<Vec<u8>, DriverExit> {
-    let mut bytes =
-        wire::encode(&(FORMAT, stored)).map_err(|error| DriverExit::Halted(error.to_string()))?;
+pub(super) fn encode(stored: &StoredSchemas) -> Result<Vec<u8>, DriverExit> {
+    let mut bytes = wire::encode(&(FORMAT, stored)).map_err(DriverExit::halted)?;
     bytes.extend(*blake3::hash(&bytes).as_bytes());
     Ok(bytes)
 }
@@ -223,7 +194,7 @@ fn by_fingerprint(
 }
 
 /// Whether the log, or a snapshot of it, holds a value of the program's types.
-pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
+pub(super) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     let state = log.state();
     if state.purged.is_some() || state.metadata.contains_key(&log_metadata::SNAPSHOT_KEY) {
         return Ok(true);
@@ -231,7 +202,7 @@ pub(crate) async fn holds_values(log: &GroupLog) -> Result<bool, DriverExit> {
     let mut next = state.first;
     loop {
         let records = log.read(next..state.next(), READ_BYTES).await;
-        let records = records.map_err(|error| DriverExit::Storage(error.to_string()))?;
+        let records = records.map_err(DriverExit::storage)?;
         let Some(last) = records.last() else {
             return Ok(false);
         };

@@ -5,8 +5,7 @@
 //! types. [`survey`] asks the peers for their schemas.
 
 pub(super) mod base;
-pub(super) mod file;
-pub(super) mod survey;
+mod file;
+mod survey;
 pub(super) mod upgrade;
-pub(super) mod upgrade_state;
 pub(super) mod versions;

@@ -20,7 +20,7 @@ type Answered = (PeerId, u64, Result<SchemaStatus, LinkError>);
 
 /// The schema status of each peer in a set.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub(super) struct Survey {
     peers: BTreeMap<PeerId, Asked>,
     requests: FuturesUnordered<BoxFuture<'static, Answered>>,
 }
@@ -38,7 +38,7 @@ struct Asked {
 
 impl Survey {
     /// Sets the peers, and asks the new ones. Failed requests are repeated, and all others if `repeats`.
-    pub(crate) fn ask(
+    pub(super) fn ask(
         &mut self,
         group: GroupId,
         peers: BTreeMap<PeerId, (u64, Connection)>,
@@ -77,7 +77,7 @@ impl Survey {
     }
 
     /// Waits until a request ends. This method is cancel safe.
-    pub(crate) async fn answered(&mut self) {
+    pub(super) async fn answered(&mut self) {
         let Some((peer, serial, status)) = self.requests.next().await else {
             return pending().await;
         };
@@ -92,16 +92,16 @@ impl Survey {
     }
 
     /// Returns `None` until the first request has ended, and `Some(None)` if the last request failed.
-    pub(crate) fn answer(&self, peer: &PeerId) -> Option<Option<&SchemaStatus>> {
+    pub(super) fn answer(&self, peer: &PeerId) -> Option<Option<&SchemaStatus>> {
         self.peers.get(peer)?.answer.as_ref().map(Option::as_ref)
     }
 
     /// Whether the peer has ended the last request without an answer.
-    pub(crate) fn is_dropped(&self, peer: &PeerId) -> bool {
+    pub(super) fn is_dropped(&self, peer: &PeerId) -> bool {
         self.peers.get(peer).is_some_and(|asked| asked.is_dropped)
     }
 
-    pub(crate) fn serials(&self) -> BTreeMap<PeerId, u64> {
+    pub(super) fn serials(&self) -> BTreeMap<PeerId, u64> {
         self.peers
             .iter()
             .map(|(peer, asked)| (*peer, asked.serial))
@@ -109,7 +109,7 @@ impl Survey {
     }
 
     /// Takes an answer whose schemas have not been taken yet.
-    pub(crate) fn take_full(&mut self) -> Option<(PeerId, SchemaStatus)> {
+    pub(super) fn take_full(&mut self) -> Option<(PeerId, SchemaStatus)> {
         self.peers.iter_mut().find_map(|(peer, asked)| {
             let status = asked.answer.as_mut()?.as_mut()?;
             let schemas = Some(status.schemas.take()?);

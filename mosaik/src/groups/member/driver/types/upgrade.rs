@@ -2,21 +2,28 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use tokio::sync::oneshot;
 use tracing::{debug, error, info};
 
-use super::{super::run::Driver, upgrade_state::Upgrading};
+use super::{
+    super::{host::Host, membership::MembershipChanges},
+    survey::Survey,
+    versions::Versions,
+};
 use crate::{
     groups::{
         leader::{proposer::MAX_ITEM, supported_commands::Pause},
         machine::{Item, ItemReply},
-        member::{local_member::LocalMember, replica::Replica},
-        proto::upgrade::{Participant, PeerProgram, Policy, Wait},
-        schema::{EarlyCounts, Runs, Switch},
+        member::{
+            local_member::{LocalMember, SwitchOrder},
+            replica::Replica,
+        },
+        proto::upgrade::{Countdown, Participant, PeerProgram, Policy, Wait},
+        schema::{EarlyCounts, Runs, SchemaId, Switch},
     },
     id::PeerId,
-    rt,
+    rt::{self, Instant},
 };
 
 /// How long calls wait for a switch that has no delay, from the time that a leader is known.
@@ -26,63 +33,109 @@ const MAX_COMPARISON: Duration = Duration::from_secs(2);
 /// How long commands may wait for the last count of early values, besides twice the time of the count before.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-impl Driver {
+/// The state of a pending switch.
+#[derive(Default)]
+pub(crate) struct Upgrading {
+    survey: Survey,
+    /// The ids of the local program.
+    program: Option<(SchemaId, Option<SchemaId>)>,
+    countdown: Countdown,
+    /// The origin of the countdown's clock.
+    began: Option<Instant>,
+    /// When a leader was first known.
+    led: Option<Instant>,
+    orders: Vec<SwitchOrder>,
+    /// Receives the failure of the attempt in flight.
+    attempt: Option<oneshot::Receiver<String>>,
+    /// Why the last attempt failed. Only an order starts another attempt.
+    failure: Option<String>,
+    /// Counts the early values, if the state can have any.
+    counting: Option<BoxStream<'static, ()>>,
+}
+
+impl Upgrading {
+    /// Waits until a peer has answered, or a count has changed. This method is cancel safe.
+    pub(crate) async fn news(&mut self) {
+        let Some(counting) = &mut self.counting else {
+            return self.survey.answered().await;
+        };
+        tokio::select! {
+            biased;
+            () = self.survey.answered() => {}
+            _ = counting.next() => {}
+        }
+    }
+
+    /// Resets the state, because the group writes the program's types.
+    fn finish(&mut self) {
+        self.answer(&Ok(()));
+        if self.began.is_some() {
+            *self = Self::default();
+        }
+    }
+
+    fn collect_failure(&mut self) {
+        if let Some(Ok(why)) = self.attempt.as_mut().map(oneshot::Receiver::try_recv) {
+            self.answer(&Err(why.clone()));
+            self.failure = Some(why);
+        }
+    }
+
+    fn answer(&mut self, result: &Result<(), String>) {
+        for order in self.orders.drain(..) {
+            // The operator may have stopped waiting.
+            drop(order.send(result.clone()));
+        }
+    }
+
     /// Publishes what the switch waits for. If it is due and this member leads, proposes it.
-    pub(crate) fn upgrade(&mut self) {
-        let schemas = self.parts.shared.program().schemas().clone();
+    pub(crate) fn advance(
+        &mut self,
+        host: &Host,
+        versions: &mut Versions,
+        changes: &mut MembershipChanges,
+    ) {
+        let schemas = host.schemas().clone();
         let now = schemas.get();
-        self.upgrading
-            .orders
-            .extend(self.local_member.take_switch_orders());
-        self.upgrading.orders.retain(|order| !order.is_closed());
+        self.orders.extend(host.member().take_switch_orders());
+        self.orders.retain(|order| !order.is_closed());
         if !now.is_pending() {
             // The gate must admit the new commands before an operator learns of the switch.
-            if !self.upgrading.orders.is_empty() {
-                self.set_gate();
+            if !self.orders.is_empty() {
+                versions.set_gate(host, changes.promoted());
             }
-            self.upgrading.finish();
+            self.finish();
             let mut published = schemas.upgrade();
             (published.wait, published.is_imminent) = (None, false);
             published.early = EarlyCounts::default();
             return;
         }
-        self.upgrading.collect_failure();
-        let participants = self.participants();
-        let has_early_values = self.has_early_values(&participants);
+        self.collect_failure();
+        let participants = self.participants(host);
+        let has_early_values = self.has_early_values(host, &participants);
         // The first release allows appended variants at once, after a restart of all members.
         let is_restart = !schemas.upgrade().is_rolling
             && now.runs == Ok(Runs::Current)
             && now.translation.keeps_bytes();
-        let delay = self.parts.resolved.options.upgrade_after;
-        let is_ordered = !self.upgrading.orders.is_empty();
+        let delay = host.resolved().options.upgrade_after;
+        let is_ordered = !self.orders.is_empty();
         let policy = match now.state.is_held || has_early_values {
             _ if is_ordered => Policy::Now,
             true => Policy::Held,
             false if is_restart && delay != Duration::MAX => Policy::After(Duration::ZERO),
             false => Policy::After(delay),
         };
-        let Upgrading {
-            began,
-            led,
-            countdown,
-            failure,
-            ..
-        } = &mut self.upgrading;
-        let wait = countdown.update(
-            began.get_or_insert_with(rt::now).elapsed(),
-            &participants,
-            policy,
-        );
-        let wait = failure
-            .clone()
-            .filter(|_| !is_ordered)
-            .map_or(wait, Wait::Failed);
-        if self.parts.shared.is_led() {
-            led.get_or_insert_with(rt::now);
+        let elapsed = self.began.get_or_insert_with(rt::now).elapsed();
+        let wait = self.countdown.update(elapsed, &participants, policy);
+        let failure = self.failure.clone().filter(|_| !is_ordered);
+        let wait = failure.map_or(wait, Wait::Failed);
+        if host.shared().is_led() {
+            self.led.get_or_insert_with(rt::now);
         }
-        let is_early = failure.is_none() && led.is_none_or(|at| at.elapsed() < MAX_IMMINENT);
+        let is_early =
+            self.failure.is_none() && self.led.is_none_or(|at| at.elapsed() < MAX_IMMINENT);
         if wait == Wait::Due {
-            self.propose_switch(is_ordered);
+            self.propose_switch(host, changes, is_ordered);
         }
         let mut published = schemas.upgrade();
         let has_no_delay = matches!(policy, Policy::Now | Policy::After(Duration::ZERO));
@@ -91,40 +144,38 @@ impl Driver {
     }
 
     /// Whether the last counts have found early values on a member. Starts the counting if it is needed.
-    fn has_early_values(&mut self, participants: &[Participant]) -> bool {
-        let schemas = self.parts.shared.program().schemas();
+    fn has_early_values(&mut self, host: &Host, participants: &[Participant]) -> bool {
+        let schemas = host.schemas();
         if schemas.get().early_value_finder().is_none() {
-            self.upgrading.counting = None;
+            self.counting = None;
             schemas.upgrade().early = EarlyCounts::default();
             return false;
         }
-        let watch = || self.local_member.clone().watch_early_values().into();
-        self.upgrading.counting.get_or_insert_with(watch);
-        let me = self.local_member.me().peer;
+        let watch = || host.member().clone().watch_early_values();
+        self.counting.get_or_insert_with(watch);
+        let me = host.me().peer;
         let early = &mut schemas.upgrade().early;
         early.retain(|peer| *peer == me || participants.iter().any(|one| one.peer == *peer));
         !early.is_empty()
     }
 
     /// Lists the other members and the connected readers, and asks new peers for their programs.
-    fn participants(&mut self) -> Vec<Participant> {
-        let sessions = self.local_member.peer_sessions();
+    fn participants(&mut self, host: &Host) -> Vec<Participant> {
+        let sessions = host.member().peer_sessions();
         let peers = sessions
             .iter()
             .map(|one| (one.member.peer, (one.serial, one.conn.connection.clone())));
-        self.upgrading
-            .survey
-            .ask(self.local_member.group(), peers.collect(), false, false);
-        let mut away = self
+        self.survey.ask(host.group(), peers.collect(), false, false);
+        let mut away = host
             .membership()
             .map(|known| known.members())
             .unwrap_or_default();
-        away.remove(&self.local_member.me());
-        let schemas = self.parts.shared.program().schemas();
-        let own = *self.upgrading.program.get_or_insert_with(|| schemas.ids());
+        away.remove(&host.me());
+        let schemas = host.schemas();
+        let own = *self.program.get_or_insert_with(|| schemas.ids());
         let mut participants = Vec::new();
         for member in sessions.iter().map(|session| session.member) {
-            let (program, is_rolling) = match self.upgrading.survey.answer(&member.peer) {
+            let (program, is_rolling) = match self.survey.answer(&member.peer) {
                 None => (PeerProgram::Unknown, false),
                 Some(Some(status)) if status.program == own => {
                     (PeerProgram::Same, status.is_rolling)
@@ -147,28 +198,21 @@ impl Driver {
     }
 
     /// The switch takes the place of a membership change, so no voter is added meanwhile.
-    fn propose_switch(&mut self, is_ordered: bool) {
-        let leads = self
-            .running
-            .as_ref()
-            .filter(|running| running.leader() == Some(self.local_member.me()));
-        let is_ready = self.parts.shared.status().borrow().online
-            && self.membership().is_some_and(|known| known.committed)
-            && !self.membership_changes.is_busy();
-        let Some(replica) = leads
-            .filter(|_| is_ready)
-            .map(|running| running.replica().clone())
-        else {
+    fn propose_switch(&mut self, host: &Host, changes: &mut MembershipChanges, is_ordered: bool) {
+        let is_ready = host.is_online()
+            && host.membership().is_some_and(|known| known.committed)
+            && !changes.is_busy();
+        let Some(replica) = host.replica().filter(|_| is_ready && host.leads()).cloned() else {
             return;
         };
-        let Some(mut switch) = self.parts.shared.program().schemas().switch() else {
+        let Some(mut switch) = host.schemas().switch() else {
             return;
         };
         switch.is_ordered = is_ordered;
         let (failed, failure) = oneshot::channel();
-        self.upgrading.attempt = Some(failure);
-        let (local_member, surveyed) = (self.local_member.clone(), self.upgrading.survey.serials());
-        self.membership_changes.occupy(
+        self.attempt = Some(failure);
+        let (local_member, surveyed) = (host.member().clone(), self.survey.serials());
+        changes.occupy(
             async move {
                 if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
                     error!(why, "the group cannot switch to the new types");

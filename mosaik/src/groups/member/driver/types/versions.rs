@@ -5,13 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use tracing::{info, warn};
 
-use super::{
-    super::membership::Change,
-    super::run::{Driver, DriverExit},
-};
+use super::super::{host::Host, parts::DriverExit};
 use crate::{
     groups::{
         machine::UsedCommands,
@@ -32,12 +29,15 @@ use crate::{
 /// Maximum number of peers remembered as outdated.
 const MAX_OUTDATED: usize = 1024;
 
+/// A membership change in flight.
+pub(crate) type Change = BoxFuture<'static, Result<(), ChangeError>>;
+
 /// The program status of each member and candidate member.
 pub(crate) type Programs = BTreeMap<MemberId, Program>;
 
 /// The commands that the members support.
 #[derive(Default)]
-pub(in crate::groups) struct Versions {
+pub(crate) struct Versions {
     by_member: MemberVersions,
     /// The local member's announcement count at the last update.
     announcements: u64,
@@ -99,6 +99,180 @@ impl Versions {
         self.seen = None;
         self.outdated.clear();
     }
+
+    /// Updates the supported commands, and persists the members' versions if they have changed.
+    pub(crate) async fn update(
+        &mut self,
+        host: &mut Host,
+        promoted: &BTreeSet<MemberId>,
+    ) -> Result<(), DriverExit> {
+        self.set_gate(host, promoted);
+        if !std::mem::take(&mut self.news) {
+            return Ok(());
+        }
+        let kept = wire::encode(&self.by_member.kept());
+        let kept = kept.map_err(DriverExit::halted)?;
+        if host.log().metadata(log_metadata::VERSIONS_KEY).as_deref() == Some(&kept[..]) {
+            return Ok(());
+        }
+        let note = Op::SetMetadata(log_metadata::VERSIONS_KEY, Some(kept.into()));
+        host.write(vec![note]).await
+    }
+
+    /// Records new announcements and updates the commands that the replica may propose. All voters
+    /// of the log's last membership, and all members being promoted, must support such a command.
+    pub(crate) fn set_gate(&mut self, host: &Host, promoted: &BTreeSet<MemberId>) {
+        let program = host.shared().program();
+        if !program.is_named() {
+            return;
+        }
+        let announcements = host.member().announcements();
+        let running = host.running();
+        let running = running.and_then(|running| Some((running, running.raft()?)));
+        let membership = running
+            .as_ref()
+            .and_then(|(_, raft)| raft.membership.as_ref());
+        let members = || membership.map(Membership::members);
+        if self.announcements != announcements {
+            self.announcements = announcements;
+            self.seen = None;
+            // Record these even before a membership exists, because a founder may be gone by then.
+            self.record_announcements(&host.member().peer_sessions(), members().as_ref());
+        }
+        let Some((running, status)) = &running else {
+            return;
+        };
+        let selection = program.schemas().get();
+        let seen = GateInputs {
+            membership: status.membership.as_ref().map(|known| known.log_id),
+            promoted: promoted.clone(),
+            used: running.machine().used,
+            schema: selection.state.tag,
+        };
+        if self.seen.as_ref() == Some(&seen) {
+            return;
+        }
+        // Announcements from peers that have only now become members were discarded earlier.
+        self.record_announcements(&host.member().peer_sessions(), members().as_ref());
+        let me = host.me();
+        let mut voters: BTreeSet<MemberId> = match &status.membership {
+            Some(membership) => {
+                let voters = membership.configs().flatten();
+                voters.chain(&seen.promoted).copied().collect()
+            }
+            // Raft has not reported a membership yet, so assume the founders and all recorded
+            // members.
+            None => {
+                let founders = running.charter().founders.iter();
+                founders.chain(self.by_member.members()).copied().collect()
+            }
+        };
+        voters.remove(&me);
+        let gaps = gaps(&selection, me, &voters, &self.by_member, &seen.used);
+        if gaps != self.gaps {
+            let commands: Vec<String> = gaps.iter().map(|(n, _)| program.name(n)).collect();
+            info!(?commands, "commands that not every voter knows");
+        }
+        running.replica().gate().set(gaps.clone());
+        self.gaps = gaps;
+        self.seen = Some(seen);
+        self.news = true;
+    }
+
+    /// Classifies the programs of all members and connected peers. Warns once for each peer that
+    /// cannot vote because it lacks a used command.
+    pub(crate) fn programs(&mut self, host: &Host, membership: &Membership) -> Programs {
+        let mut programs = Programs::new();
+        let Some(running) = host.running() else {
+            return programs;
+        };
+        let used = running.machine().used;
+        let program = host.shared().program();
+        let Versions {
+            by_member,
+            outdated: known,
+            ..
+        } = self;
+        for member in membership.members() {
+            programs.insert(member, judge(&used, by_member.commands(&member)));
+        }
+        for peer_session in host.member().peer_sessions() {
+            let (member, commands) = (
+                peer_session.member,
+                peer_session.announced.commands.numbers(),
+            );
+            programs.insert(member, judge(&used, Some(commands)));
+            let lacks = used.missing_in(commands);
+            let lacks = lacks.filter(|_| peer_session.writer && !membership.votes(&member));
+            let Some(lacks) = lacks else {
+                known.remove(&member.peer);
+                continue;
+            };
+            if known.contains_key(&member.peer) || known.len() < MAX_OUTDATED {
+                let before = known.insert(member.peer, (member, lacks));
+                if before.is_none_or(|(before, _)| before != member) {
+                    let command = program.name(lacks);
+                    warn!(%member, command, "not taken in: it does not know a command that was used; update it");
+                }
+            }
+        }
+        programs
+    }
+
+    /// Returns a future that executes a membership change.
+    ///
+    /// A promoted member may lack a command whose first use was admitted just before the promotion
+    /// began. The promotion then waits until all admitted items are applied. It fails if the member
+    /// lacks a command used by then.
+    pub(crate) fn make(
+        &self,
+        host: &Host,
+        change: membership::Change,
+        promoted: &BTreeSet<MemberId>,
+        replica: Arc<Replica>,
+    ) -> Change {
+        let selection = host.schemas().get();
+        let own = selection.announced.commands.numbers();
+        let by_member = |member| self.by_member.commands(member).cloned();
+        let promoted = promoted.iter().map(by_member);
+        let promoted: Vec<_> = promoted
+            .filter(|knows| !covers(knows.as_ref(), own))
+            .collect();
+        let make = async move {
+            let Some(node) = replica.node() else {
+                return Ok(());
+            };
+            if !promoted.is_empty() {
+                let used = replica.fence().await?;
+                let mut programs = promoted.iter().map(|knows| judge(&used, knows.as_ref()));
+                if programs.any(|program| program != Program::Current) {
+                    return Err(ChangeError::Outdated);
+                }
+            }
+            node.change(&change).await
+        };
+        make.boxed()
+    }
+
+    /// Returns status messages about version mismatches, if this member leads.
+    pub(crate) fn notes(&self, host: &Host) -> Vec<String> {
+        if !host.leads() {
+            return Vec::new();
+        }
+        let program = host.shared().program();
+        let gaps = self.gaps.iter().filter(|(_, member)| *member != host.me());
+        let gaps = gaps.map(|(command, member)| {
+            let command = program.name(command);
+            format!("`{command}` is not known to {member} yet: update it")
+        });
+        let outdated = self.outdated.values().map(|(member, command)| {
+            let command = program.name(*command);
+            format!(
+                "{member} is not taken in: it does not know `{command}`, which was used; update it"
+            )
+        });
+        gaps.chain(outdated).collect()
+    }
 }
 
 /// Classifies a member's program. `knows` lists its commands, or is `None` if it has not announced
@@ -136,182 +310,6 @@ fn gaps(
 fn covers(knows: Option<&Arc<[u64]>>, commands: &[u64]) -> bool {
     let known = |number| knows.is_some_and(|knows| knows.binary_search(number).is_ok());
     commands.iter().all(known)
-}
-
-impl Driver {
-    /// Updates the supported commands, and persists the members' versions if they have changed.
-    pub(crate) async fn compare_versions(&mut self) -> Result<(), DriverExit> {
-        self.set_gate();
-        if !std::mem::take(&mut self.versions.news) {
-            return Ok(());
-        }
-        let kept = wire::encode(&self.versions.by_member.kept());
-        let kept = kept.map_err(|error| DriverExit::Halted(error.to_string()))?;
-        let held = self.log.state().metadata;
-        if held.get(&log_metadata::VERSIONS_KEY).map(|held| &held[..]) == Some(&kept[..]) {
-            return Ok(());
-        }
-        let note = Op::SetMetadata(log_metadata::VERSIONS_KEY, Some(kept.into()));
-        self.write(vec![note]).await
-    }
-
-    /// Records new announcements and updates the commands that the replica may propose. All voters
-    /// of the log's last membership, and all members being promoted, must support such a command.
-    pub(crate) fn set_gate(&mut self) {
-        let program = self.parts.shared.program();
-        if !program.is_named() {
-            return;
-        }
-        let announcements = self.local_member.announcements();
-        let running = self.running.as_ref();
-        let running = running.and_then(|running| Some((running, running.raft()?)));
-        let membership = running
-            .as_ref()
-            .and_then(|(_, raft)| raft.membership.as_ref());
-        let members = || membership.map(Membership::members);
-        let versions = &mut self.versions;
-        if versions.announcements != announcements {
-            versions.announcements = announcements;
-            versions.seen = None;
-            // Record these even before a membership exists, because a founder may be gone by then.
-            versions.record_announcements(&self.local_member.peer_sessions(), members().as_ref());
-        }
-        let Some((running, status)) = &running else {
-            return;
-        };
-        let selection = program.schemas().get();
-        let seen = GateInputs {
-            membership: status.membership.as_ref().map(|known| known.log_id),
-            promoted: self.membership_changes.promoted().clone(),
-            used: running.machine().used,
-            schema: selection.state.tag,
-        };
-        if versions.seen.as_ref() == Some(&seen) {
-            return;
-        }
-        // Announcements from peers that have only now become members were discarded earlier.
-        versions.record_announcements(&self.local_member.peer_sessions(), members().as_ref());
-        let me = self.local_member.me();
-        let mut voters: BTreeSet<MemberId> = match &status.membership {
-            Some(membership) => {
-                let voters = membership.configs().flatten();
-                voters.chain(&seen.promoted).copied().collect()
-            }
-            // Raft has not reported a membership yet, so assume the founders and all recorded
-            // members.
-            None => {
-                let founders = running.charter().founders.iter();
-                founders
-                    .chain(versions.by_member.members())
-                    .copied()
-                    .collect()
-            }
-        };
-        voters.remove(&me);
-        let gaps = gaps(&selection, me, &voters, &versions.by_member, &seen.used);
-        if gaps != versions.gaps {
-            let commands: Vec<String> = gaps.iter().map(|(n, _)| program.name(n)).collect();
-            info!(?commands, "commands that not every voter knows");
-        }
-        running.replica().gate().set(gaps.clone());
-        versions.gaps = gaps;
-        versions.seen = Some(seen);
-        versions.news = true;
-    }
-
-    /// Classifies the programs of all members and connected peers. Warns once for each peer that
-    /// cannot vote because it lacks a used command.
-    pub(crate) fn programs(&mut self, membership: &Membership) -> Programs {
-        let mut programs = Programs::new();
-        let Some(running) = self.running.as_ref() else {
-            return programs;
-        };
-        let used = running.machine().used;
-        let program = self.parts.shared.program();
-        let Versions {
-            by_member,
-            outdated: known,
-            ..
-        } = &mut self.versions;
-        for member in membership.members() {
-            programs.insert(member, judge(&used, by_member.commands(&member)));
-        }
-        for peer_session in self.local_member.peer_sessions() {
-            let (member, commands) = (
-                peer_session.member,
-                peer_session.announced.commands.numbers(),
-            );
-            programs.insert(member, judge(&used, Some(commands)));
-            let lacks = used.missing_in(commands);
-            let lacks = lacks.filter(|_| peer_session.writer && !membership.votes(&member));
-            let Some(lacks) = lacks else {
-                known.remove(&member.peer);
-                continue;
-            };
-            if known.contains_key(&member.peer) || known.len() < MAX_OUTDATED {
-                let before = known.insert(member.peer, (member, lacks));
-                if before.is_none_or(|(before, _)| before != member) {
-                    let command = program.name(lacks);
-                    warn!(%member, command, "not taken in: it does not know a command that was used; update it");
-                }
-            }
-        }
-        programs
-    }
-
-    /// Returns a future that executes a membership change.
-    ///
-    /// A promoted member may lack a command whose first use was admitted just before the promotion
-    /// began. The promotion then waits until all admitted items are applied. It fails if the member
-    /// lacks a command used by then.
-    pub(crate) fn make(&self, change: membership::Change, replica: Arc<Replica>) -> Change {
-        let selection = self.parts.shared.program().schemas().get();
-        let own = selection.announced.commands.numbers();
-        let by_member = |member| self.versions.by_member.commands(member).cloned();
-        let promoted = self.membership_changes.promoted().iter().map(by_member);
-        let promoted: Vec<_> = promoted
-            .filter(|knows| !covers(knows.as_ref(), own))
-            .collect();
-        let make = async move {
-            let Some(node) = replica.node() else {
-                return Ok(());
-            };
-            if !promoted.is_empty() {
-                let used = replica.fence().await?;
-                let mut programs = promoted.iter().map(|knows| judge(&used, knows.as_ref()));
-                if programs.any(|program| program != Program::Current) {
-                    return Err(ChangeError::Outdated);
-                }
-            }
-            node.change(&change).await
-        };
-        make.boxed()
-    }
-
-    /// Returns status messages about version mismatches, if this member leads.
-    pub(crate) fn version_trouble(&self) -> Vec<String> {
-        let running = self.running.as_ref();
-        if running.and_then(|running| running.leader()) != Some(self.local_member.me()) {
-            return Vec::new();
-        }
-        let program = self.parts.shared.program();
-        let gaps = self
-            .versions
-            .gaps
-            .iter()
-            .filter(|(_, member)| *member != self.local_member.me());
-        let gaps = gaps.map(|(command, member)| {
-            let command = program.name(command);
-            format!("`{command}` is not known to {member} yet: update it")
-        });
-        let outdated = self.versions.outdated.values().map(|(member, command)| {
-            let command = program.name(*command);
-            format!(
-                "{member} is not taken in: it does not know `{command}`, which was used; update it"
-            )
-        });
-        gaps.chain(outdated).collect()
-    }
 }
 
 /// Tests a group with two program versions, where only the later version knows some commands.

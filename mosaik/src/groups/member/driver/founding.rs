@@ -1,0 +1,135 @@
+//! Keeps the timers of the [founding protocol](crate::groups::proto::founding), and the peers that it
+//! waits for.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tracing::warn;
+
+use super::{host::Host, types::base::BaseSchema};
+use crate::{
+    groups::{
+        common::error::Refusal,
+        proto::{
+            fencing,
+            founding::{
+                charter::{Charter, CharterId},
+                message::{Awaited, Input, Timer},
+            },
+        },
+    },
+    rt::{self, Instant},
+};
+
+/// The driver's state for founding or joining a charter.
+#[derive(Default)]
+pub(super) struct Founding {
+    timers: BTreeMap<(Instant, u64), Timer>,
+    timers_set: u64,
+    /// The peers whose answers founding waits for.
+    awaited: Vec<Awaited>,
+    /// Why this member did not join an announced charter.
+    refused: Option<Refusal>,
+}
+
+impl Founding {
+    pub(super) fn new(awaited: Vec<Awaited>) -> Self {
+        Self {
+            awaited,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn set_timer(&mut self, delay: Duration, timer: Timer) {
+        self.timers_set += 1;
+        let key = (rt::now() + delay, self.timers_set);
+        self.timers.insert(key, timer);
+    }
+
+    pub(super) fn clear_timers(&mut self) {
+        self.timers.clear();
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.timers.first_key_value().map(|(at, _)| at.0)
+    }
+
+    pub(super) fn fire_timers(&mut self, host: &Host) {
+        let now = rt::now();
+        while let Some(entry) = self.timers.first_entry()
+            && entry.key().0 <= now
+        {
+            let timer = entry.remove();
+            let charter_id = new_charter_id(host.resolved().durable, 0);
+            let timing = host.member().timing();
+            host.member().send(Input::TimerFired {
+                timer,
+                charter_id,
+                timing,
+            });
+        }
+    }
+
+    pub(super) fn awaits_peers(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Tells the founding protocol whether it may found, and which peers and lookups it no longer needs to
+    /// wait for.
+    pub(super) fn update(&mut self, host: &Host, base: &BaseSchema) {
+        let may_found = host.parts().founding_ban().is_none();
+        host.member().set_may_found(may_found);
+        if self.awaited.is_empty() {
+            return;
+        }
+        let (peer_table, local_member) = (host.peer_table(), host.member());
+        let catalog = peer_table.catalog();
+        let mut refused = local_member.refusals();
+        refused.retain(|(peer, _)| !base.is_examining(host, peer));
+        let answered = |awaited: &Awaited| match awaited {
+            Awaited::Peer(peer) => {
+                let elsewhere = catalog
+                    .get(peer)
+                    .is_some_and(|entry| entry.group(local_member.group()).is_none());
+                elsewhere
+                    || local_member.has_spoken(peer)
+                    || refused.iter().any(|(other, _)| other == peer)
+            }
+            Awaited::Rendezvous(_) => peer_table.has_looked_up(),
+        };
+        self.awaited.retain(|awaited| {
+            let done = answered(awaited);
+            if done {
+                local_member.send(Input::Answered(awaited.clone()));
+            }
+            !done
+        });
+    }
+
+    /// Whether this node's options fit the charter's terms. Otherwise, keeps the reason for the status.
+    pub(super) fn may_join(&mut self, host: &Host, charter: &Charter) -> bool {
+        let Err(why) = host.resolved().joins(&charter.terms) else {
+            return true;
+        };
+        warn!(charter_id = %charter.charter_id, %why, "cannot join the charter");
+        self.refused = Some(why);
+        false
+    }
+
+    pub(super) fn refused(&self) -> Option<&Refusal> {
+        self.refused.as_ref()
+    }
+
+    pub(super) fn forget_refusal(&mut self) {
+        self.refused = None;
+    }
+}
+
+/// Generates the id of a charter that is founded now.
+pub(super) fn new_charter_id(durable: bool, least_epoch: u64) -> CharterId {
+    let charter_id = fencing::charter_id(rt::unix_millis().max(least_epoch), rt::random_bytes());
+    if durable {
+        charter_id
+    } else {
+        charter_id.in_memory()
+    }
+}

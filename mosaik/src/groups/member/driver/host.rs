@@ -1,0 +1,559 @@
+//! The one owner of a member's log and running replica.
+//!
+//! A concern reads the member through `&Host`, and needs `&mut Host` to write to the log. Only the
+//! [loop](super::run) starts and stops the replica, because several concerns must learn of both events.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use super::{
+    parts::{DriverExit, DriverParts, Stop},
+    power_cut,
+    running::{Request, Running},
+};
+use crate::{
+    groups::{
+        client::group_inner::GroupInner,
+        common::options::ResolvedOptions,
+        machine::FatalError,
+        member::{local_member::LocalMember, peers::PeerTable, replica::Replica, stopped::Stopped},
+        message::peer::{Control, LeaveReason},
+        proto::{
+            founding::{
+                charter::{Charter, CharterId},
+                message::Record,
+                verdict::Claim,
+            },
+            health::Health,
+            membership::Membership,
+            rollback::{DiskState, Extent},
+        },
+        raft::{Node, RaftMachine, Status},
+        schema::Selector,
+        snapshot::store::SnapshotStore,
+        storage::{GroupLog, GroupState, LogId, Op, OpenError, log_metadata},
+    },
+    id::{GroupId, MemberId},
+    rt::{self, watch},
+    wire,
+};
+
+/// Maximum number of replica rebuilds without progress before the driver stops.
+const MAX_REBUILDS: u32 = 3;
+/// Time limit for verifying and replacing the snapshot before a replica is restarted.
+const BEFORE_RESTART: Duration = Duration::from_secs(60);
+/// The same limit while the node stops, which gives its groups two seconds in all.
+const BEFORE_SHUTDOWN: Duration = Duration::from_secs(1);
+
+/// Holds the log and the replica of one member.
+pub(crate) struct Host {
+    parts: DriverParts,
+    member: Arc<LocalMember>,
+    log: GroupLog,
+    running: Option<Running>,
+    /// The charter and membership of a replica that recovery has stopped, so that another member can found.
+    suspended: Option<(CharterId, Membership)>,
+    /// The snapshots of a group without a disk. Like the log, they outlive the replica that made them.
+    snapshots: Option<SnapshotStore>,
+    /// The charter that this node prefers: the last charter under which it was online, unless that
+    /// charter is gone.
+    kept: Option<CharterId>,
+    announced: Option<CharterId>,
+    /// The number of rebuilds since the replica last made progress, and the applied index at that
+    /// time.
+    rebuilds: (u32, Option<u64>),
+    all_rebuilds: u32,
+}
+
+/// The facts that the concerns read.
+impl Host {
+    pub(super) fn parts(&self) -> &DriverParts {
+        &self.parts
+    }
+
+    pub(super) fn shared(&self) -> &Arc<GroupInner> {
+        &self.parts.shared
+    }
+
+    pub(super) fn resolved(&self) -> &ResolvedOptions {
+        &self.parts.resolved
+    }
+
+    pub(super) fn peer_table(&self) -> &PeerTable {
+        &self.parts.peer_table
+    }
+
+    pub(super) fn schemas(&self) -> &Arc<Selector> {
+        self.parts.shared.program().schemas()
+    }
+
+    pub(super) fn member(&self) -> &Arc<LocalMember> {
+        &self.member
+    }
+
+    pub(super) fn me(&self) -> MemberId {
+        self.member.me()
+    }
+
+    pub(super) fn group(&self) -> GroupId {
+        self.member.group()
+    }
+
+    pub(super) fn log(&self) -> &GroupLog {
+        &self.log
+    }
+
+    /// The charter that the log belongs to.
+    pub(super) fn log_charter(&self) -> Option<CharterId> {
+        log_metadata::charter_id(&self.log.state().metadata)
+    }
+
+    pub(super) fn stop_request(&self) -> Stop {
+        *self.parts.stop.borrow()
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop_request() != Stop::No
+    }
+
+    /// Whether the group is in development mode, where it must work without an operator.
+    pub(super) fn is_unattended(&self) -> bool {
+        self.parts.resolved.founders == 1 && !self.parts.resolved.durable
+    }
+
+    /// Whether the last published status was online.
+    pub(super) fn is_online(&self) -> bool {
+        self.parts.shared.status().borrow().online
+    }
+
+    /// Whether this member announces a charter.
+    pub(super) fn is_announced(&self) -> bool {
+        self.announced.is_some()
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspended.is_some()
+    }
+
+    pub(super) fn kept(&self) -> Option<CharterId> {
+        self.kept
+    }
+
+    pub(super) fn rebuilds(&self) -> u32 {
+        self.all_rebuilds
+    }
+
+    pub(super) fn running(&self) -> Option<&Running> {
+        self.running.as_ref()
+    }
+
+    pub(super) fn replica(&self) -> Option<&Arc<Replica>> {
+        self.running().map(Running::replica)
+    }
+
+    pub(super) fn node(&self) -> Option<&Node> {
+        self.replica()?.node()
+    }
+
+    /// Borrows Raft's status. Raft waits while the guard is held.
+    pub(super) fn raft_status(&self) -> Option<watch::Ref<'_, Status>> {
+        self.running()?.raft_status()
+    }
+
+    /// The charter of the running replica.
+    pub(super) fn charter_id(&self) -> Option<CharterId> {
+        self.running().map(|it| it.charter().charter_id)
+    }
+
+    /// The charter of the running or suspended replica.
+    pub(super) fn own_charter(&self) -> Option<CharterId> {
+        self.charter_id().or(self.suspended.as_ref().map(|it| it.0))
+    }
+
+    pub(super) fn leader(&self) -> Option<MemberId> {
+        self.running()?.leader()
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.leader() == Some(self.me())
+    }
+
+    /// The last membership that is known.
+    pub(super) fn membership(&self) -> Option<Membership> {
+        match &self.running {
+            Some(running) => running.membership(),
+            None => self.suspended.as_ref().map(|it| it.1.clone()),
+        }
+    }
+
+    /// Returns this member and all connected members that do not run another charter.
+    pub(super) fn live(&self) -> BTreeSet<MemberId> {
+        let sessions = self.member.peer_sessions().into_iter();
+        let members = sessions.map(|it| it.member).chain([self.me()]);
+        members
+            .filter(|it| self.member.is_live(it, self.own_charter()))
+            .collect()
+    }
+
+    /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
+    pub(super) fn has_quorum(&self, membership: &Membership) -> bool {
+        membership.is_quorum(|it| self.member.is_live(it, self.own_charter()))
+    }
+
+    /// Whether Raft runs, and the live members are a quorum.
+    fn reaches_quorum(&self) -> bool {
+        let status = self.raft_status();
+        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
+        membership.is_some_and(|it| self.has_quorum(it))
+    }
+
+    /// The health that another member has sent under the running charter.
+    pub(super) fn health_of(&self, member: &MemberId) -> Option<Arc<Health>> {
+        self.member.health(member, self.charter_id()?)
+    }
+}
+
+/// The member and its replica.
+impl Host {
+    /// Creates the local member, and presents it to the peers.
+    pub(super) fn new(parts: DriverParts, log: GroupLog, record: Option<Record>) -> Self {
+        let state = log.state();
+        let me = MemberId {
+            peer: parts.shared.peer(),
+            boot: state.boot,
+        };
+        let (shared, resolved) = (parts.shared.clone(), parts.resolved.clone());
+        let found = resolved.durable.then(|| found(&state));
+        let member = LocalMember::new(shared, resolved, parts.writer, me, record, found);
+        member.set_may_found(parts.founding_ban().is_none());
+        parts.peer_table.add(&member);
+        Self {
+            parts,
+            member,
+            log,
+            running: None,
+            suspended: None,
+            snapshots: None,
+            kept: None,
+            announced: None,
+            rebuilds: (0, None),
+            all_rebuilds: 0,
+        }
+    }
+
+    pub(super) fn running_mut(&mut self) -> Option<&mut Running> {
+        self.running.as_mut()
+    }
+
+    /// The sources of events that the loop waits for at the same time.
+    pub(super) fn events(
+        &mut self,
+    ) -> (
+        &mut watch::Receiver<Stop>,
+        &LocalMember,
+        Option<&mut Running>,
+    ) {
+        (&mut self.parts.stop, &self.member, self.running.as_mut())
+    }
+
+    pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
+        self.kept = charter_id;
+    }
+
+    /// Takes a new replica, calls `prepare`, and then lets the replica serve requests.
+    pub(super) fn serve(&mut self, running: Running, prepare: impl FnOnce(&Self)) {
+        let replica = running.replica().clone();
+        self.running = Some(running);
+        prepare(self);
+        self.member.serving().send_replace(Some(replica));
+    }
+
+    /// Keeps the requests of peers and handles away from the replica.
+    pub(super) fn stop_serving(&mut self) {
+        self.member.serving().send_replace(None);
+        self.parts.shared.set_route(None);
+    }
+
+    /// Stops the replica, or ends its suspension.
+    pub(super) async fn stop_replica(&mut self) {
+        self.suspended = None;
+        if let Some(mut running) = self.running.take() {
+            running.stop().await;
+        }
+    }
+
+    /// Keeps this member in the charter of its stopped replica.
+    pub(super) fn suspend(&mut self, charter_id: CharterId, membership: Membership) {
+        self.suspended = Some((charter_id, membership));
+    }
+
+    /// Verifies the snapshot, and replaces it if it is damaged. Call this before the state in memory
+    /// is dropped, because the next replica starts from the snapshot.
+    pub(super) async fn secure_snapshot(&self) {
+        let Some(node) = self.node() else {
+            return;
+        };
+        let limit = match self.is_stopping() {
+            true => BEFORE_SHUTDOWN,
+            false => BEFORE_RESTART,
+        };
+        if rt::timeout(limit, node.secure_snapshot()).await.is_err() {
+            tracing::debug!("the snapshot was not verified in time");
+        }
+    }
+
+    /// Reads the replica's status and passes changes to the founding protocol and the handles.
+    pub(super) fn refresh(&mut self) -> Result<Option<Request>, DriverExit> {
+        let reaches_quorum = self.reaches_quorum();
+        let Some(running) = &mut self.running else {
+            if !self.is_suspended() {
+                self.announce(None);
+            }
+            return Ok(None);
+        };
+        running.note_quorum(&self.member, reaches_quorum);
+        let machine = running.machine();
+        match &machine.halted {
+            Some(FatalError::Damaged { reason }) => {
+                return Ok(Some(running.replace_lost_state(reason)));
+            }
+            Some(halt) => return Err(DriverExit::halted(halt)),
+            None => {}
+        }
+        if let Some(reason) = running.raft_status().and_then(|it| it.stopped.clone()) {
+            return Ok(Some(Request::Rebuild(running.charter().clone(), reason)));
+        }
+        if running.report(&self.member, &machine) {
+            self.kept = None;
+        }
+        let claim = running.claim(self.member.me(), &machine);
+        self.announce(claim);
+        if let Some(running) = &self.running {
+            running.route(&self.member, &machine, &self.parts.tasks);
+        }
+        Ok(None)
+    }
+
+    /// Announces the charter that this member is listed in, to members and in the catalog.
+    fn announce(&mut self, claim: Option<Claim>) {
+        let charter_id = claim.as_ref().map(|claim| claim.charter.charter_id);
+        self.member.set_claim(claim);
+        if self.announced != charter_id {
+            self.announced = charter_id;
+            self.parts.peer_table.announce();
+        }
+    }
+
+    /// Counts a rebuild of the replica. Fails if the replica keeps failing without progress.
+    pub(super) fn count_rebuild(&mut self, reason: &str) -> Result<(), DriverExit> {
+        let applied = self.parts.shared.progress().get();
+        self.all_rebuilds = self.all_rebuilds.saturating_add(1);
+        let (count, at) = self.rebuilds;
+        let count = if at == applied { count + 1 } else { 1 };
+        self.rebuilds = (count, applied);
+        if count > MAX_REBUILDS {
+            return Err(DriverExit::Halted(format!(
+                "failed {count} times without progress, the last time with: {reason}"
+            )));
+        }
+        warn!(
+            reason,
+            count, "the replica failed and is rebuilt from its log"
+        );
+        Ok(())
+    }
+
+    /// Tells all peers that this incarnation must be removed, because the leader may not know.
+    pub(super) fn present_rolled_back(&mut self) {
+        self.member.set_rolled_back();
+        self.parts.peer_table.present_again(&self.member);
+    }
+
+    /// Takes this member offline for its peers and for the group's handles.
+    pub(super) fn withdraw(&mut self) {
+        self.parts.peer_table.remove(&self.member.group());
+        self.stop_serving();
+        let mut status = self.parts.shared.status().borrow().clone();
+        (status.online, status.leader) = (false, None);
+        self.parts.shared.set_status(status);
+    }
+}
+
+/// The log and the snapshots.
+impl Host {
+    pub(super) async fn write(&mut self, ops: Vec<Op>) -> Result<(), DriverExit> {
+        self.log.write(ops).await.map_err(DriverExit::storage)
+    }
+
+    /// Opens the log again. The replica must have stopped.
+    pub(super) async fn reopen_log(&mut self) -> Result<(), DriverExit> {
+        let opened = self.parts.storage.open_group(self.group()).await;
+        self.log = opened.map_err(DriverExit::storage)?;
+        Ok(())
+    }
+
+    /// Records the charter of the log, and the kernel's boot id, before a replica starts.
+    pub(super) async fn name_log(&mut self, charter_id: CharterId) -> Result<(), DriverExit> {
+        let name = charter_id.as_bytes().to_vec().into();
+        let mut ops = vec![Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name))];
+        if self.parts.resolved.durable && !power_cut::is_suspected(&self.log) {
+            ops.push(power_cut::kernel_note());
+        }
+        self.write(ops).await
+    }
+
+    /// After a [power cut](power_cut), replaces the id of the earlier boot once Raft has compared the logs.
+    pub(super) async fn note_compared_log(&mut self) -> Result<(), DriverExit> {
+        let is_compared = |node: &Node| node.caution().is_none();
+        if power_cut::is_suspected(&self.log) && self.node().is_some_and(is_compared) {
+            self.write(vec![power_cut::kernel_note()]).await?;
+        }
+        Ok(())
+    }
+
+    /// Erases the log and becomes a new incarnation. The new member prefers to join the charter
+    /// `kept` or a descendant of it. The replica must have stopped.
+    pub(super) async fn replace_boot(&mut self, kept: Option<CharterId>) -> Result<(), DriverExit> {
+        let before = self.member.me();
+        let me = MemberId {
+            boot: rt::random_u64(),
+            ..before
+        };
+        self.write(vec![Op::Erase { boot: me.boot }]).await?;
+        self.snapshots = None;
+        self.member.set_claim(None);
+        self.member.forgive();
+        self.kept = kept;
+        self.member.begin(me, None, kept);
+        let group = self.group();
+        let absent = Control::Absent {
+            group,
+            boot: before.boot,
+            leave_reason: Some(LeaveReason::Replaced),
+            last_membership: None,
+        };
+        self.peer_table().broadcast(group, &absent);
+        self.peer_table().present_again(&self.member);
+        Ok(())
+    }
+
+    /// Erases the log but keeps the incarnation.
+    pub(super) async fn erase_keeping_boot(&mut self) -> Result<(), DriverExit> {
+        let boot = self.member.me().boot;
+        self.snapshots = None;
+        self.member.erased();
+        self.member.forgive();
+        let mut ops = vec![Op::Erase { boot }];
+        if self.parts.resolved.durable {
+            ops.push(founding_note(&self.member.record())?);
+        }
+        self.write(ops).await
+    }
+
+    /// Turns the whole log into the initial state of a descendant charter. `also` is part of the
+    /// same write.
+    pub(super) async fn descend(
+        &mut self,
+        charter: &Charter,
+        mut also: Vec<Op>,
+    ) -> Result<(), DriverExit> {
+        let unnamed = || DriverExit::halted("the log does not say which charter it is of");
+        let ancestor = self.log_charter().ok_or_else(unnamed)?;
+        if ancestor == charter.charter_id {
+            return Ok(());
+        }
+        let store = self.open_store(ancestor).await;
+        let store = store.map_err(DriverExit::halted)?;
+        let progress = self.parts.shared.progress().clone();
+        let machine = (self.parts.machine)();
+        let opened = RaftMachine::new(machine, store, self.log.clone(), progress);
+        let (machine, _) = opened.map_err(DriverExit::halted)?;
+        let store = match &self.parts.dir {
+            Some(dir) => SnapshotStore::fresh(Some(dir), self.group(), charter.charter_id),
+            None => self.memory_store(charter.charter_id),
+        };
+        let name = charter.charter_id.as_bytes().to_vec().into();
+        also.push(Op::SetMetadata(log_metadata::CHARTER_KEY, Some(name)));
+        let descended = machine.descend(&charter.founders, &store, also).await;
+        descended.map_err(DriverExit::halted)
+    }
+
+    pub(super) async fn open_store(&mut self, id: CharterId) -> Result<SnapshotStore, OpenError> {
+        match &self.parts.dir {
+            Some(dir) => SnapshotStore::open(dir, id, &self.log).await,
+            None => Ok(self.memory_store(id)),
+        }
+    }
+
+    /// Returns the in-memory store of this charter. Drops the store of any other charter.
+    fn memory_store(&mut self, id: CharterId) -> SnapshotStore {
+        let store = self.snapshots.take().filter(|it| it.charter_id() == id);
+        let store = store.unwrap_or_else(|| SnapshotStore::memory(self.group(), id));
+        self.snapshots.insert(store).clone()
+    }
+
+    /// Replaces the in-memory store, after a repair. A store on disk is opened again instead.
+    pub(super) fn replace_snapshots(&mut self, store: SnapshotStore) {
+        self.snapshots = Some(store).filter(|store| store.shared.dir.is_none());
+    }
+
+    /// Leaves the files available for exports, after a fatal error has stopped the replica.
+    pub(super) async fn offer_export(&mut self) {
+        let Some(charter_id) = self.log_charter() else {
+            return;
+        };
+        // Opening removes stale files, so it must not happen once the group may run again.
+        let store = self.open_store(charter_id).await;
+        let files = self.files(charter_id, store.map_err(|error| error.to_string()));
+        self.parts.peer_table.set_stopped(self.group(), Some(files));
+    }
+
+    /// The files of this member, whose replica must have stopped.
+    pub(super) fn files(
+        &self,
+        charter_id: CharterId,
+        store: Result<SnapshotStore, String>,
+    ) -> Stopped {
+        Stopped {
+            shared: self.parts.shared.clone(),
+            key: *self.member.key(),
+            tickets: self.member.tickets().clone(),
+            charter_id,
+            log: self.log.clone(),
+            store,
+            machine: self.parts.separate_machine.clone(),
+            exporting: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+impl Drop for Host {
+    /// Breaks the reference cycles between the peer table, the served replica and the leader route,
+    /// however the driver ends.
+    fn drop(&mut self) {
+        self.withdraw();
+    }
+}
+
+pub(super) fn founding_note(record: &Record) -> Result<Op, DriverExit> {
+    let bytes = wire::encode(record).map_err(DriverExit::halted)?;
+    Ok(Op::SetMetadata(
+        log_metadata::FOUNDING_KEY,
+        Some(bytes.into()),
+    ))
+}
+
+/// Summarizes a freshly opened log for rollback detection.
+fn found(state: &GroupState) -> DiskState {
+    let last = state.last.max(state.purged);
+    DiskState {
+        process: rt::random_u64(),
+        charter_id: log_metadata::charter_id(&state.metadata),
+        extent: Extent {
+            term: state.vote.map_or(0, |vote| vote.term),
+            entries: LogId::behind(last),
+        },
+        committed: LogId::behind(state.committed),
+    }
+}

@@ -1,0 +1,155 @@
+//! The dependencies that a driver receives from its supervisor, and the reasons for its end.
+
+use std::{fmt::Display, path::PathBuf, sync::Arc};
+
+use tracing::info;
+
+use crate::{
+    groups::{
+        client::group_inner::GroupInner,
+        common::{error::Refusal, options::ResolvedOptions},
+        machine::Machine,
+        member::{comparison::Turns, peers::PeerTable},
+        proto::founding::message::Record,
+        raft::Slots,
+        storage::{GroupLog, Op, Storage, log_metadata},
+    },
+    rt::{self, Tasks, watch},
+    wire,
+};
+
+/// Makes the state machine's erased form, which shares its state with the handles.
+pub(crate) type MakeMachine = Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>;
+
+/// The dependencies of a driver.
+pub(crate) struct DriverParts {
+    pub(crate) shared: Arc<GroupInner>,
+    pub(crate) resolved: ResolvedOptions,
+    pub(crate) writer: bool,
+    pub(crate) machine: MakeMachine,
+    /// Makes a machine whose state the handles do not see.
+    pub(crate) separate_machine: MakeMachine,
+    pub(crate) peer_table: PeerTable,
+    pub(crate) storage: Storage,
+    /// In-memory storage, for a log that must not be written to disk.
+    pub(crate) volatile: Storage,
+    /// Where snapshots are kept, if on disk.
+    pub(crate) dir: Option<PathBuf>,
+    /// The marker that forbids founding durable groups, while it exists.
+    pub(crate) marker: watch::Receiver<Option<PathBuf>>,
+    pub(crate) slots: Slots,
+    pub(crate) turns: Turns,
+    pub(crate) tasks: Tasks,
+    pub(crate) stop: watch::Receiver<Stop>,
+}
+
+impl DriverParts {
+    /// Opens the log that the member starts from, and returns it with the founding record.
+    ///
+    /// A reader does not touch the log that a member has left on the disk: the log may be the last copy of its charter.
+    pub(super) async fn open_log(&mut self) -> Result<(GroupLog, Option<Record>), DriverExit> {
+        let (mut log, mut record) = self.open().await?;
+        if !self.writer && record.as_ref().is_some_and(Record::is_bound) {
+            info!("the disk holds the log of a member, so this reader keeps its own in memory");
+            self.leave_disk();
+            (log, record) = self.open().await?;
+        }
+        if is_orphan(&log, record.as_ref()) {
+            // No founding record names this log, and the member that knew of it in memory is gone.
+            let boot = rt::random_u64();
+            let erased = log.write(vec![Op::Erase { boot }]).await;
+            erased.map_err(DriverExit::storage)?;
+            (log, _) = self.open().await?;
+        }
+        Ok((log, record))
+    }
+
+    /// Opens the group's log and reads the persisted founding record.
+    async fn open(&self) -> Result<(GroupLog, Option<Record>), DriverExit> {
+        let opened = self.storage.open_group(self.shared.id()).await;
+        let log = opened.map_err(DriverExit::storage)?;
+        let state = log.state();
+        let record = state.metadata.get(&log_metadata::FOUNDING_KEY);
+        let record = record.map(|bytes| wire::decode::<Record>(bytes));
+        let record = record.transpose().map_err(|error| {
+            let why = format!("the founding record cannot be read: {error}");
+            DriverExit::Halted(why)
+        })?;
+        Ok((log, record))
+    }
+
+    /// Explains why this member must not found the group, if it must not.
+    pub(super) fn founding_ban(&self) -> Option<String> {
+        let marker = self
+            .marker
+            .borrow()
+            .clone()
+            .filter(|_| self.resolved.durable)?;
+        Some(format!(
+            "this node's damaged logs were moved aside, so it joins groups but founds none; once \
+             all its groups are online, remove {}",
+            marker.display()
+        ))
+    }
+
+    /// Switches to in-memory storage, even if the network has a disk.
+    fn leave_disk(&mut self) {
+        self.storage = self.volatile.clone();
+        self.dir = None;
+        self.resolved.durable = false;
+        self.resolved.terms.durable = false;
+        self.resolved.voter_options.durable = false;
+    }
+}
+
+/// A stop request from the group's handles.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stop {
+    /// Keep running.
+    #[default]
+    No,
+    /// Transfer leadership, notify the peers and stop.
+    Shutdown,
+    /// Leave the group permanently, then stop.
+    Leave,
+}
+
+/// Why a driver ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum DriverExit {
+    /// A stop was requested.
+    Asked,
+    /// The storage failed. The caller should reopen it and restart the driver.
+    Storage(String),
+    /// The replica had a fatal error.
+    Halted(String),
+    /// This program is incompatible with the data on disk.
+    Refused(Refusal),
+}
+
+impl DriverExit {
+    pub(super) fn storage(error: impl Display) -> Self {
+        Self::Storage(error.to_string())
+    }
+
+    pub(super) fn halted(error: impl Display) -> Self {
+        Self::Halted(error.to_string())
+    }
+}
+
+/// Whether the log belongs to a charter that the founding record does not name.
+fn is_orphan(log: &GroupLog, record: Option<&Record>) -> bool {
+    let state = log.state();
+    let Some(charter_id) = state.metadata.get(&log_metadata::CHARTER_KEY) else {
+        return state.last.is_some();
+    };
+    let named = |record: &Record| {
+        let bound = record.bound.as_ref().map(|binding| &binding.charter);
+        let established = record.established.as_ref();
+        [bound, established]
+            .into_iter()
+            .flatten()
+            .any(|charter| charter.charter_id.as_bytes() == &charter_id[..])
+    };
+    !record.is_some_and(named)
+}

@@ -1,0 +1,175 @@
+//! Assembles a replica from the log and a snapshot store.
+
+use std::{sync::Arc, time::Duration};
+
+use tracing::warn;
+
+use super::{host::Host, parts::DriverExit, power_cut, running::Running};
+use crate::{
+    groups::{
+        member::{
+            comparison::{Review, ReviewParts},
+            follow::{self, FollowStatus},
+            local_member::LocalMember,
+            replica::ReplicaParts,
+        },
+        message::peer::{GroupHeader, Kind},
+        proto::{
+            fencing,
+            founding::charter::{Charter, CharterId},
+            timing::Timing,
+        },
+        raft::{Config, MemberConnections, Node, OpenStreamError, Purpose, RaftLog, RaftMachine},
+        snapshot::store::SnapshotStore,
+    },
+    id::MemberId,
+    rt::{Instant, Tasks, watch},
+    transport::{RecvHalf, SendHalf},
+};
+
+/// Starts Raft for a charter, either as a founder or from the existing log. `is_replacing` says that readers
+/// still see a state that the snapshot replaces.
+pub(super) async fn raft(
+    host: &Host,
+    charter: Charter,
+    store: SnapshotStore,
+    is_replacing: bool,
+    timing: Timing,
+) -> Result<Running, DriverExit> {
+    let tasks = host.parts().tasks.nested();
+    let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
+    let is_new = host.log().ends() == (None, None);
+    let node = start_node(host, timing, machine, &parts, &tasks).await?;
+    if is_new && charter.founders.contains(&parts.me) {
+        let founders = tasks.scope(node.initialize(charter.founders.clone()));
+        if let Err(error) = founders.await {
+            warn!(%error, "the log could not be founded");
+        }
+    }
+    let (_, followed) = watch::channel(FollowStatus::default());
+    tasks.spawn(review.run());
+    Ok(Running::new(charter, parts, Some(node), followed, tasks))
+}
+
+/// Makes a replica that follows another member's log. The returned function starts to follow.
+pub(super) fn follower(
+    host: &Host,
+    charter: Charter,
+    store: SnapshotStore,
+    is_replacing: bool,
+) -> Result<(Running, impl FnOnce() + use<>), DriverExit> {
+    let tasks = host.parts().tasks.nested();
+    let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
+    tasks.spawn(review.run());
+    let (status_tx, followed) = watch::channel(FollowStatus::default());
+    let running = Running::new(charter, parts, None, followed, tasks.clone());
+    let (member, replica) = (host.member().clone(), running.replica().clone());
+    let follow = move || tasks.spawn(follow::run(member, replica, machine, status_tx));
+    Ok((running, follow))
+}
+
+fn open_machine(
+    host: &Host,
+    charter: &Charter,
+    store: SnapshotStore,
+    is_replacing: bool,
+) -> Result<(RaftMachine, ReplicaParts, Box<Review>), DriverExit> {
+    let charter_id = charter.charter_id;
+    let progress = host.shared().progress().clone();
+    let (machine, log) = ((host.parts().machine)(), host.log().clone());
+    let (machine, applied) = match is_replacing {
+        true => RaftMachine::replacing(machine, store.clone(), log, progress.clone()),
+        false => RaftMachine::new(machine, store.clone(), log, progress.clone())
+            .map_err(DriverExit::halted)?,
+    };
+    let shared = host.shared().clone();
+    let review = ReviewParts {
+        me: host.me(),
+        recorder: applied.recorder().clone(),
+        checker: (host.parts().machine)().into(),
+        log: host.log().clone(),
+        progress: progress.clone(),
+        turns: host.parts().turns.clone(),
+        names: Box::new(move |number| shared.program().name(number)),
+    };
+    let first = store.current().map_or(0, |it| it.header().last.index + 1);
+    let review = Review::new(review, charter, first);
+    let parts = ReplicaParts {
+        charter_id,
+        epoch: fencing::epoch(charter),
+        me: host.me(),
+        log: host.log().clone(),
+        store,
+        applied,
+        progress,
+        checker: (host.parts().machine)().into(),
+        comparison: review.comparison().clone(),
+        clocks: host.peer_table().clocks().clone(),
+    };
+    Ok((machine, parts, review))
+}
+
+async fn start_node(
+    host: &Host,
+    timing: Timing,
+    machine: RaftMachine,
+    parts: &ReplicaParts,
+    tasks: &Tasks,
+) -> Result<Node, DriverExit> {
+    let mut config = Config::new(parts.me, host.group(), parts.charter_id);
+    config.timing = timing;
+    config.is_after_power_cut = power_cut::is_suspected(host.log());
+    let (local_member, charter_id) = (host.member().clone(), parts.charter_id);
+    // The founding protocol is notified before the entry is acknowledged.
+    let led = move || local_member.appended(charter_id);
+    let log = RaftLog::new(host.log().clone()).on_leader_append(led);
+    let lines = Arc::new(PeerStreams {
+        local_member: host.member().clone(),
+        charter_id,
+    });
+    let store = parts.store.clone();
+    let slots = host.parts().slots.clone();
+    let started = Node::start(config, log, machine, store, lines, slots, tasks);
+    let node = Box::pin(tasks.scope(started)).await;
+    node.map_err(DriverExit::halted)
+}
+
+/// Opens Raft streams to the other members.
+#[derive(Debug)]
+struct PeerStreams {
+    local_member: Arc<LocalMember>,
+    charter_id: CharterId,
+}
+
+impl MemberConnections for PeerStreams {
+    fn open(
+        &self,
+        to: MemberId,
+        purpose: Purpose,
+    ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
+        let local_member = self.local_member.clone();
+        let header = GroupHeader {
+            group: local_member.group(),
+            charter_id: self.charter_id,
+            from: local_member.me(),
+            to,
+            kind: Kind::Raft(purpose),
+        };
+        Box::pin(async move {
+            if !local_member.is_connected(&to) {
+                return Err(OpenStreamError::Down);
+            }
+            let (send, (recv, ahead)) = local_member.open(header).await?;
+            debug_assert!(ahead.is_empty(), "nothing was read yet");
+            Ok((send, recv))
+        })
+    }
+
+    fn rtt(&self, to: MemberId) -> Option<Duration> {
+        self.local_member.peer_session(&to)?.conn.connection.rtt()
+    }
+
+    fn last_contact(&self, from: MemberId) -> Option<Instant> {
+        Some(self.local_member.peer_session(&from)?.conn.last_contact())
+    }
+}
