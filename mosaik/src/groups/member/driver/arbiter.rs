@@ -9,12 +9,11 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use super::{host::Host, rivals::Rivals, running::Running};
+use super::{host::Host, rivals::Rivals};
 use crate::groups::{
     client::charter_requests::{CharterRequest, QueuedRequest},
     common::error::CharterError,
     machine::Item,
-    message::result::SubmitResult,
 };
 
 /// How long a charter must lack a quorum before a member may discard its replica. Much longer than
@@ -24,13 +23,8 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(10);
 /// Proposes one end or resumption at a time.
 #[derive(Default)]
 pub(super) struct Arbiter {
-    committing: Option<Committing>,
-}
-
-/// An in-flight proposal to end or resume the local charter.
-struct Committing {
-    proposal: BoxFuture<'static, SubmitResult>,
-    operator: Option<Operator>,
+    /// The proposal in flight, which also answers its operator.
+    committing: Option<BoxFuture<'static, ()>>,
 }
 
 /// The channel for the result of an admin request.
@@ -52,19 +46,8 @@ impl Arbiter {
         let Some(committing) = &mut self.committing else {
             return pending().await;
         };
-        let result = (&mut committing.proposal).await;
-        let operator = self.committing.take().and_then(|done| done.operator);
-        let outcome = result.map(drop).map_err(|failed| {
-            info!(
-                ?failed,
-                "ending or resuming the charter is not committed yet"
-            );
-            CharterError::NotCommitted
-        });
-        if let Some(operator) = operator {
-            // An operator that has disconnected can check the group's status later.
-            let _ = operator.send(outcome);
-        }
+        committing.await;
+        self.committing = None;
     }
 
     /// Ends the local charter in favour of another charter, if this member leads and the rules
@@ -94,11 +77,7 @@ impl Arbiter {
             && let Some(ordered) = host.shared().charter_requests().next()
         {
             let outcome = judge(host, rivals, &ordered);
-            let QueuedRequest {
-                order,
-                charter,
-                operator,
-            } = ordered;
+            let (order, charter, operator) = (ordered.order, ordered.charter, ordered.operator);
             let done = match outcome {
                 RequestAction::Commits(item) => {
                     warn!(%charter, ?order, "proposing an operator's charter request");
@@ -119,19 +98,29 @@ impl Arbiter {
 
     /// Proposes an item that ends or resumes the local charter.
     fn commit(&mut self, host: &Host, item: Item, operator: Option<Operator>) {
-        self.committing = host.replica().cloned().map(|replica| Committing {
-            proposal: Box::pin(async move { replica.submit(item).await }),
-            operator,
-        });
+        let Some(replica) = host.replica().cloned() else {
+            return;
+        };
+        self.committing = Some(Box::pin(async move {
+            let outcome = replica.submit(item).await.map(drop);
+            if let Err(failed) = &outcome {
+                info!(
+                    ?failed,
+                    "ending or resuming the charter is not committed yet"
+                );
+            }
+            if let Some(operator) = operator {
+                // An operator that has disconnected can check the group's status later.
+                let _ = operator.send(outcome.map_err(|_| CharterError::NotCommitted));
+            }
+        }));
     }
 }
 
 fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction {
     let refuse = |why| RequestAction::Done(Err(why));
-    let running = host.running();
-    let runs =
-        |running: &&Running| running.charter().charter_id == ordered.charter && running.has_raft();
-    let Some(running) = running.filter(runs) else {
+    let is_ours = host.charter_id() == Some(ordered.charter);
+    let Some(running) = host.running().filter(|it| is_ours && it.has_raft()) else {
         return refuse(CharterError::NotMember);
     };
     let machine = running.machine();
@@ -152,14 +141,10 @@ fn judge(host: &Host, rivals: &Rivals, ordered: &QueuedRequest) -> RequestAction
             },
             None => return refuse(CharterError::NoOther),
         },
-        CharterRequest::Resume
-            if rivals
-                .yields_to(host, ordered.charter, machine.commands)
-                .is_some() =>
-        {
-            return refuse(CharterError::EndsAgain);
-        }
-        CharterRequest::Resume => Item::Resume,
+        CharterRequest::Resume => match rivals.yields_to(host, ordered.charter, machine.commands) {
+            Some(_) => return refuse(CharterError::EndsAgain),
+            None => Item::Resume,
+        },
     };
     if host.leads() {
         RequestAction::Commits(item)

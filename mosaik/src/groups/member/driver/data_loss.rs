@@ -11,7 +11,10 @@ use tracing::error;
 
 use super::host::Host;
 use crate::groups::{
-    common::error::Unavailable, member::replica::Replica, proto::log_id::LogId, raft::Contradiction,
+    common::{error::Unavailable, status::GroupStatus},
+    member::replica::Replica,
+    proto::log_id::LogId,
+    raft::Contradiction,
 };
 
 /// The number of attempts after which files that cannot be read count as damaged.
@@ -60,11 +63,6 @@ impl DataLoss {
         self.lost_commands.0 = self.lost_commands.0.saturating_add(1);
     }
 
-    /// The rollbacks and the losses of commands, each with the last description.
-    pub(super) fn counts(&self) -> ((u32, String), (u32, String)) {
-        (self.rollbacks.clone(), self.lost_commands.clone())
-    }
-
     /// The reason why this member is unavailable, until it has rejoined.
     pub(super) fn why_excluded(&self) -> Option<Unavailable> {
         let why = self.excluded.clone()?;
@@ -74,10 +72,14 @@ impl DataLoss {
         })
     }
 
-    /// Describes the last loss of commands, once this member has rejoined.
-    pub(super) fn note(&self) -> Option<String> {
+    /// Adds the losses to a status. The last loss of commands becomes a note once this member has rejoined.
+    pub(super) fn describe(&self, status: &mut GroupStatus) {
+        status.rollbacks.clone_from(&self.rollbacks);
+        status.lost_commands.clone_from(&self.lost_commands);
         let (count, said) = &self.lost_commands;
-        (*count > 0 && self.excluded.as_ref() != Some(said)).then(|| said.clone())
+        if *count > 0 && self.excluded.as_ref() != Some(said) {
+            status.membership_notes.push(said.clone());
+        }
     }
 }
 

@@ -1,17 +1,25 @@
 //! Drives the [judgement](crate::groups::proto::health) whether the group works, and shares the result
-//! with the other members.
+//! with the other members. The roll call tracks which voters are missing, and logs their
+//! [absences](crate::groups::proto::absence).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-
-use super::{
-    host::Host, quiesce::Quiescence, repair::Repair, roll_call::RollCall, timing::Measured,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
 };
+
+use tracing::{info, warn};
+
+use super::{host::Host, quiesce::Quiescence, repair::Repair, timing::Measured};
 use crate::{
     groups::{
+        common::{error::Unavailable, status::GroupStatus},
         message::peer::Control,
         proto::{
+            absence::{Absences, Attendance, Line},
             health::{Facts, Fault, Health, Judgement, Monitor, Verdict, blame_leader},
             links,
+            log_id::LogId,
             membership::{Membership, Reach},
             timing::Timing,
         },
@@ -30,7 +38,7 @@ const RETURNS_WITHIN: Duration = Duration::from_secs(7);
 /// online earlier.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
-/// The driver's state for the judgement.
+/// The driver's state for the judgement and the roll call.
 pub(super) struct Checkup {
     began: Instant,
     monitor: Monitor,
@@ -46,6 +54,18 @@ pub(super) struct Checkup {
     roll_call: RollCall,
 }
 
+/// The result of the last roll call.
+#[derive(Default)]
+struct RollCall {
+    absences: Absences,
+    /// The membership that was called.
+    called: Option<LogId>,
+    /// The voters to which this member has no connection, unless they are sick.
+    unreached: BTreeSet<MemberId>,
+    /// The voters whose replicas do not run, with the reasons.
+    sick: BTreeMap<PeerId, String>,
+}
+
 impl Checkup {
     pub(super) fn new(sickness: Option<String>) -> Self {
         Self {
@@ -56,7 +76,7 @@ impl Checkup {
             sent: Arc::default(),
             has_sent: false,
             sickness,
-            roll_call: RollCall::new(),
+            roll_call: RollCall::default(),
         }
     }
 
@@ -70,25 +90,62 @@ impl Checkup {
         self.monitor = Monitor::default();
     }
 
-    pub(super) fn sickness(&self) -> Option<&String> {
-        self.sickness.as_ref()
+    /// Adds the missing voters and links to a status, and whether the other members may have another leader.
+    pub(super) fn describe(&self, host: &Host, status: &mut GroupStatus) {
+        status.is_doubtful = match status.unavailable {
+            // A client never fails fast while its member doubts, so a lost quorum is no doubt.
+            Some(Unavailable::NoQuorum { .. }) => false,
+            Some(_) => status.leader.is_some(),
+            None => self.judged.is_doubtful,
+        };
+        status.sickness = self.sickness.clone().filter(|_| !status.online);
+        if let Some(membership) = &status.membership {
+            status.missing = self.missing(host, membership);
+            let notes = self.link_notes(host, membership);
+            status.membership_notes.extend(notes);
+        }
     }
 
-    pub(super) fn is_doubtful(&self) -> bool {
-        self.judged.is_doubtful
-    }
-
+    /// Updates the missing voters, if the peers or the membership have changed.
     pub(super) fn call_roll(&mut self, host: &Host, has_new_peers: bool) {
-        self.roll_call.call(host, has_new_peers);
-    }
-
-    /// The other voters that are not connected or do not work, each with the reason.
-    pub(super) fn missing(
-        &self,
-        host: &Host,
-        members: Option<&Membership>,
-    ) -> Vec<(PeerId, String)> {
-        self.roll_call.missing(host, &self.judged.verdict, members)
+        let roll = &mut self.roll_call;
+        let status = host.raft_status();
+        let membership = status.as_ref().and_then(|it| it.membership.as_ref());
+        let called = membership.map(|it| it.log_id);
+        let is_new = std::mem::replace(&mut roll.called, called) != called;
+        if !has_new_peers && !is_new && !roll.absences.is_pending() {
+            return;
+        }
+        let configs = membership.into_iter().flat_map(Membership::configs);
+        let mut voters: BTreeSet<_> = configs.flatten().copied().collect();
+        drop(status);
+        let (local_member, me) = (host.member(), host.me());
+        voters.retain(|voter| voter.peer != me.peer);
+        let unreached = voters.iter().filter(|it| !local_member.is_connected(it));
+        roll.unreached = unreached.copied().collect();
+        roll.sick.clear();
+        if called.is_none() {
+            return;
+        }
+        let voters: BTreeSet<_> = voters.iter().map(|voter| voter.peer).collect();
+        let mut peers = voters.clone();
+        peers.extend(roll.absences.retain(|peer| voters.contains(peer)));
+        for peer in peers {
+            let mut state = local_member.attendance(&peer);
+            if let Some(why) = host.peer_table().sickness_of(&peer, &host.group()) {
+                // No link is at fault.
+                roll.unreached.retain(|voter| voter.peer != peer);
+                roll.sick.insert(peer, why.clone());
+                state = Attendance::Sick(why);
+            }
+            let (group, member) = (host.shared().name(), peer.short());
+            for line in roll.absences.note(self.began.elapsed(), peer, &state) {
+                match line {
+                    Line::Missing(why) => warn!(group, %member, why, "a voter is missing"),
+                    Line::Back => info!(group, %member, "the voter is back"),
+                }
+            }
+        }
     }
 
     /// Judges the group, and sends this member's health if it has changed.
@@ -109,8 +166,7 @@ impl Checkup {
         let is_recovered = || host.is_online() || self.began.elapsed() >= RECOVERED_AFTER;
         if self.sickness.is_some() && is_recovered() {
             self.sickness = None;
-            let group = host.group();
-            host.peer_table().set_sickness(group, None);
+            host.peer_table().set_sickness(host.group(), None);
         }
     }
 
@@ -156,7 +212,7 @@ impl Checkup {
         };
         let me = running.replica().me();
         let leads = running.leader() == Some(me);
-        let unreached = self.roll_call.unreached().clone();
+        let unreached = self.roll_call.unreached.clone();
         let is_unled = !unreached.is_empty() && !host.shared().is_led();
         let timing = measured.timing(running.charter());
         let health = Health {
@@ -221,13 +277,13 @@ impl Checkup {
             return Reach::Worse;
         }
         host.health_of(voter).map_or(Reach::Equal, |it| {
-            links::reach(&it.unreached, self.roll_call.unreached())
+            links::reach(&it.unreached, &self.roll_call.unreached)
         })
     }
 
     /// Returns the time at which the lead may move, if this member leads and a voter has better links.
     fn plan_move(&self, host: &Host, repair: &Repair) -> Option<Instant> {
-        let (running, unreached) = (host.running()?, self.roll_call.unreached());
+        let (running, unreached) = (host.running()?, &self.roll_call.unreached);
         if unreached.is_empty() || running.leader() != Some(running.replica().me()) {
             return None;
         }
@@ -246,24 +302,37 @@ impl Checkup {
         self.moves_at.or(Some(rt::now() + delay))
     }
 
+    /// The other voters that are not connected or do not work, each with the reason.
+    fn missing(&self, host: &Host, membership: &Membership) -> Vec<(PeerId, String)> {
+        let (roll, me, leads) = (&self.roll_call, host.me(), host.leads());
+        let mut missing = BTreeMap::new();
+        for voter in membership.configs().flatten() {
+            // A follower cannot tell whether the leader is silent, or its own disk is stuck.
+            let fault = self.judged.verdict.failing.get(voter).filter(|_| leads);
+            let why = match (roll.sick.get(&voter.peer), fault) {
+                _ if voter.peer == me.peer => continue,
+                (Some(why), _) => why.clone(),
+                (None, _) if roll.unreached.contains(voter) => "it is not connected".into(),
+                (None, Some(fault)) => format!("it {}", fault.describe()),
+                (None, None) => continue,
+            };
+            missing.insert(voter.peer, why);
+        }
+        missing.into_iter().collect()
+    }
+
     /// Describes the missing links between the voters.
-    pub(super) fn link_notes(&self, host: &Host, membership: Option<&Membership>) -> Vec<String> {
-        let (Some(running), Some(membership)) = (host.running(), membership) else {
+    fn link_notes(&self, host: &Host, membership: &Membership) -> Vec<String> {
+        let is_whole = self.roll_call.unreached.is_empty() && !host.member().has_unhealthy_peers();
+        let Some(me) = host.replica().filter(|_| !is_whole).map(|it| it.me()) else {
             return Vec::new();
         };
-        let me = running.replica().me();
-        if self.roll_call.unreached().is_empty() && !host.member().has_unhealthy_peers() {
-            return Vec::new();
-        }
         let voters = membership.configs().flatten();
         // A sick member's last report is out of date.
-        let voters = voters.filter(|it| !self.roll_call.is_sick(it));
+        let voters = voters.filter(|it| !self.roll_call.sick.contains_key(&it.peer));
         let healths = voters.filter_map(|it| Some((*it, host.health_of(it)?)));
         let healths: Vec<_> = healths.chain([(me, self.sent.clone())]).collect();
-        let known: BTreeMap<_, _> = healths
-            .iter()
-            .map(|(it, health)| (*it, &**health))
-            .collect();
-        links::describe(me, membership, &known)
+        let known = healths.iter().map(|(it, health)| (*it, &**health));
+        links::describe(me, membership, &known.collect())
     }
 }

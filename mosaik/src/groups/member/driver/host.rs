@@ -47,7 +47,7 @@ const BEFORE_RESTART: Duration = Duration::from_secs(60);
 const BEFORE_SHUTDOWN: Duration = Duration::from_secs(1);
 
 /// Holds the log and the replica of one member.
-pub(crate) struct Host {
+pub(super) struct Host {
     parts: DriverParts,
     member: Arc<LocalMember>,
     log: GroupLog,
@@ -191,9 +191,8 @@ impl Host {
     pub(super) fn live(&self) -> BTreeSet<MemberId> {
         let sessions = self.member.peer_sessions().into_iter();
         let members = sessions.map(|it| it.member).chain([self.me()]);
-        members
-            .filter(|it| self.member.is_live(it, self.own_charter()))
-            .collect()
+        let is_live = |member: &MemberId| self.member.is_live(member, self.own_charter());
+        members.filter(is_live).collect()
     }
 
     /// Whether the live members are a quorum. Each turn asks this several times, so it allocates nothing.
@@ -247,14 +246,8 @@ impl Host {
     }
 
     /// The sources of events that the loop waits for at the same time.
-    pub(super) fn events(
-        &mut self,
-    ) -> (
-        &mut watch::Receiver<Stop>,
-        &LocalMember,
-        Option<&mut Running>,
-    ) {
-        (&mut self.parts.stop, &self.member, self.running.as_mut())
+    pub(super) fn events(&mut self) -> (&mut watch::Receiver<Stop>, Option<&mut Running>) {
+        (&mut self.parts.stop, self.running.as_mut())
     }
 
     pub(super) fn keep(&mut self, charter_id: Option<CharterId>) {
@@ -538,10 +531,8 @@ impl Drop for Host {
 
 pub(super) fn founding_note(record: &Record) -> Result<Op, DriverExit> {
     let bytes = wire::encode(record).map_err(DriverExit::halted)?;
-    Ok(Op::SetMetadata(
-        log_metadata::FOUNDING_KEY,
-        Some(bytes.into()),
-    ))
+    let bytes = Some(bytes.into());
+    Ok(Op::SetMetadata(log_metadata::FOUNDING_KEY, bytes))
 }
 
 /// Summarizes a freshly opened log for rollback detection.

@@ -9,7 +9,7 @@ use crate::{
     groups::{
         message::peer::{Control, LastMembership, LeaveReason},
         proto::membership::quorum,
-        storage::{self, LogId},
+        storage::{Kind, LogId},
     },
     rt::{self, Instant},
 };
@@ -19,52 +19,31 @@ const HAND_OVER: Duration = Duration::from_secs(1);
 /// How long a member that leaves waits until it is removed.
 const REMOVAL: Duration = Duration::from_secs(10);
 
-/// The progress of a shutdown or departure.
-#[derive(Default)]
-pub(super) struct Leaving {
-    began: Option<Instant>,
-}
-
-impl Leaving {
-    pub(super) fn has_begun(&self) -> bool {
-        self.began.is_some()
+/// Advances the shutdown or departure that began at `began`. Returns whether this member may stop now.
+pub(super) fn advance(host: &Host, began: Instant) -> bool {
+    let stop = host.stop_request();
+    let me = host.me();
+    let leads = host.leads();
+    let membership = host.membership();
+    let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
+    let late = |limit: Duration| rt::now().duration_since(began) >= limit;
+    if leads && others && !late(HAND_OVER) {
+        // The membership planner transfers leadership away from a departing member.
+        return false;
     }
-
-    /// Advances the shutdown or departure. Returns whether this member may stop now.
-    pub(super) fn advance(&mut self, host: &Host) -> bool {
-        let stop = host.stop_request();
-        let began = *self.began.get_or_insert_with(rt::now);
-        let me = host.me();
-        let leads = host.leads();
-        let membership = host.membership();
-        let others = membership.as_ref().is_some_and(|m| m.voters.len() > 1);
-        let late = |limit: Duration| rt::now().duration_since(began) >= limit;
-        if leads && others && !late(HAND_OVER) {
-            // The membership planner transfers leadership away from a departing member.
-            return false;
-        }
-        if stop == Stop::Leave && !late(REMOVAL) {
-            let listed = membership.is_some_and(|m| m.members().contains(&me));
-            let alone = !others;
-            if listed && !alone && host.is_announced() {
-                let group = host.group();
-                host.peer_table().broadcast(
-                    group,
-                    &Control::Leaving {
-                        group,
-                        boot: me.boot,
-                    },
-                );
-                return false;
-            }
-        }
-        if is_needed_for_quorum(host) {
-            let group = host.shared().name();
-            warn!(group, "this shutdown leaves the group without a quorum");
-        }
-        info!("member stopping");
-        true
+    let listed = membership.is_some_and(|m| m.members().contains(&me));
+    if stop == Stop::Leave && !late(REMOVAL) && listed && others && host.is_announced() {
+        let (group, boot) = (host.group(), me.boot);
+        host.peer_table()
+            .broadcast(group, &Control::Leaving { group, boot });
+        return false;
     }
+    if is_needed_for_quorum(host) {
+        let group = host.shared().name();
+        warn!(group, "this shutdown leaves the group without a quorum");
+    }
+    info!("member stopping");
+    true
 }
 
 /// Whether the group has a quorum of working voters only with this member. A member without peers
@@ -125,10 +104,8 @@ async fn last_membership(
         .inspect_err(|error| debug!(%error, "cannot read the last membership"))
         .ok()?;
     let cut = records.first().map(|record| record.id) != Some(last);
-    let later = records.iter().rev();
-    let later = later.filter(|record| record.kind == storage::Kind::Membership);
-    let later = later.map(|record| record.id).next();
-    let membership = later.unwrap_or(known.membership);
+    let later = records.iter().rfind(|it| it.kind == Kind::Membership);
+    let membership = later.map_or(known.membership, |record| record.id);
     (!cut).then_some(LastMembership {
         membership,
         ..known

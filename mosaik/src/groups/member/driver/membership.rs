@@ -23,7 +23,7 @@ use crate::{
         proto::membership::{
             self, Facts, FailureDetector, Membership, Preference, Program, Reach, Role, View,
         },
-        raft::{self, ChangeError, Status},
+        raft::{self, Status},
     },
     id::MemberId,
     rt::{self, Instant},
@@ -31,7 +31,7 @@ use crate::{
 
 /// The leader's state for membership changes.
 #[derive(Default)]
-pub(crate) struct MembershipChanges {
+pub(super) struct MembershipChanges {
     /// The term and start time of the current leadership.
     term: Option<(u64, Instant)>,
     silence: Option<FailureDetector>,
@@ -108,18 +108,13 @@ impl MembershipChanges {
             self.members = members.clone();
             self.update_detector(membership::Input::Members(members));
         }
-        for (member, at) in &status.last_contact {
+        for (&member, at) in &status.last_contact {
             let at = self.millis(*at);
-            self.update_detector(membership::Input::Acked {
-                member: *member,
-                at,
-            });
+            self.update_detector(membership::Input::Acked { member, at });
         }
         // A sole voter needs no confirmation.
-        if let Some(at) = status
-            .confirmed
-            .or(membership.has_single_voter().then_some(now))
-        {
+        let alone = membership.has_single_voter().then_some(now);
+        if let Some(at) = status.confirmed.or(alone) {
             let at = self.millis(at);
             self.update_detector(membership::Input::Confirmed { at });
         }
@@ -259,11 +254,7 @@ fn evict(host: &Host, view: &View) {
     if !view.confirmed || !view.membership.committed {
         return;
     }
-    let members = view.membership.members();
-    let group = host.group();
-    let Some(charter_id) = host.charter_id() else {
-        return;
-    };
+    let (members, group) = (view.membership.members(), host.group());
     let removed = |to: MemberId| Control::Removed {
         group,
         from: view.leader.boot,
@@ -277,7 +268,8 @@ fn evict(host: &Host, view: &View) {
         }
     }
     for session in host.member().peer_sessions() {
-        if session.announces() == Some(charter_id) && !members.contains(&session.member) {
+        let is_ours = (session.announces()).is_some_and(|it| Some(it) == host.charter_id());
+        if is_ours && !members.contains(&session.member) {
             session.conn.send(removed(session.member));
         }
     }

@@ -25,7 +25,6 @@ mod recover;
 mod repair;
 mod replica_events;
 mod rivals;
-mod roll_call;
 mod run;
 mod running;
 mod save_state;

@@ -102,20 +102,13 @@ impl Quiescence {
         }
     }
 
-    /// Passes an event to the protocol and executes the outputs. `is_content` says that the membership
+    /// Passes an event to the protocol and executes the outputs. `content` says that the membership
     /// needs no change.
-    pub(super) fn handle(
-        &mut self,
-        host: &Host,
-        timing: &Measured,
-        is_content: bool,
-        event: Event,
-    ) {
-        let (Some(status), Some(node)) = (host.running().and_then(|it| it.raft()), host.node())
-        else {
+    pub(super) fn handle(&mut self, host: &Host, timing: &Measured, content: bool, event: Event) {
+        let Some((status, node)) = host.running().and_then(|it| it.raft()).zip(host.node()) else {
             return;
         };
-        let facts = facts(host, &status, node, is_content);
+        let facts = facts(host, &status, node, content);
         let outputs = self.quiesce.handle(self.now(), &facts, event);
         self.has_rested |= outputs.contains(&Output::Pause);
         self.count(host.peer_table());
@@ -143,9 +136,8 @@ impl Quiescence {
             return;
         };
         let timing = measured.timing(running.charter());
-        let led = running
-            .leader()
-            .and_then(|it| measured.leader_timing(host, it));
+        let leader = running.leader();
+        let led = leader.and_then(|leader| measured.leader_timing(host, leader));
         let led = led.unwrap_or(timing);
         let (min, max) = (led.election_min, led.election_max);
         let watched = (!watch.show.is_empty()).then(|| WatchGuard {
@@ -164,7 +156,7 @@ impl Quiescence {
     }
 }
 
-fn facts(host: &Host, status: &Status, node: &Node, is_content: bool) -> Facts {
+fn facts(host: &Host, status: &Status, node: &Node, content: bool) -> Facts {
     let me = host.me();
     let membership = status.membership.as_ref();
     let mut others = membership.map(|known| known.members()).unwrap_or_default();
@@ -175,7 +167,7 @@ fn facts(host: &Host, status: &Status, node: &Node, is_content: bool) -> Facts {
         term: status.term,
         last: status.last,
         committed: status.committed,
-        settled: is_content && is_settled(host, status, &others),
+        settled: content && is_settled(host, status, &others),
         others,
         asked: node.asked(),
     }
@@ -188,11 +180,8 @@ fn is_settled(host: &Host, status: &Status, others: &BTreeSet<MemberId>) -> bool
         host.member().is_connected(member)
             && status.replication.get(member).copied().flatten() == last
     };
-    let is_final = status
-        .membership
-        .as_ref()
-        .is_some_and(|known| known.committed && known.leaving.is_none());
-    is_final
+    let membership = status.membership.as_ref();
+    membership.is_some_and(|known| known.committed && known.leaving.is_none())
         && host.is_announced()
         && !host.is_stopping()
         && status.applied == status.last

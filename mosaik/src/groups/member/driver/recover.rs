@@ -37,7 +37,10 @@ use super::{
 use crate::{
     groups::{
         client::group_inner::RecoveryRequests,
-        common::error::RecoverError,
+        common::{
+            error::{RecoverError, peers},
+            status::GroupStatus,
+        },
         message::peer::{Control, Report},
         proto::{
             fencing,
@@ -77,8 +80,11 @@ pub(super) struct Recovery {
     bound: Option<Bound>,
     /// The last report sent, and its time.
     reported: Option<(Instant, Report)>,
+    /// A status message that says what recovery is waiting for.
     waits: Option<String>,
+    /// The number of descendants that this member has founded or joined after a loss.
     refounded: u32,
+    /// The voters that the last descendant does not fence.
     unfenced: BTreeSet<MemberId>,
     /// The charter that yielded, and the charter that it yielded to.
     yielded: Option<(CharterId, CharterId)>,
@@ -140,15 +146,6 @@ struct LostCharter {
     replica: Replica,
 }
 
-/// The next recovery step.
-#[derive(Debug)]
-struct RecoveryStep {
-    /// The member that may found now.
-    names: Option<MemberId>,
-    /// The reason to wait. If `None`, this member founds or stops for the founder now.
-    waits: Option<String>,
-}
-
 impl Recovery {
     /// Restores the persisted part of the state after a restart.
     pub(super) fn restore(state: &GroupState, asked: watch::Receiver<RecoveryRequests>) -> Self {
@@ -190,33 +187,23 @@ impl Recovery {
         }
     }
 
-    /// A status message that says what recovery is waiting for.
-    pub(super) fn waits(&self) -> Option<&str> {
-        self.waits.as_deref()
-    }
-
-    /// The number of descendants that this member has founded or joined after a loss.
-    pub(super) fn refounded(&self) -> u32 {
-        self.refounded
-    }
-
-    /// The voters that the last descendant does not fence.
-    pub(super) fn unfenced(&self) -> &BTreeSet<MemberId> {
-        &self.unfenced
+    /// Adds the descendants to a status, and the event that recovery waits for.
+    pub(super) fn describe(&self, status: &mut GroupStatus) {
+        (status.refounded, status.unfenced) = (self.refounded, peers(&self.unfenced));
+        if self.waits.is_some() && !status.online {
+            status.recovery.clone_from(&self.waits);
+        }
     }
 
     /// Returns the ongoing loss of this charter, recording a new loss if there is none.
     fn lasting(&mut self, charter_id: CharterId) -> &mut OngoingLoss {
-        let lasting = self
-            .loss
-            .take()
-            .filter(|loss| loss.charter_id == charter_id);
-        self.loss.insert(lasting.unwrap_or_else(|| OngoingLoss {
+        self.loss.take_if(|loss| loss.charter_id != charter_id);
+        self.loss.get_or_insert_with(|| OngoingLoss {
             charter_id,
             since: rt::now(),
             names: None,
             stopped_for: None,
-        }))
+        })
     }
 
     /// Records the named founder and returns how long it has been unchanged.
@@ -274,39 +261,32 @@ impl Recovery {
         let (since, stopped_for) = (lasting.since, lasting.stopped_for);
         let reports = reports(host, &lost);
         let loss = self.loss(host, &lost, since, &reports);
-        let step = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
+        let (names, waits) = match self.known(host, rivals, &lost.charter, &loss, stopped_for) {
             Successor::None => step(host, &lost, &loss, &reports),
             Successor::Joins(descendant) => {
                 return Ok(Some(self.give_up(&descendant, loss.unfenced())));
             }
-            Successor::Waits(waits) => RecoveryStep {
-                names: None,
-                waits: Some(waits),
-            },
+            Successor::Waits(waits) => (None, Some(waits)),
             Successor::Yields(other) => {
                 self.postpone();
-                self.remember_yield(host, Some((lost.charter.charter_id, other)))
-                    .await?;
-                RecoveryStep {
-                    names: None,
-                    waits: Some(why_yields(host, rivals, lost.charter.charter_id, other)),
-                }
+                let ours = lost.charter.charter_id;
+                self.remember_yield(host, Some((ours, other))).await?;
+                (None, Some(why_yields(host, rivals, ours, other)))
             }
         };
-        self.report(host, &lost, step.names, false);
-        let named_for = self.name(&lost, step.names);
-        self.waits = step.waits;
-        let Some(founder) = step.names.filter(|_| self.waits.is_none()) else {
+        self.report(host, &lost, names, false);
+        let named_for = self.name(&lost, names);
+        self.waits = waits;
+        let Some(founder) = names.filter(|_| self.waits.is_none()) else {
             return Ok(None);
         };
         let unfenced = loss.unfenced();
         Ok(if founder != host.me() {
-            let since = rt::now();
             Some(RecoveryRequest::Bind(Box::new(Bound {
                 lost,
                 founder,
                 unfenced,
-                since,
+                since: rt::now(),
             })))
         } else if named_for >= NAMED_FOR {
             Some(new_descendant(host, &lost, unfenced))
@@ -489,14 +469,12 @@ impl Recovery {
         yielded: Option<(CharterId, CharterId)>,
     ) -> Result<(), DriverExit> {
         let before = std::mem::replace(&mut self.yielded, yielded);
-        match yielded {
-            _ if before == yielded => Ok(()),
-            Some((ours, other)) => host.write(vec![log_metadata::yields(ours, other)]).await,
-            None => {
-                host.write(vec![Op::SetMetadata(log_metadata::YIELD_KEY, None)])
-                    .await
-            }
-        }
+        let op = match yielded {
+            _ if before == yielded => return Ok(()),
+            Some((ours, other)) => log_metadata::yields(ours, other),
+            None => Op::SetMetadata(log_metadata::YIELD_KEY, None),
+        };
+        host.write(vec![op]).await
     }
 
     /// Returns a descendant that replaces this member's replica.
@@ -553,7 +531,6 @@ impl Recovery {
         host.member().set_claim(None);
         host.member().forgive();
         self.succeed(unfenced);
-
         Ok(())
     }
 
@@ -627,18 +604,16 @@ fn reports(host: &Host, lost: &LostCharter) -> BTreeMap<MemberId, Report> {
     reports.collect()
 }
 
-/// Decides which member may found, and whether this member must act now.
+/// Returns the member that may found now, and the reason to wait. Without such a reason, this member founds
+/// or stops for the founder now.
 fn step(
     host: &Host,
     lost: &LostCharter,
     loss: &Loss,
     reports: &BTreeMap<MemberId, Report>,
-) -> RecoveryStep {
+) -> (Option<MemberId>, Option<String>) {
     let me = host.me();
-    let wait = |names, waits| RecoveryStep {
-        names,
-        waits: Some(waits),
-    };
+    let wait = |names, waits| (names, Some(waits));
     let founder = match refound(loss) {
         Ok(descendant) => descendant.founder,
         Err(waiting) => {
@@ -667,21 +642,13 @@ fn step(
         let unbound = reports.iter().filter(|(_, r)| !(ready(r) && r.bound));
         match list(unbound.map(|(member, _)| member)) {
             Some(list) => wait(Some(me), format!("these are to stop first: {list}")),
-            None => RecoveryStep {
-                names: Some(me),
-                waits: None,
-            },
+            None => (Some(me), None),
         }
     } else if reports.get(&founder).is_some_and(ready) {
-        RecoveryStep {
-            names: Some(founder),
-            waits: None,
-        }
+        (Some(founder), None)
     } else {
-        wait(
-            Some(founder),
-            format!("{founder} holds most and is to found"),
-        )
+        let waits = format!("{founder} holds most and is to found");
+        wait(Some(founder), waits)
     }
 }
 

@@ -13,19 +13,29 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use tracing::{info, warn};
 
-use super::{host::Host, parts::DriverExit, running::Request};
+use super::{
+    host::Host,
+    parts::DriverExit,
+    running::{Request, header},
+};
 use crate::{
     groups::{
-        common::{error::Unavailable, status::REPAIRED},
+        common::{
+            error::Unavailable,
+            status::{GroupStatus, REPAIRED},
+        },
         member::{
             comparison::{Finding, RepairOrder, forget_digests},
             local_member::PeerSession,
             snapshot_copy,
         },
-        message::peer::{GroupHeader, Kind},
+        message::peer::Kind,
         proto::{
             founding::charter::{Charter, CharterId},
             membership::Preference,
@@ -82,7 +92,7 @@ pub(super) struct Repair {
 pub(super) enum RepairRequest {
     /// Start Raft, because an operator may have put the damaged file back.
     Reopen(Charter),
-    /// Stop the replica, call [`Repair::install`], start the replica again, and call [`Installed::answer`].
+    /// Stop the replica, call [`Repair::install`], start the replica again, and answer the operator.
     Install(Request, Box<Replacement>),
 }
 
@@ -96,19 +106,6 @@ pub(super) struct Replacement {
     was_readable: bool,
 }
 
-/// The operator's order, if any, and whether the snapshot was installed.
-pub(super) struct Installed(Option<RepairOrder>, bool);
-
-impl Installed {
-    pub(super) fn answer(self) {
-        if let Self(Some(order), is_installed) = self {
-            let late = || "its log has moved past the snapshot; try again".to_owned();
-            // The operator may have given up.
-            drop(order.done.send(is_installed.then_some(()).ok_or_else(late)));
-        }
-    }
-}
-
 impl Repair {
     /// Called when a replica starts or stops. An operator's order fails.
     pub(super) fn reset(&mut self, findings: Option<watch::Receiver<Finding>>) {
@@ -120,30 +117,15 @@ impl Repair {
     pub(super) async fn news(&mut self) {
         let is_needed = self.is_needed() && self.fetch.is_none();
         let next = self.next.filter(|(at, _)| is_needed && *at > rt::now());
-        let (findings, fetch) = (&mut self.findings, &mut self.fetch);
-        let found = async {
-            match findings {
-                Some(findings) => findings.changed().await,
-                None => pending().await,
-            }
-        };
-        let fetched = async {
-            match fetch {
-                Some(fetch) => fetch.await,
-                None => pending().await,
-            }
-        };
-        let paused = async {
-            match next {
-                Some((at, _)) => rt::sleep_until(at).await,
-                None => pending().await,
-            }
-        };
+        let fetched = OptionFuture::from(self.fetch.as_mut());
+        let found = OptionFuture::from(self.findings.as_mut().map(watch::Receiver::changed));
+        let paused = OptionFuture::from(next.map(|(at, _)| rt::sleep_until(at)));
         let fetched = tokio::select! {
             biased;
-            fetched = fetched => fetched,
-            Ok(()) = found => return,
-            () = paused => return,
+            Some(fetched) = fetched => fetched,
+            Some(Ok(())) = found => return,
+            Some(()) = paused => return,
+            else => pending().await,
         };
         (self.fetch, self.fetched) = (None, Some((fetched, rt::now())));
     }
@@ -172,16 +154,14 @@ impl Repair {
         }
     }
 
-    /// Lines for `explain()`.
-    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
-        let outvoted = self
-            .outvoted
-            .iter()
-            .map(|why| format!("{REPAIRED}, after this alarm: {why}"));
+    /// Adds the alarms, the repairs and their notes to a status.
+    pub(super) fn describe(&self, status: &mut GroupStatus) {
+        (status.differences, status.repairs) = (self.alarms.clone(), self.repairs);
+        let (notes, outvoted) = (&mut status.membership_notes, self.outvoted.iter());
+        notes.extend(outvoted.map(|why| format!("{REPAIRED}, after this alarm: {why}")));
+        notes.extend_from_slice(&self.finding.notes);
         let failure = self.failure.iter().filter(|_| self.is_needed());
-        outvoted
-            .chain(self.finding.notes.iter().cloned())
-            .chain(failure.map(|why| format!("the repair waits: {why}")))
+        notes.extend(failure.map(|why| format!("the repair waits: {why}")));
     }
 
     fn pause(&mut self) {
@@ -204,11 +184,6 @@ impl Repair {
             warn!(%why, "this member cannot be repaired yet");
         }
         self.failure = Some(why);
-    }
-
-    /// The alarms of all replicas with the last text, and the number of repairs.
-    pub(super) fn counts(&self) -> ((u32, String), u32) {
-        (self.alarms.clone(), self.repairs)
     }
 
     /// Returns whether the replica that starts now replaces a state that readers still see.
@@ -261,9 +236,9 @@ impl Repair {
             return None;
         }
         self.attempts += 1;
-        if let Some((charter, source)) = self.source(host) {
+        if let Some((charter_id, source)) = self.source(host) {
             self.pause();
-            self.fetch = Some(self.fetch(host, &charter, source));
+            self.fetch = Some(self.fetch(host, charter_id, source));
             return None;
         }
         let why =
@@ -286,20 +261,9 @@ impl Repair {
         let is_new = comparison.set_status(membership.as_ref(), is_online);
         if has_new_peers || is_new {
             let votes = |member: &MemberId| membership.as_ref().is_some_and(|it| it.votes(member));
-            let sessions = member.peer_sessions().into_iter();
-            let peers = sessions.filter(|session| votes(&me) || votes(&session.member));
-            let charter_id = running.charter().charter_id;
-            let peers = peers.map(|session| {
-                let header = GroupHeader {
-                    group: member.group(),
-                    charter_id,
-                    from: me,
-                    to: session.member,
-                    kind: Kind::Digests,
-                };
-                (header, session.serial, session.conn.connection.clone())
-            });
-            running.inform(peers.collect());
+            let mut peers = member.peer_sessions();
+            peers.retain(|session| votes(&me) || votes(&session.member));
+            running.inform(&member, peers);
         }
         if let Some(findings) = &mut self.findings {
             let finding = findings.borrow_and_update().clone();
@@ -319,7 +283,7 @@ impl Repair {
     }
 
     /// Chooses the member to copy from. Attempts take the candidates in turn.
-    fn source(&self, host: &Host) -> Option<(Charter, PeerSession)> {
+    fn source(&self, host: &Host) -> Option<(CharterId, PeerSession)> {
         let charter = match &self.damaged {
             Some((charter, _)) => charter,
             None => host.running()?.charter(),
@@ -331,33 +295,27 @@ impl Repair {
             (None, None) => session.announces() == Some(charter.charter_id),
         });
         let place = self.attempts.checked_rem(sessions.len())?;
-        Some((charter.clone(), sessions.swap_remove(place)))
+        Some((charter.charter_id, sessions.swap_remove(place)))
     }
 
     /// Returns a future that saves the local state as an export, and then fetches the snapshot.
     fn fetch(
         &self,
         host: &Host,
-        charter: &Charter,
+        id: CharterId,
         source: PeerSession,
     ) -> BoxFuture<'static, Fetched> {
-        let (group, charter_id) = (host.group(), charter.charter_id);
         let replica = host.replica();
         let applied = replica.map(|it| it.comparison().recorder().position());
         let purged = host.log().ends().0.map(|purged| purged.index);
         let least = applied.and_then(|it| it.index).max(purged).unwrap_or(0);
-        let header = GroupHeader {
-            group,
-            charter_id,
-            from: host.me(),
-            to: source.member,
-            kind: Kind::Snapshot { least },
-        };
+        let kind = Kind::Snapshot { least };
+        let header = header(host.member(), id, source.member, kind);
         let (is_ordered, has_saved) = (self.order.is_some(), self.has_saved.clone());
         let saves = is_ordered || self.saved < MAX_SAVED && !has_saved.load(Ordering::Relaxed);
         let image = replica.filter(|_| saves).and_then(|it| it.image());
-        let saving = image.map(|image| host.parts().save_state(charter_id, image));
-        let store = SnapshotStore::fresh(host.parts().dir.as_deref(), group, charter_id);
+        let saving = image.map(|image| host.parts().save_state(id, image));
+        let store = SnapshotStore::fresh(host.parts().dir.as_deref(), host.group(), id);
         async move {
             if let Some(saving) = saving {
                 match saving.await {
@@ -408,12 +366,13 @@ impl Repair {
         Some(RepairRequest::Install(restart, Box::new(replacement)))
     }
 
-    /// Makes a peer's snapshot the start of the stopped replica's log.
+    /// Makes a peer's snapshot the start of the stopped replica's log. The returned function answers the
+    /// operator's order, if there is one.
     pub(super) async fn install(
         &mut self,
         host: &mut Host,
         new: Box<Replacement>,
-    ) -> Result<Installed, DriverExit> {
+    ) -> Result<impl FnOnce() + use<>, DriverExit> {
         host.reopen_log().await?;
         let last = new.snapshot.header().last;
         // The log must continue the snapshot.
@@ -430,6 +389,9 @@ impl Repair {
             self.repairs = self.repairs.saturating_add(1);
             self.outvoted = new.why.or(self.outvoted.take()).filter(|_| !is_ordered);
         }
-        Ok(Installed(new.order, is_installed))
+        let late = || "its log has moved past the snapshot; try again".to_owned();
+        let (order, result) = (new.order, is_installed.then_some(()).ok_or_else(late));
+        // The operator may have given up.
+        Ok(move || drop(order.map(|order| order.done.send(result))))
     }
 }

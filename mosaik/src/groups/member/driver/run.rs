@@ -24,7 +24,7 @@
 //! | 6 | Propose a switch of the types. | A switch and a membership change exclude each other. A switch that is due goes before step 15. |
 //! | 7 | Update the commands that all voters support. | The handles propose as soon as step 9 names a leader. |
 //! | 8 | Repair the state. | A repair may replace the replica, and step 9 must route to the replica that stays. |
-//! | 9 | Report the replica's progress, announce the charter, and route the calls. | Steps 11, 13, 16 and 19 read the claim and the contact with the quorum. |
+//! | 9 | Report the replica's progress, announce the charter, and route the calls. Note the end of a check after a power cut. | Steps 11, 13, 16 and 19 read the claim and the contact with the quorum. |
 //! | 10 | Update the rivals. | Steps 11 to 13 decide by them. Recovery must not miss a descendant, or it founds a second. |
 //! | 11 | Serve operators' requests to end or resume the charter. | One such proposal is in flight at a time, and an operator goes before step 13. |
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
@@ -38,17 +38,18 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tracing::{info, warn};
 
 use super::{
     arbiter::Arbiter,
     catch_up::CatchUp,
     data_loss::{DataLoss, Rescue},
-    describe::Concerns,
+    describe,
     founding::Founding,
     health::Checkup,
     host::{Host, founding_note},
-    leave::{self, Leaving},
+    leave,
     membership::MembershipChanges,
     parts::{DriverExit, DriverParts, Stop},
     power_cut,
@@ -58,12 +59,13 @@ use super::{
     rivals::Rivals,
     running::{Request, Running},
     start,
-    timing::{Measured, TimingRequest},
-    types::{base::BaseSchema, upgrade::Upgrading, versions::Versions},
+    timing::Measured,
+    types::{self, base::BaseSchema, upgrade::Upgrading, versions::Versions},
 };
 use crate::{
     groups::{
         client::group_inner::CloseReason,
+        common::status::PeerRefusal,
         member::local_member::Notice,
         message::peer::Control,
         proto::{
@@ -111,7 +113,8 @@ pub(crate) struct Driver {
     measured: Measured,
     /// Exists while a replica runs.
     quiescence: Option<Quiescence>,
-    leaving: Leaving,
+    /// When this member began to shut down or leave.
+    leaving: Option<Instant>,
     /// Whether the peer sessions have changed since the last turn.
     has_new_peers: bool,
 }
@@ -123,14 +126,14 @@ impl Driver {
         parts.peer_table.set_stopped(parts.shared.id(), None);
         let (log, record) = parts.open_log().await?;
         let state = log.state();
-        let base = BaseSchema::open(&parts, &log, record.as_ref()).await?;
+        let stored = types::file::open(&parts, &log, record.as_ref()).await?;
         let host = Host::new(parts, log, record);
         let sickness = host.peer_table().sickness(&host.group());
         Ok(Self {
             founding: Founding::new(host.shared().awaited()),
             catch_up: CatchUp::default(),
             changes: MembershipChanges::default(),
-            base,
+            base: BaseSchema::new(stored),
             versions: Versions::restore(&state),
             upgrading: Upgrading::default(),
             rivals: Rivals::default(),
@@ -141,7 +144,7 @@ impl Driver {
             health: Checkup::new(sickness.map(|it| it.why)),
             measured: Measured::restore(&state),
             quiescence: None,
-            leaving: Leaving::default(),
+            leaving: None,
             has_new_peers: true,
             host,
         })
@@ -178,6 +181,7 @@ impl Driver {
 
     /// Runs the steps in the order that the module's documentation explains.
     async fn work(&mut self) -> Result<(), DriverExit> {
+        // Steps 1 to 3: the events.
         self.check_history().await?;
         while let Some(output) = self.host.member().next_output() {
             self.execute(output).await?;
@@ -185,12 +189,14 @@ impl Driver {
         while let Some(notice) = self.host.member().next_notice() {
             self.notice(notice).await?;
         }
+        // Steps 4 to 7: the types.
         self.agree_on_base().await?;
         self.founding.update(&self.host, &self.base);
         self.upgrading
             .advance(&self.host, &mut self.versions, &mut self.changes);
         let promoted = self.changes.promoted();
         self.versions.update(&mut self.host, promoted).await?;
+        // Steps 8 to 12: the replica and its charter.
         self.repair().await?;
         let request = self.host.refresh()?;
         self.carry_out(request).await?;
@@ -199,11 +205,9 @@ impl Driver {
         self.carry_out(request).await?;
         self.serve_charter_requests().await?;
         self.recover().await?;
-        match self.measured.remeasure(&mut self.host).await? {
-            Some(TimingRequest::Restart(charter)) => self.start_raft(charter, None).await?,
-            Some(TimingRequest::Wake) => self.quiesce(Event::Activity),
-            None => {}
-        }
+        let request = self.measured.update(&mut self.host).await?;
+        self.carry_out(request).await?;
+        // Steps 13 to 19: the members and the status. Nothing below waits.
         if let Some(running) = self.host.running_mut() {
             running.judge_clock();
         }
@@ -222,7 +226,9 @@ impl Driver {
             .check(host, &self.measured, &self.repair, rest, is_new);
         self.publish_status();
         self.has_new_peers = false;
-        if self.host.is_stopping() && self.leaving.advance(&self.host) {
+        if self.host.is_stopping()
+            && leave::advance(&self.host, *self.leaving.get_or_insert_with(rt::now))
+        {
             return Err(DriverExit::Asked);
         }
         Ok(())
@@ -231,7 +237,7 @@ impl Driver {
     /// Waits for the next event or timer.
     async fn wait(&mut self) -> Result<(), DriverExit> {
         let is_due = self.host.shared().is_led() && self.host.schemas().upgrade().is_imminent;
-        let tick = if self.leaving.has_begun() || self.founding.awaits_peers() || is_due {
+        let tick = if self.leaving.is_some() || self.founding.awaits_peers() || is_due {
             FAST_TICK
         } else if self.is_quiesced() && !self.recovery.is_lost() {
             QUIET_TICK
@@ -243,7 +249,8 @@ impl Driver {
         let deadlines = [self.founding.deadline(), refresh, self.health.deadline()];
         let until = deadlines.into_iter().flatten().fold(tick, Instant::min);
         let mut failure = self.host.parts().storage.failure();
-        let (stop, member, running) = self.host.events();
+        let member = self.host.member().clone();
+        let (stop, running) = self.host.events();
         tokio::select! {
             biased;
             reason = failed(&mut failure) => return Err(DriverExit::Storage(reason)),
@@ -259,7 +266,7 @@ impl Driver {
             () = member.shared().charter_requests().news() => {}
             // The sender lives as long as the group's handles.
             true = self.recovery.news() => {}
-            () = Running::news(running) => rt::sleep(PACE).await,
+            Some(()) = OptionFuture::from(running.map(Running::news)) => rt::sleep(PACE).await,
             () = rt::sleep_until(until) => {}
         }
         self.founding.fire_timers(&self.host);
@@ -398,9 +405,8 @@ impl Driver {
                 }
             }
             Notice::RaftCalled(charter_id) => {
-                let follows =
-                    |it: &&Running| it.charter().charter_id == charter_id && !it.has_raft();
-                if let Some(running) = self.host.running().filter(follows) {
+                let is_ours = self.host.charter_id() == Some(charter_id);
+                if let Some(running) = self.host.running().filter(|it| is_ours && !it.has_raft()) {
                     info!(%charter_id, "becoming a member");
                     self.start_raft(running.charter().clone(), None).await?;
                 }
@@ -437,7 +443,11 @@ impl Driver {
 
     async fn agree_on_base(&mut self) -> Result<(), DriverExit> {
         self.base.update(&mut self.host).await?;
-        while let Some(adoption) = self.base.next_adoption(&self.host).await? {
+        while let Some((peer, status)) = self.base.next_answer() {
+            let Some(adoption) = Box::pin(self.base.examine(&self.host, peer, &status)).await?
+            else {
+                continue;
+            };
             let restart = self.host.running().map(Running::restart);
             self.stop_replica().await;
             Box::pin(self.base.adopt(&mut self.host, adoption)).await?;
@@ -455,9 +465,9 @@ impl Driver {
             Some(RepairRequest::Reopen(charter)) => self.start_raft(charter, None).await?,
             Some(RepairRequest::Install(restart, replacement)) => {
                 self.stop_replica().await;
-                let installed = self.repair.install(&mut self.host, replacement).await?;
+                let answer = self.repair.install(&mut self.host, replacement).await?;
                 self.carry_out(Some(restart)).await?;
-                installed.answer();
+                answer();
             }
             None => {}
         }
@@ -475,7 +485,7 @@ impl Driver {
     }
 
     async fn recover(&mut self) -> Result<(), DriverExit> {
-        let (host, is_leaving) = (&mut self.host, self.leaving.has_begun());
+        let (host, is_leaving) = (&mut self.host, self.leaving.is_some());
         let request = self.recovery.advance(host, &self.rivals, is_leaving);
         match request.await? {
             Some(RecoveryRequest::Bind(bound)) => {
@@ -516,23 +526,26 @@ impl Driver {
         (self.quiescence.as_ref()).is_some_and(Quiescence::is_quiesced)
     }
 
+    /// Publishes the group's status if it has changed. The notes appear in the order of these calls.
     fn publish_status(&mut self) {
-        let concerns = Concerns {
-            host: &self.host,
-            founding: &self.founding,
-            data_loss: &self.data_loss,
-            base: &self.base,
-            versions: &self.versions,
-            repair: &self.repair,
-            rivals: &self.rivals,
-            recovery: &self.recovery,
-            measured: &self.measured,
-            changes: &self.changes,
-            health: &self.health,
-            is_quiesced: self.is_quiesced(),
-        };
-        let status = concerns.describe(&mut self.catch_up);
-        if let Some(charter_id) = self.host.charter_id().filter(|_| status.online) {
+        let (host, repair, health) = (&self.host, &self.repair, &self.health);
+        let mut status = describe::begin(host, &self.data_loss, repair, health, &mut self.catch_up);
+        repair.describe(&mut status);
+        status.membership_notes.extend(self.changes.notes());
+        health.describe(host, &mut status);
+        let notes = &mut status.membership_notes;
+        notes.extend(self.versions.notes(host));
+        notes.extend(self.base.notes(host));
+        notes.extend(host.node().and_then(|node| node.caution()));
+        self.data_loss.describe(&mut status);
+        status.membership_notes.extend(host.parts().founding_ban());
+        self.recovery.describe(&mut status);
+        let refused = self.founding.refused().cloned();
+        (status.refusals).extend(refused.map(|why| (host.me().peer, PeerRefusal::Sent(why))));
+        status.conflicts = self.rivals.others();
+        status.resting = self.is_quiesced();
+        status.timing = host.running().map(|it| self.measured.timing(it.charter()));
+        if let Some(charter_id) = host.charter_id().filter(|_| status.online) {
             self.host.keep(Some(charter_id));
         }
         self.host.shared().set_status(status);
@@ -552,6 +565,10 @@ impl Driver {
                 self.stop_replica().await;
                 self.host.reopen_log().await?;
                 self.start_raft(charter, None).await
+            }
+            Some(Request::Wake) => {
+                self.quiesce(Event::Activity);
+                Ok(())
             }
             None => Ok(()),
         }

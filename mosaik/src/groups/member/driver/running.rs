@@ -1,6 +1,6 @@
 //! The running replica, and the facts that the driver derives from its status.
 
-use std::{future::pending, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 
@@ -12,10 +12,10 @@ use crate::{
         member::{
             comparison::Informers,
             follow::FollowStatus,
-            local_member::LocalMember,
+            local_member::{LocalMember, PeerSession},
             replica::{Replica, ReplicaParts},
         },
-        message::peer::GroupHeader,
+        message::peer::{GroupHeader, Kind},
         proto::{
             clock::Verdict,
             founding::{
@@ -29,7 +29,6 @@ use crate::{
     },
     id::MemberId,
     rt::{self, Instant, Tasks, watch},
-    transport::Connection,
 };
 
 /// How long the leader stays in an empty charter that has ended, so that the other members learn of
@@ -50,6 +49,8 @@ pub(super) enum Request {
     Rejoin(CharterId),
     /// Rebuild the replica from its log, after the given failure.
     Rebuild(Charter, String),
+    /// Wake the group if it is quiesced.
+    Wake,
 }
 
 /// The running local replica.
@@ -134,8 +135,12 @@ impl Running {
     }
 
     /// Sets the peers with which the replica is compared.
-    pub(super) fn inform(&mut self, peers: Vec<(GroupHeader, u64, Connection)>) {
-        let comparison = self.replica.comparison();
+    pub(super) fn inform(&mut self, member: &LocalMember, peers: Vec<PeerSession>) {
+        let peers = peers.into_iter().map(|peer| {
+            let header = header(member, self.charter.charter_id, peer.member, Kind::Digests);
+            (header, peer.serial, peer.conn.connection.clone())
+        });
+        let (comparison, peers) = (self.replica.comparison(), peers.collect());
         self.informers.set(comparison, peers, &self.tasks);
     }
 
@@ -320,11 +325,19 @@ impl Running {
         }
     }
 
-    /// Waits for the next replica event. Stays pending if no replica runs.
-    pub(super) async fn news(running: Option<&mut Self>) {
-        match running {
-            Some(running) => running.news.next().await,
-            None => pending().await,
-        }
+    /// Waits for the next replica event. This method is cancel safe.
+    pub(super) async fn news(&mut self) {
+        self.news.next().await;
+    }
+}
+
+/// The header of a stream from the local member to another member of the charter.
+pub(super) fn header(member: &LocalMember, id: CharterId, to: MemberId, kind: Kind) -> GroupHeader {
+    GroupHeader {
+        group: member.group(),
+        charter_id: id,
+        from: member.me(),
+        to,
+        kind,
     }
 }

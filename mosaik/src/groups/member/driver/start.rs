@@ -4,7 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use tracing::warn;
 
-use super::{host::Host, parts::DriverExit, power_cut, running::Running};
+use super::{
+    host::Host,
+    parts::DriverExit,
+    power_cut,
+    running::{Running, header},
+};
 use crate::{
     groups::{
         member::{
@@ -13,7 +18,7 @@ use crate::{
             local_member::LocalMember,
             replica::ReplicaParts,
         },
-        message::peer::{GroupHeader, Kind},
+        message::peer::Kind,
         proto::{
             fencing,
             founding::charter::{Charter, CharterId},
@@ -23,7 +28,7 @@ use crate::{
         snapshot::store::SnapshotStore,
     },
     id::MemberId,
-    rt::{Instant, Tasks, watch},
+    rt::{Instant, watch},
     transport::{RecvHalf, SendHalf},
 };
 
@@ -39,7 +44,21 @@ pub(super) async fn raft(
     let tasks = host.parts().tasks.nested();
     let (machine, parts, review) = open_machine(host, &charter, store, is_replacing)?;
     let is_new = host.log().ends() == (None, None);
-    let node = start_node(host, timing, machine, &parts, &tasks).await?;
+    let mut config = Config::new(parts.me, host.group(), parts.charter_id);
+    config.timing = timing;
+    config.is_after_power_cut = power_cut::is_suspected(host.log());
+    let (local_member, charter_id) = (host.member().clone(), parts.charter_id);
+    // The founding protocol is notified before the entry is acknowledged.
+    let led = move || local_member.appended(charter_id);
+    let log = RaftLog::new(host.log().clone()).on_leader_append(led);
+    let lines = Arc::new(PeerStreams {
+        local_member: host.member().clone(),
+        charter_id,
+    });
+    let (store, slots) = (parts.store.clone(), host.parts().slots.clone());
+    let started = Node::start(config, log, machine, store, lines, slots, &tasks);
+    let node = Box::pin(tasks.scope(started)).await;
+    let node = node.map_err(DriverExit::halted)?;
     if is_new && charter.founders.contains(&parts.me) {
         let founders = tasks.scope(node.initialize(charter.founders.clone()));
         if let Err(error) = founders.await {
@@ -109,31 +128,6 @@ fn open_machine(
     Ok((machine, parts, review))
 }
 
-async fn start_node(
-    host: &Host,
-    timing: Timing,
-    machine: RaftMachine,
-    parts: &ReplicaParts,
-    tasks: &Tasks,
-) -> Result<Node, DriverExit> {
-    let mut config = Config::new(parts.me, host.group(), parts.charter_id);
-    config.timing = timing;
-    config.is_after_power_cut = power_cut::is_suspected(host.log());
-    let (local_member, charter_id) = (host.member().clone(), parts.charter_id);
-    // The founding protocol is notified before the entry is acknowledged.
-    let led = move || local_member.appended(charter_id);
-    let log = RaftLog::new(host.log().clone()).on_leader_append(led);
-    let lines = Arc::new(PeerStreams {
-        local_member: host.member().clone(),
-        charter_id,
-    });
-    let store = parts.store.clone();
-    let slots = host.parts().slots.clone();
-    let started = Node::start(config, log, machine, store, lines, slots, tasks);
-    let node = Box::pin(tasks.scope(started)).await;
-    node.map_err(DriverExit::halted)
-}
-
 /// Opens Raft streams to the other members.
 #[derive(Debug)]
 struct PeerStreams {
@@ -148,13 +142,7 @@ impl MemberConnections for PeerStreams {
         purpose: Purpose,
     ) -> futures::future::BoxFuture<'static, Result<(SendHalf, RecvHalf), OpenStreamError>> {
         let local_member = self.local_member.clone();
-        let header = GroupHeader {
-            group: local_member.group(),
-            charter_id: self.charter_id,
-            from: local_member.me(),
-            to,
-            kind: Kind::Raft(purpose),
-        };
+        let header = header(&local_member, self.charter_id, to, Kind::Raft(purpose));
         Box::pin(async move {
             if !local_member.is_connected(&to) {
                 return Err(OpenStreamError::Down);

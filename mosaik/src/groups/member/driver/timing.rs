@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tracing::{info, warn};
 
-use super::{host::Host, parts::DriverExit};
+use super::{host::Host, parts::DriverExit, running::Request};
 use crate::{
     groups::{
         proto::{
@@ -37,14 +37,6 @@ pub(super) struct Measured {
     faster: Option<(CharterId, Timing)>,
     /// The round trip to each other voter, as the log metadata has it.
     stored: BTreeMap<PeerId, Duration>,
-}
-
-/// The work that a new timing needs.
-pub(super) enum TimingRequest {
-    /// Restart Raft for this charter.
-    Restart(Charter),
-    /// Wake the group, so that the followers observe the faster heartbeats.
-    Wake,
 }
 
 impl Measured {
@@ -75,9 +67,7 @@ impl Measured {
 
     /// Returns the effective timing.
     pub(super) fn timing(&self, charter: &Charter) -> Timing {
-        let faster = self
-            .faster
-            .filter(|(charter_id, _)| *charter_id == charter.charter_id);
+        let faster = self.faster.filter(|(of, _)| *of == charter.charter_id);
         faster.map_or(charter.timing, |(_, timing)| timing)
     }
 
@@ -93,10 +83,7 @@ impl Measured {
     }
 
     /// Switches to another timing if round trips have been much shorter or longer for a while.
-    pub(super) async fn remeasure(
-        &mut self,
-        host: &mut Host,
-    ) -> Result<Option<TimingRequest>, DriverExit> {
+    pub(super) async fn update(&mut self, host: &mut Host) -> Result<Option<Request>, DriverExit> {
         let Some(round_trips) = self.round_trips(host) else {
             return Ok(None);
         };
@@ -115,12 +102,13 @@ impl Measured {
         info!(%timing, "the round trips have changed, and so does the timing");
         self.faster = Some((charter.charter_id, timing));
         if running.leader() != Some(running.replica().me()) {
-            return Ok(Some(TimingRequest::Restart(charter)));
+            return Ok(Some(Request::StartRaft(charter)));
         }
         if let Some(node) = running.replica().node() {
             node.beat_every(timing.heartbeat);
         }
-        Ok(Some(TimingRequest::Wake))
+        // The followers must observe the faster heartbeats.
+        Ok(Some(Request::Wake))
     }
 
     /// Returns the fresh or else the stored round trip to each other voter. Returns `None` if the timing
@@ -136,10 +124,8 @@ impl Measured {
         let membership = running.membership().filter(|it| it.votes(&me))?;
         let others = membership.configs().flatten().filter(|other| **other != me);
         let round_trips = others.map(|other| {
-            let fresh = host
-                .member()
-                .peer_session(other)
-                .and_then(|it| it.conn.round_trip());
+            let session = host.member().peer_session(other);
+            let fresh = session.and_then(|it| it.conn.round_trip());
             (other.peer, fresh.or(self.stored.get(&other.peer).copied()))
         });
         Some(round_trips.collect())
@@ -184,10 +170,8 @@ impl Measured {
             let pause = node.longest_pause();
             *timing > current || pause.is_some_and(|pause| pause <= timing.election_min)
         };
-        let followers = membership
-            .configs()
-            .flatten()
-            .filter(|other| Some(**other) != status.leader);
+        let voters = membership.configs().flatten();
+        let followers = voters.filter(|other| Some(**other) != status.leader);
         let turn = followers.take_while(|other| **other != me).count();
         let now = rt::now().duration_since(self.began);
         let turn = u32::try_from(turn).unwrap_or(u32::MAX);

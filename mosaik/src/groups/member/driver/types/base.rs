@@ -8,19 +8,15 @@ use std::{cmp::Ordering, collections::BTreeMap, sync::Arc};
 use tracing::{info, warn};
 
 use super::{
-    super::{
-        host::Host,
-        parts::{DriverExit, DriverParts},
-    },
+    super::{host::Host, parts::DriverExit},
     file,
     survey::Survey,
 };
 use crate::{
     groups::{
         member::schema_status::{SchemaStatus, StoredSchemas},
-        proto::founding::message::Record,
         schema::{GroupSchema, Runs, Selection, runs},
-        storage::{GroupLog, Op, log_metadata},
+        storage::{Op, log_metadata},
     },
     id::PeerId,
 };
@@ -44,18 +40,13 @@ pub(crate) struct Adoption {
 }
 
 impl BaseSchema {
-    /// Selects the schemas that the log was written with. See [`file::open`].
-    pub(crate) async fn open(
-        parts: &DriverParts,
-        log: &GroupLog,
-        record: Option<&Record>,
-    ) -> Result<Self, DriverExit> {
-        Ok(Self {
-            stored: file::open(parts, log, record).await?,
+    pub(crate) fn new(stored: StoredSchemas) -> Self {
+        Self {
+            stored,
             has_copied_types: false,
             strangers: Survey::default(),
             misfits: BTreeMap::new(),
-        })
+        }
     }
 
     /// Called when a replica starts, because its log may be new.
@@ -89,17 +80,9 @@ impl BaseSchema {
         Ok(())
     }
 
-    /// Examines the peers' answers, until an answer calls for another base.
-    pub(crate) async fn next_adoption(
-        &mut self,
-        host: &Host,
-    ) -> Result<Option<Adoption>, DriverExit> {
-        while let Some((peer, status)) = self.strangers.take_full() {
-            if let Some(adoption) = Box::pin(self.examine(host, peer, &status)).await? {
-                return Ok(Some(adoption));
-            }
-        }
-        Ok(None)
+    /// Takes a peer's answer that has not been examined yet.
+    pub(crate) fn next_answer(&mut self) -> Option<(PeerId, SchemaStatus)> {
+        self.strangers.take_full()
     }
 
     async fn store_schemas(&mut self, host: &Host) -> Result<(), DriverExit> {
@@ -155,7 +138,8 @@ impl BaseSchema {
             .await
     }
 
-    async fn examine(
+    /// Compares the base of a peer with the local base.
+    pub(crate) async fn examine(
         &mut self,
         host: &Host,
         peer: PeerId,
@@ -169,11 +153,8 @@ impl BaseSchema {
         schemas.upgrade().has_values = has_values;
         let joined = schemas.preview(&theirs.base, &theirs.state);
         if let Err(why) = &joined.runs {
-            if !has_values
-                && theirs
-                    .state
-                    .has_retired(&schemas.current().schema, &joined.written)
-            {
+            let current = &schemas.current().schema;
+            if !has_values && theirs.state.has_retired(current, &joined.written) {
                 return Err(DriverExit::Halted(why.clone()));
             }
             // A newer peer without a replica is about to take this member's base.

@@ -19,7 +19,7 @@ use crate::{
         member::schema_status::StoredSchemas,
         proto::founding::message::Record,
         schema::{GroupSchema, SchemaState},
-        storage::{GroupLog, Kind, Op, log_metadata},
+        storage::{GroupLog, Kind, log_metadata},
     },
     rt::{self, fs},
     wire,
@@ -68,7 +68,7 @@ impl Lost {
 ///
 /// # Errors
 /// Fails if stored values would be misread, or on a disk error.
-pub(super) async fn open(
+pub(crate) async fn open(
     parts: &DriverParts,
     log: &GroupLog,
     record: Option<&Record>,

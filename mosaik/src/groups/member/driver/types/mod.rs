@@ -2,10 +2,10 @@
 //!
 //! [`base`] agrees on the first schema of the group, and [`file`](mod@file) keeps the schemas on disk.
 //! [`versions`] admits a command once every voter has it. [`upgrade`] proposes the switch to newer
-//! types. [`survey`] asks the peers for their schemas.
+//! types. `survey` asks the peers for their schemas.
 
 pub(super) mod base;
-mod file;
+pub(super) mod file;
 mod survey;
 pub(super) mod upgrade;
 pub(super) mod versions;

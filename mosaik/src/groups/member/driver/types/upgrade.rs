@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
+use futures::{StreamExt as _, stream::BoxStream};
 use tokio::sync::oneshot;
 use tracing::{debug, error, info};
 
@@ -166,10 +166,7 @@ impl Upgrading {
             .iter()
             .map(|one| (one.member.peer, (one.serial, one.conn.connection.clone())));
         self.survey.ask(host.group(), peers.collect(), false, false);
-        let mut away = host
-            .membership()
-            .map(|known| known.members())
-            .unwrap_or_default();
+        let mut away = host.membership().map(|it| it.members()).unwrap_or_default();
         away.remove(&host.me());
         let schemas = host.schemas();
         let own = *self.program.get_or_insert_with(|| schemas.ids());
@@ -212,17 +209,14 @@ impl Upgrading {
         let (failed, failure) = oneshot::channel();
         self.attempt = Some(failure);
         let (local_member, surveyed) = (host.member().clone(), self.survey.serials());
-        changes.occupy(
-            async move {
-                if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
-                    error!(why, "the group cannot switch to the new types");
-                    // The driver drops the receiver if no switch is pending any more.
-                    drop(failed.send(why));
-                }
-                Ok(())
+        changes.occupy(Box::pin(async move {
+            if let Err(why) = try_switch(&local_member, &replica, switch, surveyed).await {
+                error!(why, "the group cannot switch to the new types");
+                // The driver drops the receiver if no switch is pending any more.
+                drop(failed.send(why));
             }
-            .boxed(),
-        );
+            Ok(())
+        }));
     }
 }
 
@@ -239,10 +233,8 @@ async fn try_switch(
     }
     // An early variant fails the conversion, and must hold the switch back instead.
     let checked = replica.check_switch(switch.clone()).await;
-    let (counts, began) = (
-        !switch.is_ordered && local_member.may_have_early_values(),
-        rt::now(),
-    );
+    let counts = !switch.is_ordered && local_member.may_have_early_values();
+    let began = rt::now();
     if counts && !local_member.recount_early_values().await.is_empty() {
         debug!("early values hold the switch back");
         return Ok(());
@@ -279,23 +271,16 @@ async fn try_switch(
     let result = replica.submit(item).await;
     drop(pause);
     debug!(?result, "the switch was proposed");
-    let was_allowed = local_member
-        .shared()
-        .program()
-        .schemas()
-        .get()
-        .state
-        .allows(&switch);
-    match result {
-        Ok((_, ItemReply::Schema(false))) if was_allowed => {
-            Err("the replicas could not convert the state; see their logs".into())
-        }
+    let selection = local_member.shared().program().schemas().get();
+    let has_failed = match result {
+        Ok((_, reply)) => matches!(reply, ItemReply::Schema(false)),
         // A replica whose switch has failed withholds its reply.
-        Err(_) if was_allowed && replica.comparison().recorder().has_failed_switch() => {
-            Err("the replicas could not convert the state; see their logs".into())
-        }
-        _ => Ok(()),
+        Err(_) => replica.comparison().recorder().has_failed_switch(),
+    };
+    if has_failed && selection.state.allows(&switch) {
+        return Err("the replicas could not convert the state; see their logs".into());
     }
+    Ok(())
 }
 
 /// Pauses the commands and counts the early values again, so that no command stores one between the count

@@ -12,7 +12,7 @@ use super::super::{host::Host, parts::DriverExit};
 use crate::{
     groups::{
         machine::UsedCommands,
-        member::{local_member::PeerSession, replica::Replica},
+        member::replica::Replica,
         proto::{
             log_id::LogId,
             membership::{self, Membership, Program},
@@ -66,30 +66,22 @@ impl Versions {
     /// Restores the versions from the log metadata.
     pub(crate) fn restore(state: &GroupState) -> Self {
         let kept = state.metadata.get(&log_metadata::VERSIONS_KEY);
-        let kept = match kept.map(|bytes| wire::decode::<StoredVersions>(bytes)) {
-            Some(Ok(kept)) => kept,
-            Some(Err(error)) => {
-                // Connected members announce their commands again.
-                warn!(%error, "cannot decode the stored member versions");
-                StoredVersions::default()
-            }
-            None => StoredVersions::default(),
-        };
+        let kept = kept.and_then(|bytes| {
+            // Connected members announce their commands again.
+            let warn = |error: &_| warn!(%error, "cannot decode the stored member versions");
+            wire::decode::<StoredVersions>(bytes).inspect_err(warn).ok()
+        });
         Self {
-            by_member: kept.into(),
+            by_member: kept.unwrap_or_default().into(),
             ..Self::default()
         }
     }
 
-    fn record_announcements(
-        &mut self,
-        peer_sessions: &[PeerSession],
-        members: Option<&BTreeSet<MemberId>>,
-    ) {
-        let said = peer_sessions.iter();
-        let said = said.map(|peer_session| (peer_session.member, &*peer_session.announced));
-        match members {
-            Some(members) => self.by_member.record_members(said, members),
+    fn record_announcements(&mut self, host: &Host, membership: Option<&Membership>) {
+        let sessions = host.member().peer_sessions();
+        let said = sessions.iter().map(|it| (it.member, &*it.announced));
+        match membership {
+            Some(known) => self.by_member.record_members(said, &known.members()),
             None => self.by_member.record_any(said),
         }
     }
@@ -127,17 +119,13 @@ impl Versions {
             return;
         }
         let announcements = host.member().announcements();
-        let running = host.running();
-        let running = running.and_then(|running| Some((running, running.raft()?)));
-        let membership = running
-            .as_ref()
-            .and_then(|(_, raft)| raft.membership.as_ref());
-        let members = || membership.map(Membership::members);
+        let running = host.running().and_then(|it| Some((it, it.raft()?)));
+        let membership = running.as_ref().and_then(|(_, it)| it.membership.as_ref());
         if self.announcements != announcements {
             self.announcements = announcements;
             self.seen = None;
             // Record these even before a membership exists, because a founder may be gone by then.
-            self.record_announcements(&host.member().peer_sessions(), members().as_ref());
+            self.record_announcements(host, membership);
         }
         let Some((running, status)) = &running else {
             return;
@@ -153,7 +141,7 @@ impl Versions {
             return;
         }
         // Announcements from peers that have only now become members were discarded earlier.
-        self.record_announcements(&host.member().peer_sessions(), members().as_ref());
+        self.record_announcements(host, membership);
         let me = host.me();
         let mut voters: BTreeSet<MemberId> = match &status.membership {
             Some(membership) => {
@@ -188,19 +176,13 @@ impl Versions {
         };
         let used = running.machine().used;
         let program = host.shared().program();
-        let Versions {
-            by_member,
-            outdated: known,
-            ..
-        } = self;
+        let (by_member, known) = (&self.by_member, &mut self.outdated);
         for member in membership.members() {
             programs.insert(member, judge(&used, by_member.commands(&member)));
         }
         for peer_session in host.member().peer_sessions() {
-            let (member, commands) = (
-                peer_session.member,
-                peer_session.announced.commands.numbers(),
-            );
+            let member = peer_session.member;
+            let commands = peer_session.announced.commands.numbers();
             programs.insert(member, judge(&used, Some(commands)));
             let lacks = used.missing_in(commands);
             let lacks = lacks.filter(|_| peer_session.writer && !membership.votes(&member));
