@@ -77,6 +77,9 @@ pub mod collections;
 pub mod declare;
 pub mod discovery;
 mod explain;
+#[cfg(any(test, fuzzing))]
+#[path = "../harnesses/mod.rs"]
+pub mod fuzz;
 pub mod groups;
 mod id;
 mod mesh;

@@ -8,6 +8,9 @@
 //! would send are refused. [`memory_budget`] tracks the data that the state machine never frees. If
 //! the budget is exceeded, the state machine is restarted.
 
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/gossip.rs"]
+mod fuzz;
 mod memory_budget;
 mod message_limits;
 #[cfg(test)]

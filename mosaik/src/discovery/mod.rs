@@ -36,6 +36,9 @@ mod error;
 mod event;
 mod exchange;
 mod frame;
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/discovery.rs"]
+pub(crate) mod fuzz;
 mod gossip;
 mod handle;
 mod local_entry;

@@ -28,6 +28,9 @@ mod admin;
 mod api;
 mod client;
 mod common;
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/groups.rs"]
+mod fuzz;
 mod leader;
 mod machine;
 mod member;

@@ -9,7 +9,6 @@ use std::{
     num::NonZeroU32,
 };
 
-use proptest::prelude::*;
 use serde::{
     Deserialize, Deserializer, Serialize,
     de::{DeserializeOwned, EnumAccess, MapAccess, VariantAccess, Visitor},
@@ -600,29 +599,6 @@ fn fingerprints_print_as_hexadecimal() {
     assert_eq!(bytes, fingerprint.as_bytes());
 }
 
-proptest! {
-    #[test]
-    fn garbage_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..256)) {
-        if let Ok(schema) = Schema::decode(&bytes) {
-            let _ = (schema.to_string(), schema.difference(&traced::<Everything>()));
-            #[cfg(feature = "cli")]
-            let _ = schema.to_json(&bytes);
-        }
-    }
-
-    #[test]
-    fn corrupted_schemas_never_panic(at in 0_usize..200, to in any::<u8>()) {
-        let mut bytes = traced::<Everything>().encode();
-        let len = bytes.len();
-        bytes[at % len] = to;
-        if let Ok(schema) = Schema::decode(&bytes) {
-            let _ = (schema.to_string(), schema.difference(&traced::<Everything>()));
-            #[cfg(feature = "cli")]
-            let _ = schema.to_json(&bytes);
-        }
-    }
-}
-
 #[cfg(feature = "cli")]
 mod json {
     use serde_json::json;
@@ -704,13 +680,5 @@ mod json {
         }
         let opaque = Schema::stated("t", "v1").to_json(&[]);
         assert_eq!(opaque, Err(SchemaError::Opaque));
-    }
-
-    proptest! {
-        #[test]
-        fn corrupted_data_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..128)) {
-            let _ = traced::<Everything>().to_json(&bytes);
-            let _ = traced::<Expr>().to_json(&bytes);
-        }
     }
 }

@@ -46,6 +46,9 @@ mod consumer;
 mod describe;
 mod driver;
 mod error;
+#[cfg(any(test, fuzzing))]
+#[path = "../../harnesses/streams.rs"]
+mod fuzz;
 mod handle;
 mod info;
 mod named;

@@ -207,11 +207,6 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic_decoder(bytes: Vec<u8>) {
-            let _ = decode::<(String, Vec<Option<u64>>, std::collections::BTreeMap<u8, String>)>(&bytes);
-        }
-
-        #[test]
         fn frames_round_trip(value: (u64, String, Vec<u8>)) {
             let frame = encode_frame(&value, MAX_FRAME).unwrap();
             let (header, body) = frame.split_first_chunk::<HEADER_LEN>().unwrap();

@@ -697,15 +697,6 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
-            if let Ok(signed) = SignedEntry::from_bytes(&bytes) {
-                prop_assert!(Record::verify(signed, &NETWORK).is_err());
-            }
-            let signed = SignedEntry { body: bytes.into(), r: [1; 32], s: [2; 32] };
-            prop_assert!(Record::verify(signed, &NETWORK).is_err());
-        }
-
-        #[test]
         fn any_bit_flip_fails_verification(at: proptest::sample::Index, bit in 0u8..8) {
             let mut bytes = record(1, 5, 2, false).signed().to_bytes();
             let at = at.index(bytes.len());

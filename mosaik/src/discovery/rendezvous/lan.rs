@@ -5,6 +5,9 @@
 //! follow changes of the machine's interfaces.
 
 mod daemons;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/lan.rs"]
+mod fuzz;
 mod seal;
 
 use std::{

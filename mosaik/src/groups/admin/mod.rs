@@ -12,6 +12,9 @@
 mod ask;
 mod charter;
 mod export;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/admin.rs"]
+mod fuzz;
 mod import;
 mod message;
 mod recover;

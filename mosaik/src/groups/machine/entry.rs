@@ -349,8 +349,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     fn entry(items: usize) -> Entry {
@@ -405,17 +403,6 @@ mod tests {
         ];
         for (number, item) in items {
             assert_eq!(wire::encode(&item).unwrap()[0], number, "{item:?}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn decoding_arbitrary_bytes_does_not_panic(bytes: Vec<u8>) {
-            drop(Entry::decode(&bytes));
-            drop(ItemReply::decode(&bytes));
-            if let Ok(outputs) = Outputs::decode(&bytes) {
-                outputs.iter().for_each(drop);
-            }
         }
     }
 }

@@ -22,6 +22,9 @@ mod entry;
 pub(crate) mod erased_machine;
 mod event_value;
 mod fatal_error;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/machine.rs"]
+mod fuzz;
 mod import;
 mod interface;
 pub(crate) mod local_results;

@@ -19,6 +19,9 @@ mod contradiction;
 mod dyn_raft;
 mod early_commit;
 mod favourite;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/raft.rs"]
+mod fuzz;
 mod heartbeat;
 mod last_contact;
 mod latest_stream;

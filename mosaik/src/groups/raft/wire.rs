@@ -561,13 +561,6 @@ mod tests {
             prop_assert_eq!(entries.last().map(|entry| entry.id).or(whole.prev), last);
             prop_assert!(entries == whole.entries);
         }
-
-        #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
-            if let Ok(append) = Append::decode(&bytes.into()) {
-                drop(append.check(LEADER, TermAndCommit::default()));
-            }
-        }
     }
 
     #[test]

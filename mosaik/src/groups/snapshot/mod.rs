@@ -6,6 +6,9 @@ mod events;
 pub(crate) mod export_file;
 pub(crate) mod file;
 pub(crate) mod format;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/snapshot.rs"]
+mod fuzz;
 pub(crate) mod image;
 pub(crate) mod receive;
 pub(crate) mod store;

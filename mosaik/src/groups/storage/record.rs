@@ -162,10 +162,5 @@ mod tests {
             sealed.truncate(at);
             prop_assert!(Record::unseal(b"key", 7, &sealed).is_err());
         }
-
-        #[test]
-        fn unseal_rejects_arbitrary_bytes(bytes: Vec<u8>) {
-            prop_assert!(Record::unseal(b"key", 7, &bytes).is_err());
-        }
     }
 }

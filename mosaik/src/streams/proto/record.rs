@@ -318,11 +318,5 @@ mod tests {
             }
             prop_assert_eq!(got, sent);
         }
-
-        #[test]
-        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
-            let mut buffer = BytesMut::from(&bytes[..]);
-            while let Ok(Front::Datums { .. } | Front::Control(_)) = split_front(&mut buffer) {}
-        }
     }
 }

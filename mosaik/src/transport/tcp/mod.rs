@@ -19,6 +19,9 @@
 
 mod carrier;
 mod frame;
+#[cfg(any(test, fuzzing))]
+#[path = "../../../harnesses/tcp.rs"]
+mod fuzz;
 mod receiver;
 mod route;
 mod schedule;

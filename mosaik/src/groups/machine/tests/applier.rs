@@ -420,11 +420,4 @@ proptest! {
         let named = matches!(applied, Ok(_) | Err(ApplyError::Panicked { .. } | ApplyError::Fatal(FatalError::Unknown { .. })));
         prop_assert!(named, "{:?}", applied);
     }
-
-    /// Snapshot content comes from a peer and may be invalid.
-    #[test]
-    fn arbitrary_snapshot_does_not_panic(bytes: Vec<u8>) {
-        let mut replica = fresh();
-        drop(replica.applier.restoring()(&bytes));
-    }
 }

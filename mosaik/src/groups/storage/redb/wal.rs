@@ -18,6 +18,10 @@
 //! | any | the body: a list of [`Change`]s in postcard |
 //! | 32 | the BLAKE3 hash of all of the above |
 
+#[cfg(any(test, fuzzing))]
+#[path = "../../../../harnesses/wal.rs"]
+mod fuzz;
+
 use std::{
     io,
     path::{Path, PathBuf},

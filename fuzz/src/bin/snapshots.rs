@@ -1,0 +1,5 @@
+//! Fuzzes exports, snapshots and saved events.
+
+#![no_main]
+
+mosaik_fuzz::target!();

@@ -1,0 +1,5 @@
+//! Fuzzes the WAL.
+
+#![no_main]
+
+mosaik_fuzz::target!();

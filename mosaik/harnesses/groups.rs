@@ -1,0 +1,19 @@
+//! Harnesses for the messages of groups, and for the values that a member stores.
+
+use super::{
+    client::leader_client::{Request, Response},
+    member::schema_status::{SchemaStatus, StoredSchemas},
+    message::{client, peer},
+    proto::{comparison, founding, journal, versions::StoredVersions},
+    storage::GroupState,
+};
+use crate::fuzz::round_trips;
+
+round_trips!("frames":
+    peer::Header, peer::Control, client::Hello, client::Welcome, client::ServedSchema,
+    Request, Response, SchemaStatus, comparison::Report, journal::Page,
+);
+
+round_trips!("records":
+    GroupState, founding::message::Record, StoredVersions, StoredSchemas, comparison::Memory,
+);

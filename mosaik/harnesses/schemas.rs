@@ -1,0 +1,146 @@
+//! Harnesses for schemas: decoding, comparing, reading by name and converting.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{encode, harness};
+use crate::{
+    schema::{Dropped, FullSchema, Lengths, Schema, Transcoder},
+    wire,
+};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Old {
+    id: u8,
+    side: OldSide,
+    dropped: (f32, char, [i8; 5], ()),
+    legs: BTreeMap<String, Old>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+enum OldSide {
+    #[default]
+    Buy,
+    Sell {
+        limit: Option<i16>,
+    },
+    Retired(bool, Vec<u128>),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct New {
+    legs: BTreeMap<String, New>,
+    #[serde(alias = "id")]
+    number: u32,
+    #[serde(default)]
+    venue: Venue,
+    side: NewSide,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Venue(String);
+
+#[derive(Default, Serialize, Deserialize)]
+enum NewSide {
+    Sell {
+        limit: Option<i64>,
+    },
+    #[default]
+    Buy,
+}
+
+static OLD: LazyLock<Arc<FullSchema>> = LazyLock::new(full::<Old>);
+static NEW: LazyLock<Arc<FullSchema>> = LazyLock::new(full::<New>);
+
+fn full<T: Serialize + DeserializeOwned>() -> Arc<FullSchema> {
+    let (schema, rules) = Schema::trace_written::<T>(false);
+    Arc::new(FullSchema::of::<T>(&schema.unwrap(), &rules))
+}
+
+fn old_datum() -> Vec<u8> {
+    encode(&Old {
+        side: OldSide::Sell { limit: Some(-3) },
+        legs: [("leg".into(), Old::default())].into(),
+        ..Old::default()
+    })
+}
+
+harness!("schemas", schema, || {
+    let stated = Schema::stated("name", "v1");
+    let schemas = [&OLD.schema, &NEW.schema, &stated];
+    schemas.map(Schema::encode).into()
+});
+
+fn schema(bytes: &[u8]) -> Option<()> {
+    let schema = Schema::decode(bytes).ok()?;
+    assert_eq!(Schema::decode(&schema.encode()).as_ref(), Ok(&schema));
+    assert_eq!(schema.difference(&schema), None);
+    assert!(!schema.to_string().contains('\u{1b}'));
+    for known in [&OLD.schema, &NEW.schema] {
+        schema.difference(known);
+        known.difference_for_reading(&schema);
+    }
+    Some(())
+}
+
+// A table of lengths is encoded like a traced schema without its first byte.
+harness!("schemas", lengths, || {
+    let [old, new] = [&OLD, &NEW].map(|full| full.schema.encode().split_off(1));
+    vec![[encode(&old), new].concat()]
+});
+
+fn lengths(bytes: &[u8]) -> Option<()> {
+    let (here, there) = wire::decode_first(bytes).ok()?;
+    let (here, there) = (Lengths::decode(here).ok()?, Lengths::decode(there).ok()?);
+    here.difference(&there);
+    Some(())
+}
+
+harness!("schemas", resolve, || {
+    vec![
+        [encode(&old_datum()), OLD.schema.encode()].concat(),
+        [encode(&encode(&New::default())), NEW.schema.encode()].concat(),
+    ]
+});
+
+/// Reads a datum of any schema as `New`. The resolver and the transcoder must agree on the value.
+fn resolve(bytes: &[u8]) -> Option<()> {
+    let (datum, written) = wire::decode_first(bytes).ok()?;
+    let written = Schema::decode(written).ok()?;
+    #[cfg(any(feature = "cli", fuzzing))]
+    drop(written.to_json(datum));
+    let plan = NEW.schema.resolve::<New>(&written).ok()?;
+    let resolved: New = plan.decode(datum).ok()?;
+    let transcoder = Transcoder::new(&Arc::new(FullSchema::bare(&written)), &NEW).ok()?;
+    let converted = transcoder.convert(datum, Dropped::Ignored).ok()?;
+    let converted: New = wire::decode(&converted).ok()?;
+    assert_eq!(encode(&converted), encode(&resolved));
+    Some(())
+}
+
+harness!("schemas", transcode, || {
+    vec![
+        [encode(&(&*OLD, &*NEW)), old_datum()].concat(),
+        encode(&(&*NEW, &*NEW, New::default())),
+    ]
+});
+
+/// Converts a datum between any two schemas.
+fn transcode(bytes: &[u8]) -> Option<()> {
+    let ([from, to], datum) = wire::decode_first::<[Arc<FullSchema>; 2]>(bytes).ok()?;
+    from.differs_from(&to);
+    drop((from.members(), from.released(datum)));
+    if let Ok(identity) = Transcoder::new(&from, &from)
+        && let Ok(once) = identity.convert(datum, Dropped::MustBeDefault)
+        && let Ok(twice) = identity.convert(&once, Dropped::MustBeDefault)
+    {
+        assert_eq!(once, twice);
+    }
+    let transcoder = Transcoder::new(&from, &to).ok()?;
+    drop(transcoder.losses(datum));
+    transcoder.convert(datum, Dropped::Ignored).ok().map(drop)
+}
