@@ -196,6 +196,9 @@ pub(crate) enum Refusal {
     /// An entry's payload exceeds the limit. Both fields are in bytes.
     #[error("an entry of {len} bytes is over the limit of {limit}")]
     TooLarge { len: usize, limit: usize },
+    /// Each entry needs an index for the entry after it.
+    #[error("entry {0} has the highest possible index")]
+    LastIndex(LogId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -121,6 +121,9 @@ impl GroupState {
 
     fn apply_one(&mut self, op: &Op) -> Result<(), Refusal> {
         match op {
+            Op::Truncate(Some(id)) | Op::Purge(id) if id.index == u64::MAX => {
+                return Err(Refusal::LastIndex(*id));
+            }
             Op::Append(records) => self.append(records)?,
             Op::Truncate(after) => self.truncate(*after)?,
             Op::Purge(upto) => self.purge(*upto),
@@ -147,6 +150,9 @@ impl GroupState {
     fn append(&mut self, records: &[Record]) -> Result<(), Refusal> {
         let mut last = self.last;
         for record in records {
+            if record.id.index == u64::MAX {
+                return Err(Refusal::LastIndex(record.id));
+            }
             if let Some(last) = last
                 && (record.id.index != last.index + 1 || record.id.term < last.term)
             {

@@ -51,6 +51,20 @@ fn earlier_incarnation_is_fenced() {
 }
 
 #[test]
+fn highest_index_is_refused() {
+    let last = record(1, u64::MAX, Vec::new());
+    let id = last.id;
+    for op in [
+        Op::Append(vec![last]),
+        Op::Truncate(Some(id)),
+        Op::Purge(id),
+    ] {
+        let refused = super::GroupState::new(1).apply(&[op]);
+        assert_eq!(refused, Err(Refusal::LastIndex(id)));
+    }
+}
+
+#[test]
 fn invariant_violations_are_refused() {
     on_each(async |storage| {
         let log = storage.open_group(group("g")).await.unwrap();
