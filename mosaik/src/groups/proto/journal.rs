@@ -101,6 +101,18 @@ pub(crate) struct SavedEvents {
 }
 
 impl SavedEvents {
+    /// Whether the indexes rise from the floor, as a journal assumes.
+    pub(crate) fn is_sound(&self) -> bool {
+        let indexes = self
+            .runs
+            .iter()
+            .flat_map(|(_, run)| run)
+            .map(|entry| entry.0);
+        std::iter::once(self.floor)
+            .chain(indexes)
+            .is_sorted_by(|a, b| a < b)
+    }
+
     /// Each encoded schema with its consecutive entries, oldest first.
     pub(crate) fn runs(&self) -> impl DoubleEndedIterator<Item = &(Bytes, Vec<Emitted>)> {
         self.runs.iter()

@@ -44,7 +44,11 @@ pub(super) fn read(snapshot: &Path) -> io::Result<Option<SavedEvents>> {
     };
     match bytes.split_last_chunk() {
         Some((content @ [FORMAT, events @ ..], digest)) if blake3::hash(content) == *digest => {
-            wire::decode(events).map(Some).map_err(io::Error::other)
+            let events: SavedEvents = wire::decode(events).map_err(io::Error::other)?;
+            match events.is_sound() {
+                true => Ok(Some(events)),
+                false => Err(io::Error::other("the events are out of order")),
+            }
         }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
@@ -59,6 +63,23 @@ mod tests {
 
     use super::*;
     use crate::groups::proto::{founding::charter::CharterId, journal::Journal};
+
+    #[test]
+    fn events_out_of_order_are_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = dir.path().join("group.1.snapshot");
+        for (indexes, is_read) in [
+            ([2, 3], true),
+            ([1, 2], false),
+            ([2, 2], false),
+            ([2, 0], false),
+        ] {
+            let (floor, run) = (1_u64, indexes.map(|index: u64| (index, "event")).to_vec());
+            let events = wire::encode(&(floor, vec![("schema", run)])).unwrap();
+            write(&snapshot, &wire::decode(&events).unwrap()).unwrap();
+            assert_eq!(read(&snapshot).is_ok(), is_read, "{indexes:?}");
+        }
+    }
 
     #[test]
     fn damaged_file_is_an_error_and_missing_file_is_none() {
