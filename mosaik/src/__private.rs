@@ -89,7 +89,7 @@ pub fn instance_name<T: 'static>(base: &'static str) -> &'static str {
     static NAMES: Mutex<BTreeMap<(&str, TypeId), &'static str>> = Mutex::new(BTreeMap::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     names.entry((base, TypeId::of::<T>())).or_insert_with(|| {
-        let path = type_name::<T>();
+        let path = crate::declare::default_topic_name::<T>();
         let arguments = path.find('<').map_or("", |at| &path[at..]);
         format!("{base}{arguments}").leak()
     })

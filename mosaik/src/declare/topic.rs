@@ -363,10 +363,13 @@ fn as_released(name: &'static str) -> &'static str {
     if !MOVED.iter().any(|(now, _)| name.contains(now)) {
         return name;
     }
-    let released = || (MOVED.iter()).fold(name.to_owned(), |it, (now, then)| it.replace(now, then));
-    lock(&NAMES)
-        .entry(name)
-        .or_insert_with(|| released().leak())
+    let respell = |path: &str| {
+        let moved = |(now, then)| Some(format!("{then}{}", path.strip_prefix(now)?));
+        MOVED.into_iter().find_map(moved).unwrap_or(path.into())
+    };
+    let paths = name.split_inclusive(|it: char| !it.is_alphanumeric() && !"_:".contains(it));
+    let released = || &*paths.map(respell).collect::<String>().leak();
+    lock(&NAMES).entry(name).or_insert_with(released)
 }
 
 #[cfg(test)]
@@ -386,5 +389,7 @@ mod tests {
             "(mosaik::declare::schema::Fingerprint, mosaik::groups::api::error::Refusal, \
              mosaik::groups::admin::file::ExportHeader, mosaik::groups::api::group::Version)"
         );
+        let foreign = "Vec<(my_mosaik::schema::A, app::mosaik::schema::B)>";
+        assert_eq!(as_released(foreign), foreign);
     }
 }
