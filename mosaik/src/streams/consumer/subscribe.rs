@@ -305,6 +305,7 @@ impl Session {
             Wishes {
                 filter: self.receive_queue.filter(),
                 extras: Some(self.receive_queue.extras()),
+                boot: self.streams.discovery().me().boot(),
             },
         ) {
             Ok(slot) => slot,

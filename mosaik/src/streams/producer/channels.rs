@@ -68,6 +68,8 @@ pub(crate) struct Wishes<'a> {
     pub(crate) filter: &'a Filter,
     /// `None` if the consumer is older than version 0.1.2.
     pub(crate) extras: Option<Extras>,
+    /// The incarnation of the consumer's node.
+    pub(crate) boot: u64,
 }
 
 /// The mutable state of a `TopicProducer`.
@@ -115,6 +117,7 @@ struct Full {
 #[derive(Debug)]
 pub(crate) struct Channel {
     consumer: Identity,
+    boot: u64,
     /// Sequence number of the consumer's first datum, including earlier connections.
     first: u64,
     pub(crate) wake: Arc<Notify>,
@@ -328,7 +331,7 @@ impl Channels {
         let mut workers = self.expected_workers.clone();
         for (cursor, channel) in &self.channels {
             if let Some(share) = self.shares.name_of(*cursor) {
-                workers.insert(share, channel.consumer.peer);
+                workers.insert(share, channel.consumer.peer, channel.boot);
             }
         }
         workers
@@ -466,6 +469,7 @@ impl Channels {
         let seamless = resume.is_some_and(|resume| resume.next == attached.first);
         let channel = Channel {
             consumer,
+            boot: wishes.boot,
             first: earlier.filter(|_| seamless).unwrap_or(attached.first),
             wake: Arc::default(),
             idle: false,
@@ -622,7 +626,8 @@ impl Channels {
     /// connected.
     pub(crate) fn lose(&mut self, cursor: CursorId, until: Instant) -> Option<PeerId> {
         if let Some(share) = self.shares.name_of(cursor) {
-            (self.expected_workers).insert(share, self.channels.get(&cursor)?.consumer.peer);
+            let Channel { consumer, boot, .. } = self.channels.get(&cursor)?;
+            self.expected_workers.insert(share, consumer.peer, *boot);
             // The member's jobs go to other members at once.
             self.remove(cursor);
             return None;

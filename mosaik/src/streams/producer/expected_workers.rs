@@ -21,8 +21,8 @@ pub(crate) struct ExpectedWorkers(BTreeMap<(String, PeerId), Worker>);
 #[derive(Clone, Debug)]
 struct Worker {
     last_connected: Instant,
-    /// The incarnation in which the catalog first listed the worker's node.
-    boot: Option<u64>,
+    /// The incarnation of the worker's node.
+    boot: u64,
 }
 
 impl ExpectedWorkers {
@@ -36,10 +36,10 @@ impl ExpectedWorkers {
     }
 
     /// Adds a worker that has been connected until now.
-    pub(crate) fn insert(&mut self, share: &str, peer: PeerId) {
+    pub(crate) fn insert(&mut self, share: &str, peer: PeerId, boot: u64) {
         let worker = Worker {
             last_connected: rt::now(),
-            boot: None,
+            boot,
         };
         self.0.insert((share.into(), peer), worker);
     }
@@ -68,10 +68,9 @@ impl ExpectedWorkers {
             let own = Some(discovery.me()).filter(|me| me.peer() == *peer);
             let entry = own.or_else(|| discovery.catalog().get(peer));
             let boot = entry.as_ref().map(Entry::boot);
-            worker.boot = worker.boot.or(boot);
             let is_expected = entry.is_some_and(|it| may_have_worker(&it, topic, share))
                 || worker.last_connected.elapsed() < UNLISTED_FOR;
-            if !is_expected && (boot.is_none() || boot != worker.boot) {
+            if !is_expected && boot != Some(worker.boot) {
                 lost.push(share.clone());
             }
             is_expected

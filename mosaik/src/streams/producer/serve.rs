@@ -240,6 +240,7 @@ async fn subscribed(
     let wishes = Wishes {
         filter: &request.filter,
         extras: checks.extras,
+        boot: connection.boot(),
     };
     let slot = match topic_producer.subscribe(consumer, request.resume, None, wishes) {
         Ok(slot) => slot,

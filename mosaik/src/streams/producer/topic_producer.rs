@@ -516,6 +516,7 @@ mod tests {
                 Wishes {
                     filter: &Filter::All,
                     extras: None,
+                    boot: 0,
                 },
             )
         }
@@ -620,6 +621,7 @@ mod tests {
             let wishes = Wishes {
                 filter,
                 extras: None,
+                boot: 0,
             };
             let slot = producer.subscribe(of(1, 1), None, None, wishes).unwrap();
             (0..4).for_each(|datum| push(&producer, datum).unwrap());

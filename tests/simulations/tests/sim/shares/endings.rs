@@ -219,7 +219,7 @@ fn recreated_producer_passes_no_running_worker_by() {
 
 #[test]
 fn recreated_producer_counts_the_jobs_of_a_lost_worker() {
-    for is_crash in [true, false] {
+    for ending in ["crash", "restart", "shutdown"] {
         simulate(3, 2, async |fleet| {
             let topic = |at: usize| jobs(&fleet.nodes[at]);
             let worker = topic(1).consumer_builder().share("pool").build();
@@ -227,14 +227,16 @@ fn recreated_producer_counts_the_jobs_of_a_lost_worker() {
             first.when().subscribed().await;
             drop(first);
             worker.when().offline().await;
-            match is_crash {
-                true => fleet.hosts[1].crash().await,
-                false => fleet.nodes[1].shutdown().await,
+            let mut _restarted = None;
+            match ending {
+                "crash" => fleet.hosts[1].crash().await,
+                "restart" => _restarted = Some(fleet.restart(1).await),
+                _ => fleet.nodes[1].shutdown().await,
             }
             let second = topic(0).produce();
             second.send(1).await.unwrap();
-            let expected = is_crash.then_some(SendError::Unacknowledged(1));
-            assert_eq!(second.flush().await.err(), expected);
+            let expected = (ending != "shutdown").then_some(SendError::Unacknowledged(1));
+            assert_eq!(second.flush().await.err(), expected, "{ending}");
         });
     }
 }
