@@ -22,16 +22,13 @@ pub(crate) struct Mesh {
 }
 
 impl Mesh {
-    /// Takes care of `pool` until the network stops.
-    pub(crate) fn start(pool: Pool, discovery: Discovery, tasks: Tasks) -> Self {
-        let mesh = Self {
+    pub(crate) fn new(pool: Pool, discovery: Discovery, tasks: Tasks) -> Self {
+        Self {
             me: discovery.me().peer(),
             discovery,
             tasks,
             pool,
-        };
-        mesh.tasks.spawn(mesh.clone().close_dead_incarnations());
-        mesh
+        }
     }
 
     /// Spawns `serve` for each new connection of the pool, dialed or accepted.
@@ -88,9 +85,17 @@ impl Mesh {
         }
     }
 
+    /// Forgets the connections that have ended. Call this periodically.
+    pub(crate) fn sweep(&self) {
+        self.pool.sweep();
+    }
+
+    /// Closes each connection to a peer's previous incarnation, until the network stops.
+    ///
     /// Incarnations are unordered and the catalog may lag behind a connection, so only a change in the catalog
-    /// identifies a dead incarnation.
-    async fn close_dead_incarnations(self) {
+    /// identifies a dead incarnation. Groups leave this to the pool, which first asks whether the old incarnation
+    /// lives: a second node with the same key must not cut a voter off.
+    pub(crate) async fn close_dead_incarnations(self) {
         let mut catalogs = self.discovery.snapshots();
         let mut boots = BTreeMap::new();
         loop {
@@ -102,7 +107,6 @@ impl Mesh {
                     self.pool.retire(&peer, earlier);
                 }
             }
-            self.pool.sweep();
             if catalogs.changed().await.is_err() {
                 return;
             }

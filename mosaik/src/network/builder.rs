@@ -414,7 +414,7 @@ impl Builder {
             (discovery_pool.clone(), discovery_connections),
             tasks.clone(),
         )?;
-        let mesh = |pool: &Pool| Mesh::start(pool.clone(), discovery.clone(), tasks.clone());
+        let mesh = |pool: &Pool| Mesh::new(pool.clone(), discovery.clone(), tasks.clone());
         let tcp = TcpCarrier::new(&endpoint, self.tcp.then_some(self.tcp_port));
         let streams = Streams::start(mesh(&streams_pool), streams_connections, tcp);
         let groups = Groups::start(groups_config, mesh(&groups_pool), groups_connections);

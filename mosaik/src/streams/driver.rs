@@ -40,6 +40,7 @@ pub(super) fn start(streams: &Inner, connections: mpsc::Receiver<Connection>) {
         meeting.note_peer();
     });
     streams.tasks().spawn(announce(streams.clone()));
+    (streams.tasks()).spawn(streams.mesh().clone().close_dead_incarnations());
     streams.tasks().spawn(fence_producers(streams.clone()));
     streams.tasks().spawn(sweep(streams.clone()));
 }
@@ -58,6 +59,7 @@ async fn sweep(streams: Inner) {
             }
             () = rt::sleep_until(due) => {
                 streams.sweep();
+                streams.mesh().sweep();
                 due = rt::now() + SWEEP_INTERVAL;
             }
         }

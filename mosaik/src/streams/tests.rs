@@ -93,7 +93,7 @@ impl Bare {
 
     async fn good_on(carrier: CarrierConfig, peers: &[&Self]) -> (Self, Streams) {
         let (bare, connections) = Self::start_on(carrier, peers).await;
-        let mesh = Mesh::start(
+        let mesh = Mesh::new(
             bare.pool.clone(),
             bare.discovery.clone(),
             bare.tasks.clone(),

@@ -117,19 +117,8 @@ impl Groups {
             Some(member) if *member.key() != key => Ok(AdminResponse::Refused(Refusal::Key)),
             Some(member) => Ok(serve::execute(&member, what).await),
             None => {
-                let asked = ask(
-                    self.peer_table(),
-                    peer,
-                    time_limit + TIMEOUT,
-                    async |conn| {
-                        open_order(&conn, what, &key, group)
-                            .await?
-                            .rx
-                            .answer()
-                            .await
-                    },
-                );
-                asked.await
+                let (_conn, mut link) = order(self.peer_table(), peer, what, &key, group).await?;
+                answer(&mut link, time_limit).await
             }
         }
     }
@@ -220,7 +209,7 @@ pub(super) async fn answer<S>(
     (within(time_limit, link.rx.answer()).await).map_err(Unanswered::link)
 }
 
-/// Sends an admin request that has several responses. Also returns the connection, which verifies the node's key
+/// Sends an admin request. Also returns the connection, which verifies the node's key
 /// proof.
 pub(super) async fn order(
     peer_table: &PeerTable,
@@ -230,21 +219,11 @@ pub(super) async fn order(
     group: GroupId,
 ) -> Result<(PeerConnection, Link<(), AdminResponse>), Unanswered> {
     let sent = ask(peer_table, peer, TIMEOUT, async |conn| {
-        let link = open_order(&conn, what, key, group).await?;
-        Ok((conn, link))
+        let halves = Header::Order { group }.open(&conn.connection).await?;
+        let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
+        let proof = conn.proof_as(key, what.end(), group);
+        link.tx.send(&AdminRequest { what, proof }).await?;
+        Ok((conn, link.cast(MAX_RESPONSE)))
     });
     sent.await
-}
-
-async fn open_order(
-    conn: &PeerConnection,
-    what: AdminAction,
-    key: &[u8; 32],
-    group: GroupId,
-) -> Result<Link<(), AdminResponse>, LinkError> {
-    let halves = Header::Order { group }.open(&conn.connection).await?;
-    let mut link = Link::<AdminRequest, ()>::resume(halves, MAX_REQUEST);
-    let proof = conn.proof_as(key, what.end(), group);
-    link.tx.send(&AdminRequest { what, proof }).await?;
-    Ok(link.cast(MAX_RESPONSE))
 }

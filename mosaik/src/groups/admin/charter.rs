@@ -1,7 +1,7 @@
 //! Admin requests that end one of a group's charters, or resume an ended charter.
 
 use super::{
-    ask::Unanswered,
+    ask::{TIMEOUT, Unanswered},
     message::{AdminAction, AdminResponse},
     report::{GroupReport, MemberReport, MemberRole, ReportError},
 };
@@ -119,7 +119,7 @@ impl Groups {
         };
         for peer in recipients.into_iter().map(|view| view.peer) {
             let answer = self
-                .send_order((report.id, peer), what, key, RECOVERY)
+                .send_order((report.id, peer), what, key, RECOVERY + TIMEOUT)
                 .await;
             match answer.map_err(|why| CharterOrderError::Unanswered { peer, why })? {
                 AdminResponse::Charter(Ok(())) => {}

@@ -1,7 +1,7 @@
 //! The admin request that makes a member recover from a lost quorum.
 
 use super::{
-    ask::Unanswered,
+    ask::{TIMEOUT, Unanswered},
     message::{AdminAction, AdminResponse},
 };
 use crate::{
@@ -50,7 +50,7 @@ impl Groups {
         key: Option<&str>,
     ) -> Result<(), RecoverAtError> {
         let group = GroupId::from_name(&name.into());
-        let asked = self.send_order((group, at), AdminAction::Recover, key, RECOVERY);
+        let asked = self.send_order((group, at), AdminAction::Recover, key, RECOVERY + TIMEOUT);
         match asked.await? {
             AdminResponse::Recovered(recovered) => Ok(recovered?),
             AdminResponse::Refused(why) => Err(RecoverAtError::Refused(why)),

@@ -19,6 +19,7 @@ pub(super) async fn run(peer_table: PeerTable) {
     loop {
         rt::sleep(SWEEP_INTERVAL).await;
         before = sweep(&peer_table, &before);
+        peer_table.mesh().sweep();
     }
 }
 
