@@ -30,11 +30,11 @@
 //! | 12 | Recover from a lost quorum, and adapt the timing. | These are the last steps that wait or restart the replica, so all later steps see one replica. |
 //! | 13 | Judge the clock, and end the charter in favour of a rival. | After steps 9 to 11. |
 //! | 14 | Call the roll. | Steps 15 and 17 read which voters are not reached. |
-//! | 15 | Plan a membership change. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
+//! | 15 | Plan a membership change, unless the group is quiesced. | The group may quiesce only if the plan has found nothing to do. The plan reads the health of the last turn. |
 //! | 16 | Quiesce or wake. | Step 17 skips a quiesced group, and must not count its rest as silence. |
 //! | 17 | Judge the health. | The judgement decides whether step 18 reports the member as online. |
 //! | 18 | Publish the status. | The status describes all earlier steps. |
-//! | 19 | Leave, if a stop is requested. | Step 15 has begun the hand-over, and step 18 has named the missing voters. |
+//! | 19 | Leave, if a stop is requested. | Step 15 begins the hand-over, a turn later if the group was quiesced, and step 18 has named the missing voters. |
 
 use std::time::Duration;
 
